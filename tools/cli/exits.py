@@ -82,7 +82,9 @@ def remedy(error: BaseException) -> str | None:
         )
     if isinstance(error, NoPeerAnswers):
         return (
-            "`atoll dev` starts a local cluster, `atoll profile list` shows the addresses this command knows"
+            "if another machine of the cluster runs, add --endpoint with its address to --profile NAME;"
+            " `atoll profile list` shows the known ones\n"
+            "  if none runs, start `atoll serve` there, or `atoll dev` for a local trial"
         )
     if error.code == "NotAUser":
         return "give the user with --user NAME; `atoll key list --all` lists the keys of all users"

@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import click
 
 from peer.client.peers import normal_url
-from peer.client.profile import config_path, read_profiles
-from peer.errors import Invalid
+from peer.client.profile import Profile, config_path, read_profiles
+from peer.client.sync import Client
+from peer.errors import AtollError, Invalid
 from tools.cli import profiles
 from tools.cli.common_options import connects, current, lists, profile_names
 from tools.cli.output import Column, emit
 from tools.cli.rules import COMMAND, excludes
-from tools.cli.session import given_keys, note
+from tools.cli.session import given_keys, members_of, note
+
+MOST_OTHERS = 8
+"""How many other machines `add` tries. Commands learn the rest from whichever answers."""
 
 
 @click.group()
@@ -65,10 +71,11 @@ def list_() -> None:
 @connects
 def add(name: str, default: bool | None, add_endpoint: tuple[str, ...], ca_fingerprint: str | None) -> None:
     """Create or replace a profile. Give --endpoint URL, and the keys with --credentials-file or similar options. A
-    profile that is replaced loses its former endpoints, keys, CA file and session.
+    profile that is replaced loses its former endpoints, keys, CA file and session. Without --add-endpoint, it also gets
+    the cluster's other machines that answer now.
 
     For https with certificates that this machine does not trust, give --ca-file, or --ca-fingerprint, which a peer with
-    --tls auto logs when it starts.
+    --tls auto logs when it starts. By default a ca.pem beside the credentials file is tried.
     """
     settings = current()
     if settings.endpoint is None:
@@ -78,10 +85,52 @@ def add(name: str, default: bool | None, add_endpoint: tuple[str, ...], ca_finge
     first = not known.usable and not known.broken
     endpoints = [normal_url(url) for url in (settings.endpoint, *add_endpoint)]
     ca_file = _authority(profiles.check_name(name), endpoints[0], settings.ca_file, ca_fingerprint)
+    if ca_file is None and (own := _authority_beside(settings.credentials_file, endpoints[0])):
+        ca_file = _copy(name, own)
+        note(f"the profile trusts the authority in {own}")
+    if not add_endpoint:
+        endpoints += _other_machines(Profile(name, (endpoints[0],), ca_file=ca_file))
     profiles.write_profile(
         name, endpoints, access_key, secret_key, first if default is None else default, ca_file=ca_file
     )
-    note(f"profile {name} written to {config_path()}")
+    note(f"profile {name} written to {config_path()}, with {', '.join(endpoints)}")
+
+
+def _other_machines(given: Profile) -> list[str]:
+    """The other addresses of the cluster that lead to it from here; behind a proxy or in containers they may not."""
+    (url,) = given.endpoints
+    try:
+        with Client.from_profile(given, pin=True, patience_s=0.0) as client:
+            nodes = client.members(brief=True)
+    except AtollError as problem:
+        note(f"warning: the profile gets no other machines of the cluster: {problem}")
+        return []
+    ids = {node.id for node in nodes}
+    schemes = ("https:",) if url.startswith("https:") else ("http:", "https:")  # keys never lose their TLS
+    named = dict.fromkeys(normal_url(node.api_url) for node in nodes if node.api_url.startswith(schemes))
+    others = [other for other in named if other != url][:MOST_OTHERS]
+
+    def is_member(other: str) -> bool:
+        return not ids.isdisjoint(members_of(replace(given, endpoints=(other,)), brief=True))
+
+    with ThreadPoolExecutor(MOST_OTHERS) as pool:
+        reached = dict(zip(others, pool.map(is_member, others), strict=True))
+    if missed := [other for other in others if not reached[other]]:
+        note(f"left out, as the cluster does not answer there now: {', '.join(missed)}")
+    return [other for other in others if reached[other]]
+
+
+def _authority_beside(credentials: Path | None, url: str) -> Path | None:
+    """The ca.pem beside the credentials file, if `url` is trusted with it, and only with it."""
+    if credentials is None or not url.startswith("https:"):
+        return None
+    file, plain = credentials.with_name("ca.pem"), Profile("", (url,))
+    fits = file.is_file() and members_of(replace(plain, ca_file=str(file)), brief=True)
+    return file if fits and not members_of(plain, brief=True) else None
+
+
+def _copy(name: str, authority: Path) -> str:
+    return str(profiles.keep_file(f"{name}.ca.pem", authority.read_bytes()))
 
 
 def _authority(name: str, url: str, file: str | None, fingerprint: str | None) -> str | None:
@@ -95,7 +144,10 @@ def _authority(name: str, url: str, file: str | None, fingerprint: str | None) -
     if file is None:
         return None
     trust(file)  # raises an error if the file has no certificate
-    return str(Path(file).absolute())
+    path = Path(file).absolute()
+    # A peer's disk may fail. Any other file is the user's, who may renew it.
+    is_a_peers = path.name == "ca.pem" and path.with_name("peer.json").exists()
+    return _copy(name, path) if is_a_peers else str(path)
 
 
 @profile.command()

@@ -129,16 +129,16 @@ def _is_of_cluster(url: str, profile: Profile, ca_file: str | None) -> bool:
     If both answer, they must have a member in common. If only one does, an address of the other must be among its
     members. This prevents mistakes, not attacks: a server can claim any members, and only TLS proves who it is.
     """
-    there = _members(Profile("", (url,), ca_file=ca_file or profile.ca_file))
+    there = members_of(Profile("", (url,), ca_file=ca_file or profile.ca_file))
     listed = any(normal_url(known) in there.values() for known in profile.endpoints)
     # --endpoint is often given because the profile's peer hangs. If it is listed, its answer is not waited for long.
-    ours = _members(replace(profile, ca_file=profile.ca_file or ca_file), brief=listed)
+    ours = members_of(replace(profile, ca_file=profile.ca_file or ca_file), brief=listed)
     if there and ours:
         return not there.keys().isdisjoint(ours)
     return listed or url in ours.values()
 
 
-def _members(profile: Profile, *, brief: bool = False) -> dict[str, str]:
+def members_of(profile: Profile, *, brief: bool = False) -> dict[str, str]:
     """The id and the normalised API address of each member, as one of the profile's endpoints reports them; {} if that
     fails. Does not retry. The profile's credentials are sent only if the peer refuses to answer without them.
     `brief`: as for `Client.members`."""

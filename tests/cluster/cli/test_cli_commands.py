@@ -167,6 +167,7 @@ def test_a_missing_profile_exits_with_2_and_an_unreachable_peer_with_5(atoll: At
     down = atoll("health", "--endpoint", dead)
     assert (down.code, down.out) == (11, "unavailable\n")
     assert f"no peer answers at {dead}" in down.err and "atoll profile list" in down.err
+    assert "another machine" in down.err and "atoll serve" in down.err
     assert atoll("ls", "--endpoint", "gopher://x").code == 2
 
 

@@ -43,6 +43,7 @@ def test_every_reader_accepts_byte_order_marks_and_windows_line_ends(
     config = file("peer.toml", f'[peer]\ndata = "{tmp_path}/d"\nfound = true\nname = "Zürich"\n')
     assert atoll("--config", str(config), "peer").code == 0 and peers[0].name == "Zürich"
     credentials = file("root.json", json.dumps({"access_key": "AK", "secret_key": "SK"}, indent=1))
+    monkeypatch.setattr("peer.client.sync.Client.members", lambda *_, **__: [])
     at = ("profile", "add", "one", "--endpoint", "http://127.0.0.1:1")
     assert atoll(*at, "--credentials-file", str(credentials)).code == 0 and load_profile().secret_key == "SK"
     secret = file("secret", "S2\n")

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from peer.client import Client, NodeInfo
 from peer.client.profile import load_profile, load_profiles
-from peer.errors import Invalid
+from peer.errors import Invalid, Unavailable
 from tests.support.cli_runner import Atoll
 
 AT = ("--endpoint", "http://127.0.0.1:1")
@@ -15,6 +17,7 @@ AT = ("--endpoint", "http://127.0.0.1:1")
 
 @pytest.fixture
 def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
+    monkeypatch.setattr(Client, "members", Mock(side_effect=Unavailable("no peer answers")))
     return Atoll(tmp_path, monkeypatch)
 
 
@@ -90,3 +93,25 @@ def test_an_invalid_profile_file_is_reported_and_left_unchanged(atoll: Atoll, te
         refused = atoll("profile", *words)
         assert refused.code == 2 and str(path) in refused.err and "mend it by hand" in refused.err, words
     assert path.read_text() == text
+
+
+def test_only_addresses_that_lead_to_the_same_cluster_are_stored(
+    atoll: Atoll, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: none that is dead, of another cluster, or without TLS. With --add-endpoint the list is the user's."""
+    given, good, dead, foreign = (f"https://{host}.invalid:1" for host in "abcd")
+    urls = (given, good, dead, foreign, "http://e.invalid:1", "")
+
+    def members(client: Client, brief: bool) -> list[NodeInfo]:
+        (asked,) = client._core.book.urls()
+        if asked == dead:
+            raise Unavailable("no peer answers")
+        return [NodeInfo(f"{asked == foreign}{url}", "", "alive", url, {}) for url in urls]
+
+    monkeypatch.setattr(Client, "members", members)
+    added = atoll("profile", "add", "one", "--endpoint", given)
+    assert load_profile().endpoints == (given, good) and f"now: {dead}, {foreign}" in added.err
+    atoll("profile", "add", "one", "--endpoint", given, "--add-endpoint", dead)
+    assert load_profile().endpoints == (given, dead)
+    alone = atoll("profile", "add", "one", "--endpoint", dead)
+    assert (alone.code, load_profile().endpoints) == (0, (dead,)) and "no peer answers" in alone.err

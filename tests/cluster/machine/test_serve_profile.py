@@ -1,0 +1,37 @@
+"""A profile outlives the machine and the disk that it was made with."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from peer.client.profile import load_profile
+from tests.support.cli_runner import Atoll
+from tests.support.cluster_world import FEW
+from tests.support.machine_world import MachineWorld
+from tests.support.waiting import wait_until
+
+
+def test_the_profile_of_the_readme_survives_its_machine(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    atoll = Atoll(tmp_path, monkeypatch)
+    with MachineWorld(tmp_path, machines=3, options=(*FEW, "--tls", "auto"), start=False) as world:
+        urls = [one.start().url.replace("http:", "https:") for one in world.machines]
+        wait_until(lambda: all("ready: serving" in one.log for one in world.machines), "all are ready")
+        first, disk = world.machines[0], world.machines[0].disks[0]
+        given = ("--endpoint", urls[0], "--credentials-file", str(disk / "root.json"))
+
+        def knows_all() -> bool:
+            assert atoll("profile", "add", "nas", *given).code == 0
+            return sorted(load_profile("nas").endpoints) == sorted(urls)
+
+        wait_until(knows_all, "the profile has all machines")
+        (own := tmp_path / "ca.pem").write_bytes((disk / "ca.pem").read_bytes())
+        for name, file in (("named", disk / "ca.pem"), ("own", own)):
+            assert atoll("profile", "add", name, *given, "--ca-file", str(file)).code == 0
+        assert load_profile("own").ca_file == str(own)
+        first.kill()
+        disk.rename(first.place / "disk-gone")
+        assert [atoll("ls", "--profile", name).code for name in ("nas", "named")] == [0, 0]
