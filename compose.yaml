@@ -30,6 +30,7 @@ x-peer: &peer
 x-environment: &environment
   ATOLL_JOIN: peer-1,peer-2,peer-3
   ATOLL_HOST: 0.0.0.0
+  ATOLL_TRIAL: "true"  # the volumes lie on one disk
   ATOLL_TLS: auto
   # From your shell or from .env, if they are set there.
   ATOLL_BUCKETS:

@@ -321,7 +321,7 @@ def _refuse_name(epoch: Epoch, member: Member, but: Collection[str]) -> None:
         raise ChangeRefused(
             "InvalidRequest",
             f"the cluster has a peer named {member.name!r} already; choose another --name, or if that peer is lost for good,"
-            f" replace it with --replace {member.name}",
+            f" replace it with --replace {member.name}, or run `atoll node remove {member.name}` first",
         )
 
 

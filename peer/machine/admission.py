@@ -21,18 +21,26 @@ _ID_DIGITS = 4
 
 
 async def admitted(
-    env: Env, founding: Founding, peers: join.Caller, disks: Sequence[Arrival], *, alone: bool, own_zone: bool
+    env: Env, founding: Founding, peers: join.Caller, disks: Sequence[Arrival], *, alone: bool, own_zone: bool,
+    doubt: str = "",
 ) -> Epoch:  # fmt: skip
     """Wait, without a limit, for an epoch that has some of these disks. Raises StartupError if a seed refuses them.
 
     `Arrival.instead` is the name or id of the member that a disk is to replace, if that is still in the ring. `alone`:
-    the machine has no member left. `own_zone`: no other machine is known to have its zone.
+    the machine has no member left. `own_zone`: no other machine is known to have its zone. `doubt`: why its
+    directories may be the mount points of absent disks, and what to do; then it waits while the ring has members there.
     """
     guess, pause_s = alone, PAUSE_S
     while True:
         ring, seeds = await founding.cluster()
         if ring is not None and any(ring.member(disk.member.id) for disk in disks):
             return ring
+        former = [one for one in (ring.members if ring else ()) if _was_here(one, disks, own_zone)]
+        if doubt and guess and former:
+            names = ", ".join(sorted(one.name for one in former))
+            founding.wait_for({seeds[0]: f"its cluster has {names} on this machine, but {doubt}"})
+            await env.sleep(PAUSE_MOST_S)
+            continue
         asked = disks[:1] if ring is None else arrivals(disks, ring, guess=guess, own_zone=own_zone)
         problems: dict[Entry, str] = {}
         try:
@@ -86,7 +94,15 @@ def _named_apart(member: Member, taken: Collection[str]) -> Member:
     return replace(member, name=f"{stem}-{member.id[:_ID_DIGITS]}")
 
 
+def _was_here(old: Member, disks: Sequence[Arrival], own_zone: bool) -> bool:
+    return any(_has_place(disk.member, old, own_zone) for disk in disks)
+
+
 def _succeeds(new: Member, old: Member, own_zone: bool) -> bool:
+    return _has_place(new, old, own_zone) and new.weight >= LEAST_SIZE * old.weight
+
+
+def _has_place(new: Member, old: Member, own_zone: bool) -> bool:
     there = (new.host, new.peer_port) == (old.host, old.peer_port)
     named = own_zone and (new.name, new.zone) == (old.name, old.zone)
-    return (there or named) and new.weight >= LEAST_SIZE * old.weight
+    return there or named

@@ -72,6 +72,8 @@ class Plan(NamedTuple):
     warnings: tuple[str, ...]
     machine: MachineConfig
     roster: Roster
+    doubt: str = ""
+    """As `Triage.doubt`."""
 
 
 def plan(
@@ -115,11 +117,13 @@ def plan(
         found = looks[one.path]
         if one.state == "failed":
             return bool(found.member) and not (found.marked or found.damage)
-        return one.path in running and one.state == "member" and (earlier is None or earlier.roster != now)
+        behind = earlier is None or earlier.roster != now or found.approved
+        return one.path in running and one.state == "member" and behind
 
     disks = tuple(map(disk, machine.paths))
     outdated = tuple(filter(is_outdated, disks))
-    return Plan(disks, triage.may_found, naming.common(), outdated, tuple(naming.warnings()), machine, now)
+    warnings = tuple(naming.warnings())
+    return Plan(disks, triage.may_found, naming.common(), outdated, warnings, machine, now, triage.doubt)
 
 
 def _idle(path: Path, idle: Idle, roll: RollCall) -> Disk:

@@ -28,24 +28,26 @@ from peer.runtime import join, masterkeys
 from peer.runtime.cluster_file import known_cluster
 from peer.runtime.realenv import LoopEnv
 from peer.runtime.settings import PeerConfig
-from peer.storage.datadir import KEY_FILE, ROOT_FILE, read_cluster_key
+from peer.storage.datadir import KEY_FILE, ROOT_FILE, USE_FILE, read_cluster_key
 from ring.changes import Arrival
 from ring.epoch import Epoch
 
 log = logging.getLogger("atoll.machine")
 
 PORTS_ASKED = 16
+WATCH_S = 1.0
 
 
 async def enter(
     machine: MachineConfig, new: Sequence[PeerConfig], held: Sequence[PeerConfig], may_found: bool,
-    say: Callable[[str], None],
+    say: Callable[[str], None], doubt: str = "",
 ) -> None:  # fmt: skip
     """Found a cluster with the disks `new`, or have them admitted to one. Waits without a limit, and tells `say` for
     what. `held` are the machine's members, whose peers run. It may be repeated after a crash at any point.
 
     On return at least one of `new` holds a member, which `run_peer` starts. Others may be left for another call: those
-    that were added after a founding was agreed, and all but one if the cluster runs version 0.8.0 or older.
+    that were added after a founding was agreed, and all but one if the cluster runs version 0.8.0 or older. It
+    returns with none if a disk is mounted at one of the paths meanwhile, or the operator answers the `doubt` (`admitted`).
     """
     for config in new:
         masterkeys.check(config)
@@ -57,6 +59,7 @@ async def enter(
         for disk in disks:
             disk.refuse_other(key)
         await asyncio.gather(*(disk.keep_id() for disk in disks))
+        before = _identities(new)
         masters = masterkeys.masters_of(new[0]).fingerprints
         accepted = next((disk.accepted for disk in disks if disk.accepted), None)
         epoch = next((disk.epoch for disk in disks if disk.epoch), None)
@@ -68,10 +71,27 @@ async def enter(
                 first_epoch=lambda members: join.founding_epoch(new[0], *named_apart(members), grows=True),
                 ports_at=partial(_ports_at, machine),
             )  # fmt: skip
-            epoch = await _search(env, machine, me, key, disks, held, say)
+            search = asyncio.ensure_future(_search(env, machine, me, key, disks, held, say, doubt))
+            while not search.done() and _identities(new) == before:
+                await asyncio.wait([search], timeout=WATCH_S)
+            if _identities(new) != before:  # the paths lead elsewhere now, perhaps to a member's files
+                search.cancel()
+                await asyncio.wait([search])
+                return
+            epoch = search.result()
         elif epoch is None:
             epoch = _alone(disks, may_found)
         await _install(disks, key, epoch, encrypts=bool(masters))
+
+
+def _identities(new: Sequence[PeerConfig]) -> list[tuple[int, int, bool]]:
+    """Changes when another directory appears at a path, or the operator approves of one."""
+    try:
+        return [
+            (at.st_dev, at.st_ino, exists(one.data / USE_FILE)) for one in new for at in [one.data.stat()]
+        ]
+    except OSError:
+        return []
 
 
 def cluster_key(
@@ -134,7 +154,7 @@ async def _accept(disks: Sequence[Newcomer], epoch: Epoch) -> None:
 
 async def _search(
     env: LoopEnv, machine: MachineConfig, me: Candidate, key: bytes, disks: Sequence[Newcomer],
-    held: Sequence[PeerConfig], say: Callable[[str], None],
+    held: Sequence[PeerConfig], say: Callable[[str], None], doubt: str,
 ) -> Epoch:  # fmt: skip
     """An epoch that has some of the disks as members."""
     hello = Hello(known_cluster(held[0].data).cluster_id if held else "", "", 0, WIRE_LEVEL, 0)
@@ -165,7 +185,7 @@ async def _search(
         if not held:
             await listener.start(disks[0].config.host, first_port(machine))
         return await admitted(
-            env, founding, peers, arrivals, alone=not held, own_zone="zone" not in machine.given
+            env, founding, peers, arrivals, alone=not held, own_zone="zone" not in machine.given, doubt=doubt
         )
     finally:
         listener_log.setLevel(level)

@@ -36,7 +36,7 @@ from peer.machine.disks import Disk, Plan, Seen
 from peer.machine.settings import MachineConfig
 from peer.machine.survey import Survey
 from peer.runtime import masterkeys, preflight, tls_options
-from peer.runtime.notify import Supervisor
+from peer.runtime.notify import SERVING, Supervisor
 from peer.runtime.run import run_peer
 from peer.runtime.settings import PeerConfig
 from peer.storage.durable import EXIT_IO_ERROR
@@ -111,6 +111,7 @@ class Machine:
         self._peers: dict[Path, Task] = {}
         self._began: dict[Path, Start] = {}
         self._entry, self._applying = Task(), Task()
+        self._serving: set[Child] = set()
         self._entering: list[Path] = []
         self._applied = apply is None
         self._notice = Notice(("starting", *self._unapplied()), ())
@@ -240,7 +241,9 @@ class Machine:
 
         options = [disk.peer for disk in new if disk.peer is not None]
         held = _peers_of(self._plan, "member")
-        uvloop.run(entering.enter(self._plan.machine, options, held, self._plan.may_found, say))
+        uvloop.run(
+            entering.enter(self._plan.machine, options, held, self._plan.may_found, say, self._plan.doubt)
+        )
 
     # --- what the children do
 
@@ -264,6 +267,9 @@ class Machine:
                 log.error("%s; the new disks try again in %g s", failure, self._entry.pause_s)
         for task in (*self._peers.values(), self._entry):
             self._due |= task.wakes(at_once=False)
+        serving = {child for child in self._children if child.said.get("STATUS", "").startswith(SERVING)}
+        self._due |= not serving <= self._serving  # a peer may have come back under a new id
+        self._serving = serving
         self._due |= self._survey.has_changed()
         self._follow_apply()
         self._publish()

@@ -37,6 +37,8 @@ class Triage:
         self.idle: dict[Path, Idle] = {}
         self.replaces: dict[Path, Entry] = {}
         self.may_found = False
+        self.doubt = ""
+        """For a machine that remembers no disk: why its directories may be bare mount points, and what to do."""
         self._refused: set[Path] = set()
         self._doubted: list[Path] = []
         self._bad: list[Path] = []
@@ -56,6 +58,9 @@ class Triage:
         self._refuse_shared_disks()
         virgin = self._note is None and not roll.before.disks and not roll.present
         self.may_found = virgin and not self.idle  # DISK-3
+        if virgin and not self._machine.trial and not any(seen.approved for seen in self.served.values()):
+            doubts = ((path, self._doubt(path, seen, 0)) for path, seen in self.served.items())
+            self.doubt = next((_unsure(path, doubt) for path, doubt in doubts if doubt), "")
         if not (self.may_found or self._machine.join or any(seen.member for seen in self.served.values())):
             self._hold_back()
         if virgin:
@@ -149,7 +154,9 @@ class Triage:
     def _judge_empty(self, path: Path, seen: Seen) -> None:
         roll, rows = self._roll, self._machine.rows
         dead = roll.missing_at(path)
-        meant = seen.approved or seen.claim is not None
+        # A claim that ignores the dead disk was left in the bare mount point, while all disks were away.
+        claim = seen.claim if seen.claim and (dead is None or seen.claim.replaces) else None
+        meant = seen.approved or claim is not None
         if not meant and (mount := roll.unmounted(path, seen.place)):  # DISK-2
             where = "there" if mount == str(path) else f"at {mount}"
             self._set_aside(path, "not_mounted", f"no disk is mounted {where}", _mounting(mount))
@@ -166,10 +173,10 @@ class Triage:
             self._set_aside(
                 path, "not_mounted", f"no disk is mounted at {mount}, for its rows", _mounting(mount)
             )
-        elif seen.claim is not None:
-            if seen.claim.replaces in roll.absent:
-                self.replaces[path] = roll.absent[seen.claim.replaces]
-        elif dead is not None and not meant and (doubt := self._doubt(path, seen, dead)):
+        elif claim is not None:
+            if claim.replaces in roll.absent:
+                self.replaces[path] = roll.absent[claim.replaces]
+        elif dead is not None and not meant and (doubt := self._doubt(path, seen, dead.total_bytes)):
             command = _approval(path, create=not seen.exists)
             remedy = (
                 f"mount the disk of {dead.name}; if that is lost, replace it by this directory: {command}"
@@ -179,16 +186,16 @@ class Triage:
         elif dead is not None:
             self.replaces[path] = dead
 
-    def _doubt(self, path: Path, seen: Seen, dead: Entry) -> str:
-        """Why an empty directory may not be a disk that was put in for `dead`. In a container it is a mount point in
+    def _doubt(self, path: Path, seen: Seen, dead_bytes: int) -> str:
+        """Why an empty directory may not be a disk that was put in for a dead one. In a container it is a mount point in
         any case."""
         for other, sibling in self._roll.seen.items():
             if other != path and sibling.place and sibling.place.pool == seen.at.pool:
                 return f"shares its file system with {other}"
         if not seen.alone:
             return "its file system holds other files"
-        if seen.at.total_bytes < LEAST_SIZE * dead.total_bytes:
-            return f"has only {seen.at.total_bytes * 100 // dead.total_bytes} % of that disk's size"
+        if seen.at.total_bytes < LEAST_SIZE * dead_bytes:
+            return f"has only {seen.at.total_bytes * 100 // dead_bytes} % of that disk's size"
         return ""
 
     def _refuse_shared_disks(self) -> None:
@@ -238,6 +245,11 @@ class Triage:
 def about(path: Path, problem: str) -> str:
     """The problem, with the path as its subject."""
     return f"{path}{problem.removeprefix('it')}" if problem.startswith("it ") else f"{path}: {problem}"
+
+
+def _unsure(path: Path, doubt: str) -> str:
+    remedy = f"mount the disks; if they are lost, replace them by these directories: {_approval(path)}"
+    return f"{path} is empty, and {doubt}; {remedy}"
 
 
 def _of_two_clusters(one: Seen, other: Seen) -> bool:

@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 EVERY_S = 0.5
 PINGS = 4
-STARTING, RETURNING = "starting", "coming back under a new id"
+STARTING, SERVING, RETURNING = "starting", "serving at", "coming back under a new id"
 
 
 class Supervisor:

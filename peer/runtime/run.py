@@ -35,7 +35,7 @@ from peer.runtime import (
     tls_options,
 )
 from peer.runtime.join import LeftOut
-from peer.runtime.notify import Supervisor
+from peer.runtime.notify import SERVING, Supervisor
 from peer.runtime.peer import Peer
 from peer.runtime.rejoin import Forgot
 from peer.runtime.selftest import try_packages
@@ -203,7 +203,7 @@ async def _run_once(
         peer = Peer(config, directory, asyncio.get_running_loop(), shared)
         if await _unless(stop, peer.start()):
             supervisor.set_peer(
-                peer.waits_for, f"serving at {address_text(config.advertised_host, config.api_port)}"
+                peer.waits_for, f"{SERVING} {address_text(config.advertised_host, config.api_port)}"
             )
             await _any_set(stop, peer.ended)
         if peer.fatal is not None:

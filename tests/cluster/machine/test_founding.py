@@ -101,6 +101,37 @@ def test_machines_say_what_differs_and_then_found_in_one_epoch(tmp_path: Path) -
                 }
 
 
+def test_bare_mount_points_wait_for_their_disks_or_the_operator(tmp_path: Path) -> None:
+    """Goal (DISK-2): a machine with all its disks away replaces nothing, and goes on when they appear. At the operator's
+    word it does replace them."""
+    with MachineWorld(tmp_path, machines=3) as world:
+        one, two, _ = world.machines
+        (disk,), members = one.disks, ids_in(one)
+        one.options.remove("--trial")
+        command = f"touch {disk}/use-this-disk"
+
+        def start_without_disk() -> None:
+            one.kill()
+            empty(one)
+            (one.place / "log").unlink()
+            says(one.start(), command)
+            assert not (disk / "peer.json").exists()
+
+        start_without_disk()
+        one.signal(signal.SIGSTOP)  # so that the supervisor sees both renames at once, as it would a mount
+        disk.rename(tmp_path / "bare")
+        disk.with_name(f"{disk.name}-lost").rename(disk)
+        one.signal(signal.SIGCONT)
+        world.wait_healthy()
+        assert ids_in(one) == members and cluster_of(two)["epoch"]["number"] == 1
+
+        start_without_disk()
+        (disk / "use-this-disk").touch()
+        wait_until((disk / "peer.json").exists, "it has entered", CHANGE_S)
+        settle(world, 3)
+        assert ids_in(one).isdisjoint(members)
+
+
 @pytest.mark.full
 def test_the_lowest_machine_that_has_lost_all_disks_waits_and_takes_its_places_again(tmp_path: Path) -> None:
     """Goal: while the others are down it founds nothing. It then finds them although their first disks are dead."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import json
 import resource
+import shutil
 import signal
 import socket
 import time
@@ -73,6 +74,33 @@ def test_a_killed_supervisor_leaves_no_peer_and_loses_nothing(world: MachineWorl
     machine.start()
     world.wait_healthy()
     assert (machine.call("GET", OBJECT).body, machine.json_of("/v1/cluster")["epoch"]) == (b"kept", epoch)
+
+
+def test_a_peer_that_comes_back_under_a_new_id_keeps_its_path(world: MachineWorld) -> None:
+    machine = world.machines[0]
+    disk = machine.disks[2]
+
+    def member_there() -> str:
+        return next(
+            (
+                one["id"]
+                for one in machine.json_of("/v1/cluster/nodes")["nodes"]
+                if str(disk) in json.dumps(one)
+            ),
+            "",
+        )
+
+    wait_until(member_there, "status knows the path")
+    former = member_there()
+    machine.signal_peer(2, signal.SIGSTOP)
+    shutil.rmtree(disk / "rows")
+    machine.signal_peer(2, signal.SIGKILL)
+    wait_until(lambda: json.loads((disk / "peer.json").read_text())["id"] != former, "it has come back")
+    world.wait_healthy()
+    wait_until(
+        lambda: member_there() == json.loads((disk / "peer.json").read_text())["id"],
+        "the path is the new id's",
+    )
 
 
 def test_sighup_with_a_mistake_in_the_file_changes_nothing(world: MachineWorld) -> None:
