@@ -58,7 +58,7 @@ def admitted(base: Epoch, arrivals: Sequence[Arrival], copy_bytes: int = 0) -> E
                 "InvalidRequest", f"member {member.id} is already in the ring under another address"
             )
     if all(base.member(one.member.id) for one in arrivals):
-        return removed(base, *(one.instead for one in arrivals))
+        return removed(base, "", *(one.instead for one in arrivals))
     _final(base)
     members = _arrived(base, arrivals)
     return _next(base, members, _risen(base, members, copy_bytes))
@@ -74,6 +74,11 @@ def replaced(base: Epoch, old_id: str, member: Member) -> Epoch:
     return admitted(base, [Arrival(member, old_id)])
 
 
+def returned(base: Epoch, old_id: str, member: Member) -> Epoch:
+    """`admitted` for one peer that lost its database, and comes back under a new id."""
+    return admitted(base, [Arrival(member, old_id, same=True)])
+
+
 def drained(base: Epoch, member_id: str, *more: str, leave: bool = False) -> Epoch:
     """Take all partitions from members, which serve them until they have moved. Their state becomes DRAINING, or with
     `leave` LEAVING, which marks them for a later `removed`. Refused if one is no member, or if fewer active members
@@ -86,10 +91,10 @@ def undrained(base: Epoch, member_id: str, *more: str) -> Epoch:
     return _in_state(base, (member_id, *more), ACTIVE)
 
 
-def removed(base: Epoch, *ids: str) -> Epoch:
+def removed(base: Epoch, member_id: str, *more: str) -> Epoch:
     """Remove those of these members that are in the ring. The caller checks that they are dead or hold no partition any
     more. Refused if one is active and fewer active members than replicas would be left."""
-    gone = [one for one in base.members if one.id in ids]
+    gone = [one for one in base.members if one.id in (member_id, *more)]
     if not gone:
         return base
     _final(base)
@@ -103,7 +108,7 @@ def retired(base: Epoch, living: Sequence[str], dead: Sequence[str]) -> Epoch:
     left already are skipped."""
     wanted = _in_state(base, list(filter(base.member, (*living, *dead))), LEAVING)
     if wanted is base:
-        return removed(base, *dead)
+        return removed(base, "", *dead)
     return replace(wanted, members=tuple(one for one in wanted.members if one.id not in dead))
 
 
@@ -122,7 +127,7 @@ def redone(
         return base
     _final(base)
     anew = repeated(base, joint, gone, arrivals, copy_bytes)
-    return removed(base, *gone) if anew is None else _next(base, *anew)
+    return removed(base, "", *gone) if anew is None else _next(base, *anew)
 
 
 def repeated(
@@ -137,6 +142,19 @@ def repeated(
     without = [one for one in base.members if one.id not in gone]
     crowded = zones_of(members) < min(replicas, zones_of(joint.members), zones_of(without))
     return None if crowded and not arrivals and _active(without) >= base.replicas else (members, replicas)
+
+
+def redone_with(base: Epoch, joint: Epoch, old_id: str, member: Member, *, same: bool) -> Epoch:
+    """`redone` with `member` in the place of `old_id`. Return `base` if `old_id` is not a member of `joint`, or if
+    `member` is in `base` already."""
+    if joint.member(old_id) is None or base.member(member.id) is not None:
+        return base
+    return redone(base, joint, arrivals=[Arrival(member, old_id, same)])
+
+
+def redone_without(base: Epoch, joint: Epoch, member_id: str) -> Epoch:
+    """`redone` without one member."""
+    return redone(base, joint, [member_id])
 
 
 def revised(base: Epoch, member_id: str, *, capacity: int | None = None, zone: str | None = None) -> Epoch:

@@ -8,22 +8,24 @@ from functools import partial
 from ring.changes import Arrival, aborted, admitted, redone, removed
 from ring.epoch import Epoch
 from ring.eviction import waits_for
+from ring.members import Member
 
 Change = Callable[[Epoch], Epoch]
 Decide = Callable[[Change], Awaitable[Epoch]]
 """Has a change decided, as `Replica.change_ring` does."""
 
 
-def without_dead(base: Epoch, *dead: str, copy_bytes: int = 0) -> Epoch:
+def without_dead(base: Epoch, member_id: str, *more: str, copy_bytes: int = 0) -> Epoch:
     """The final ring that `remove_dead` leads to from `base`, if no other change intervenes. Nothing is decided.
     Returns `base`, even a joint one, if it lacks the members. Otherwise raises ChangeRefused if too few members would be
     left, or if `base` is joint and that change can complete without them."""
+    dead = (member_id, *more)
     if not waits_for(base, *dead):
         return removed(base, *dead)
     return redone(aborted(base), base, dead, copy_bytes=copy_bytes)
 
 
-async def remove_dead(decide: Decide, base: Epoch, *dead: str, copy_bytes: int = 0) -> Epoch:
+async def remove_dead(decide: Decide, base: Epoch, member_id: str, *more: str, copy_bytes: int = 0) -> Epoch:
     """Have members removed that will not come back, in one change. Return the epoch that is then in force, which may
     still include them. `base` is the ring for which the removal was judged.
 
@@ -34,6 +36,7 @@ async def remove_dead(decide: Decide, base: Epoch, *dead: str, copy_bytes: int =
     If `base` is a change that waits for none of them, the removal is tried on whatever ring is in force, and is refused
     while that is joint and has one of them.
     """
+    dead = (member_id, *more)
     if base.kind == "final":
         return await decide(lambda ring: removed(ring, *dead) if ring == base else ring)
     if not waits_for(base, *dead):
@@ -51,6 +54,11 @@ async def admit_all(decide: Decide, base: Epoch, arrivals: Sequence[Arrival], co
     if any(one.instead and waits_for(base, one.instead) for one in arrivals):
         await _redo(decide, base, partial(redone, joint=base, arrivals=arrivals, copy_bytes=copy_bytes))
     return await decide(lambda ring: admitted(ring, arrivals, copy_bytes))
+
+
+async def take_place(decide: Decide, base: Epoch, old_id: str, member: Member, *, same: bool) -> Epoch:
+    """`admit_all` for one member in the place of `old_id`."""
+    return await admit_all(decide, base, [Arrival(member, old_id, same)])
 
 
 async def _redo(decide: Decide, joint: Epoch, anew: Change) -> Epoch:

@@ -298,7 +298,7 @@ def test_no_peer_joins_an_empty_ring_while_a_member_is_silent() -> None:
         assert tags_of(*peers) == [1] * 6
         await until(lambda: not any(fenced(world)))
         world.isolate(peers[5])
-        epoch = await peers[0].replica.change_ring(lambda base: removed(base, peers[5].id))
+        epoch = await peers[0].replica.change_ring(partial(removed, member_id=peers[5].id))
         assert (epoch.kind, epoch.number) == ("joint", 2)
 
     simulate(scenario, peers=6)
