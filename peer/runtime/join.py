@@ -392,7 +392,7 @@ def _refuse_lost_majority(ring: Epoch, arrivals: Sequence[Arrival], gossip: Memb
         if one.instead and not one.same and (lost := lost_majorities(ring, dead, one.instead)):
             raise Unavailable(
                 f"{lost}, from which a replacement would have to copy; bring back the peers that are missing, or see"
-                " docs/troubleshoot.md, A lost majority"
+                " docs/troubleshoot.md, A lost majority."
             )
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import time
 from collections.abc import Callable
 from pathlib import Path
 from statistics import median
@@ -15,6 +17,7 @@ from tools.bench.target import Target, cpu_of_pid, find_target
 from tools.bench.workloads import BY_NAME, Plan, Runner, Workload
 
 ROUNDS = 3
+SETTLE_S, IDLE_S = 360, 60
 PLAN = Plan(clients=128, rounds=1, seconds=1.5, warm_up_s=0.1)
 WORKLOADS = (BY_NAME["s3-put-4k"], BY_NAME["s3-get-4k"], Workload("s3-get-16m", "get", 16 << 20, 4, s3=True))
 
@@ -62,3 +65,33 @@ def test_throughput_of_three_machines_with_one_and_with_four_disks(
         MachineWorld(tmp_path / "four", 3, 4, options=()) as four,
     ):
         uvloop.run(measure(one, four))
+
+
+def proc_sum(pids: list[int], file: str, field: str) -> int:
+    texts = (Path(f"/proc/{pid}/{file}").read_text() for pid in pids)
+    return sum(int(number) for text in texts for number in re.findall(rf"(?m)^{field}: +(\d+)", text))
+
+
+@pytest.mark.full
+def test_start_and_rest_of_three_machines_with_four_disks(
+    tmp_path: Path, record_property: Callable[[str, object], None]
+) -> None:
+    began_s = time.monotonic()
+    with MachineWorld(tmp_path, 3, 4, options=()) as world:
+        record_property("from the start to healthy, s", round(time.monotonic() - began_s, 1))
+        assert world.machines[0].json_of("/v1/cluster")["epoch"]["number"] == 1
+        peers = [machine.peer_pid(disk) for machine in world.machines for disk in range(4)]
+        everybody = [*peers, *(machine.process.pid for machine in world.machines if machine.process)]
+
+        def used() -> tuple[float, int]:
+            return sum(cpu_of_pid(pid) or 0.0 for pid in everybody), proc_sum(peers, "io", "write_bytes")
+
+        time.sleep(SETTLE_S)  # until the work that follows a start has ended
+        before = used()
+        time.sleep(IDLE_S)
+        after = used()
+        record_property("idle: share of a core", f"{(after[0] - before[0]) / IDLE_S:.1%}")
+        record_property("idle: bytes written", after[1] - before[1])
+        record_property(
+            "idle: PSS of a peer, MiB", proc_sum(peers, "smaps_rollup", "Pss") // len(peers) >> 10
+        )

@@ -1,0 +1,32 @@
+"""What `atoll serve` 0.9.0 has stored opens whole.
+
+tests/data/level-4.tar.xz is the directory of one disk, without its ballast. FILE was applied to it, one object was put, and
+the bucket "deleted" was removed by hand.
+"""
+
+from __future__ import annotations
+
+import tarfile
+from pathlib import Path
+
+from peer.client import Client
+from tests import FIXTURES
+from tests.support.cluster_world import PATIENCE_S
+from tests.support.machine_world import MachineWorld
+
+FILE = '[users.app]\n[buckets.kept]\ntenant = "app"\n[buckets.deleted]\n[keys.given]\nuser = "app"\nsecret-env = "GIVEN"\n'
+GIVEN = "secret-of-the-fixture"
+
+
+def test_a_disk_of_format_level_4_keeps_its_given_key_applied_file_and_wanted_copies(tmp_path: Path) -> None:
+    (tmp_path / "apply.toml").write_text(FILE)
+    with MachineWorld(tmp_path, disks=2, environment={"GIVEN": GIVEN}, start=False) as world:
+        machine = world.machines[0]
+        with tarfile.open(FIXTURES / "level-4.tar.xz") as archive:
+            archive.extractall(machine.disks[0], filter="data")
+        machine.start("--apply", str(tmp_path / "apply.toml"))
+        world.wait_healthy()
+        with Client(machine.url, access_key="given", secret_key=GIVEN, patience_s=PATIENCE_S) as client:
+            assert client.get("kept", "a").read() == b"a chunk of the fixture " * 2000
+        assert machine.call("GET", "/v1/buckets/deleted").status == 404
+        assert machine.json_of("/v1/cluster/ring")["replicas"] == 2
