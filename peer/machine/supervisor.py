@@ -329,7 +329,7 @@ class Machine:
             self._board.post(notice)
             self._notice = notice
         self._above.set_peer(lambda: waits, serving)
-        self._above.report()
+        self._above.report(ping=False)
 
     def _waits(self) -> list[str]:
         """Which peers keep this machine from being ready (MACHINE-3)."""

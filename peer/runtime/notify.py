@@ -13,6 +13,7 @@ Without NOTIFY_SOCKET nothing is sent. Errors while sending are only logged.
 from __future__ import annotations
 
 import asyncio
+import itertools
 import logging
 import os
 import socket
@@ -71,18 +72,19 @@ class Supervisor:
         if not (self._address or self._link):
             return
         every_s = EVERY_S if self.watchdog_s is None else min(EVERY_S, self.watchdog_s / PINGS)
-        while True:
-            self.report()
+        turns = max(1, int((self.watchdog_s or 0) / PINGS / every_s))
+        for turn in itertools.count():
+            self.report(ping=turn % turns == 0)
             await asyncio.sleep(every_s)
 
-    def report(self) -> None:
+    def report(self, *, ping: bool = True) -> None:
         """Send the supervisor what has changed (READY, STOPPING, STATUS), and a ping if there is a watchdog. If sending
         fails, the next call sends it again."""
         nobody = [RETURNING if self._ready else STARTING]
         waits = nobody if self._waits_for is None else self._waits_for()
         status = self._stopping or "; ".join(waits) or self._serving
         ready = not (waits or self._stopping)
-        news = {} if self.watchdog_s is None else {"WATCHDOG": "1"}
+        news = {} if self.watchdog_s is None or not ping else {"WATCHDOG": "1"}
         if ready and not self._ready:
             news["READY"] = "1"
         if self._stopping and not self._sent_stopping:
