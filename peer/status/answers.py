@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
 CALLED_AT: Final = "; its last known address is"
 """Precedes the address of a missing peer, at the end of its reason."""
+HANGS_FOR: Final = "has not answered for"
+"""Tells a disk that hangs from a slow one, in the message of `disk_slow`."""
 PAUSED: Final = "Healing is paused: atoll repair resume"
 BY_ITSELF: Final = "It heals by itself."
 MOVING: Final = frozenset(
@@ -105,6 +107,8 @@ def _advice(cluster: ClusterFacts, remedies: list[Remedy], paused: bool) -> list
     lines, codes = list(dict.fromkeys(one["remedy"] for one in remedies)), {one["code"] for one in remedies}
     if paused:
         return [*lines, PAUSED]
+    if _hanging(cluster):
+        return lines
     if cluster["reasons"] and codes.isdisjoint(one["code"] for one in cluster["reasons"]):
         return [BY_ITSELF, *lines]
     return lines
@@ -149,7 +153,20 @@ def _remedy(cluster: ClusterFacts, code: str, peers: list[str]) -> str:
         if min(cluster.get("replicas", owners), owners) < 3:
             return "Do not stop any peer. To tolerate a failure, the cluster needs 3 peers and 3 replicas."
         return "Do not stop any peer until all have caught up."
+    if code in ("disk_slow", "disk_read_only"):
+        return remedy(code, _places(cluster, peers))
     return remedy(code, peers)
+
+
+def _places(cluster: ClusterFacts, peers: list[str]) -> list[str]:
+    """The names of these peers, each with its directory if that is known."""
+    paths = {node["name"]: node["disk"]["path"] for node in cluster["nodes"] if "disk" in node}
+    return [f"{name} ({paths[name]})" if name in paths else name for name in peers]
+
+
+def _hanging(cluster: ClusterFacts) -> list[Reason]:
+    """The warnings about disks that do not answer at all. No copy is made on them."""
+    return [one for one in cluster["warnings"] if one["code"] == "disk_slow" and HANGS_FOR in one["message"]]
 
 
 def _may_be_starting(cluster: ClusterFacts) -> bool:
@@ -222,6 +239,8 @@ def _title(cluster: ClusterFacts, work: Look) -> tuple[str, Look]:
         return "Not all can work", ACT
     if down:
         return f"Working, with {_how_many_down(cluster)} {_down_word(cluster)}", MIND
+    if _hanging(cluster):
+        return "Working, with a disk that hangs", MIND
     if codes and codes <= MOVING:
         return "Working, while copies are being made", MIND
     if codes == {"too_few_peers"}:
@@ -254,7 +273,9 @@ def _subtitle(cluster: ClusterFacts) -> str:
     if down and "machines" in cluster:
         verb = "is" if len(down) == 1 else "are"
         return f"{names(down)} {verb} {_down_word(cluster)}, and too few copies are left to answer."
-    if cluster["reasons"]:
+    if majority and (hanging := _hanging(cluster)):
+        told = hanging[0]["message"]
+    elif cluster["reasons"]:
         told = cluster["reasons"][0]["message"]
     elif cluster["warnings"]:
         told = cluster["warnings"][0]["message"]
@@ -377,6 +398,9 @@ def _whole(cluster: ClusterFacts) -> Answer:
     question, redundancy, down = "When is it whole again?", cluster["redundancy"], _down(cluster)
     if redundancy["whole"] and cluster["reasons"] == _failing(cluster):
         return _answer(question, "Now", "nothing waits for repair", FINE)
+    if not down and (hanging := _hanging(cluster)):
+        which = names(_places(cluster, [one["node"] for one in hanging]))
+        return _answer(question, "Not yet", f"when the disk of {which} answers again", MIND)
     if redundancy["left_s"] is not None:
         return _answer(question, f"In {_span(redundancy['left_s'])}", "copies are being made", MIND)
     if down:

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Sequence
 from peer.base.times import iso_time
 from peer.state.records import Certificate, Reason
 from peer.state.report import Backlog, Fault, Report
+from peer.status.answers import HANGS_FOR
 
 Reported = tuple[str, Report, Iterable[str]]
 """A peer's name, what it reports about itself ({} if it did not answer just now), and its flags in gossip."""
@@ -62,7 +63,7 @@ def warnings_of(reports: Iterable[Reported]) -> list[Reason]:
         if slow := condition.get("slow"):
             which = f"disk of {slow['disk']}" if slow.get("disk") else "disk"
             if silent_s := slow.get("silent_s"):
-                how = f"has not answered for {silent_s:g} s; writes wait"
+                how = f"{HANGS_FOR} {silent_s:g} s; writes wait"
             else:
                 how = f"slow ({slow['operation']} {slow['took_s']:g} s)"
             found.append(_sentence("disk_slow", name, f"{name}: {which} {how}"))

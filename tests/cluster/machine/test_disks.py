@@ -157,6 +157,7 @@ def test_a_failed_disk_starts_on_a_new_mount_and_a_small_one_replaces_it_on_requ
         fail()
         said(machine, "disk_failed", str(disk))
         assert not Path(f"/proc/{pid}").exists()
+        assert "is damaged" not in machine.log and "cluster.key" not in machine.log
         machine.kill()
         machine.start().wait_ready()
         said(machine, "disk_failed", str(disk))

@@ -8,6 +8,7 @@ import pytest
 
 from peer.base.remedies import REMEDIES, names, remedy
 from peer.status.answers import BY_ITSELF, CALLED_AT, PAUSED, answers_of, judged
+from peer.status.reasons import warnings_of
 
 WHOLE = "Every object has its 3 copies."
 
@@ -223,3 +224,21 @@ def test_an_unknown_tolerance_is_not_taken_for_one() -> None:
     told = judged(cluster(tolerates=None))
     assert told["summary"]["tolerance"] == "how many failures it tolerates is not known"
     assert (told["summary"]["answers"][2]["answer"], told["warnings"]) == ("Not known", [])
+
+
+@pytest.mark.parametrize("silent_s", [0, 16])
+def test_no_healing_is_promised_while_a_disk_hangs(silent_s: int) -> None:
+    """Goal: a disk that is only slow does catch up. Either way the advice has its path."""
+    slow: Any = {"condition": {"slow": {"operation": "fsync", "took_s": 16, "silent_s": silent_s}}}
+    lacking = {"whole": False, "lacking": 1, "objects": 9, "left_s": 10.0, "message": "x"}
+    nodes = node(1), node(2), node(3) | {"disk": {"path": "/mnt/disk3", "state": "member"}}
+    warnings = warnings_of([("peer-3", slow, ())])
+    told = answers_of(
+        cluster(*nodes, codes=(("catching_up", "peer-3"),), redundancy=lacking, warnings=warnings)
+    )
+    check = "Check the disk of peer-3 (/mnt/disk3), and what else uses it."
+    assert (told["title"], told["answers"][3]["answer"], told["advice"]) == (
+        ("Working, with a disk that hangs", "Not yet", [check])
+        if silent_s
+        else ("Working, while copies are being made", "In 10 s", [BY_ITSELF, check])
+    )
