@@ -11,6 +11,7 @@ from itertools import chain
 from shlex import quote
 from typing import Final
 
+from peer.base.addresses import is_loopback
 from peer.base.remedies import names
 from peer.state.records import Machine, Node, Reason
 from peer.status.members import Snapshot
@@ -151,9 +152,12 @@ def exposed(snapshot: Snapshot, spread: Spread, tolerates: int) -> list[Reason]:
     if (sharing := _sharing(spread, epoch.table.width)) and not spread.margin().machines:
         message = f"{sharing}; if that machine fails, some data cannot be reached"
         seed = min(epoch.members, key=lambda one: (not snapshot.lives(one.id), one.zone, one.name))
-        command = (
-            f"atoll serve DIR... --join {snapshot.addresses(seed)['peer_address']} --cluster-key-file FILE"
-        )
+        at = snapshot.addresses(seed)
+        command = f"atoll serve DIR... --join {at['peer_address']} --cluster-key-file FILE"
+        if at["api_url"].startswith("https:"):
+            command += " --tls auto"
+        elif not is_loopback(at["host"]):
+            command += " --insecure"  # as the others
         remedy = f"Add {'a third' if len(spread.machines) == 2 else 'another'} machine, and run there: `{command}`."
         if idle := [name for name in snapshot.machines if name not in spread.machines]:
             command = f"atoll node undrain {quote(_typed(snapshot, idle[0]))}"

@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 from peer.errors import NotFound
 from peer.state.records import Cluster
 from peer.status.health_journal import HealthJournal
+from peer.status.members import TLS
 from ring.changes import drained, joint_of, removed
 from tests.support.effort import examples
 from tests.support.status_machines import Machines, ring_of
@@ -124,8 +125,16 @@ def test_after_one_of_three_machines_was_removed_not_all_is_well(served: bool) -
     assert "2 of the 3 copies lie on one machine" in told["summary"]["told"]
     assert told["summary"]["tolerance"] == "tolerates the failure of 1 disk now, but not of a machine"
     assert told["summary"]["todo"]["remedy"] == (
-        "Add a third machine, and run there: `atoll serve DIR... --join 10.0.0.1:7402 --cluster-key-file FILE`."
+        "Add a third machine, and run there: `atoll serve DIR... --join 10.0.0.1:7402 --cluster-key-file FILE"
+        " --insecure`."
     )
+
+
+def test_a_further_machine_is_told_to_use_tls_if_the_others_do() -> None:
+    world: Any = Machines(2, 2)
+    plain = world.get
+    world.get = lambda member: replace(plain(member), flags=frozenset([TLS]))
+    assert world.told()["summary"]["todo"]["remedy"].endswith("--cluster-key-file FILE --tls auto`.")
 
 
 def test_a_drained_machine_is_to_be_taken_back() -> None:

@@ -280,11 +280,12 @@ function keys(on) {
 /** How to add a peer. In a cluster of `atoll dev` a button does it. */
 function more() {
   const near = derived(() => everybody()[0]?.peer_address ?? "HOST:PEERPORT");
+  const secured = derived(() => (everybody()[0]?.api_url.startsWith("http:") ? "--insecure" : "--tls auto"));
   const way = () =>
     dev.value ? [h("p", {}, "It is started on this machine, and stopped with the others."), addButton()] : [
       h("p", {}, "For a disk, add its path to the line of atoll serve on its machine, and start that again."),
       h("p", {}, "For a machine, copy cluster.key from any disk to it, and run there:"),
-      copyable("", `atoll serve DIR... --join ${near.value} --cluster-key-file cluster.key`),
+      copyable("", `atoll serve DIR... --join ${near.value} --cluster-key-file cluster.key ${secured.value}`),
     ];
   return h(
     "details",
