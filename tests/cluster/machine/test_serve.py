@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import http.client
 import json
+import os
 import resource
 import shutil
 import signal
 import socket
+import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import closing, suppress
@@ -190,6 +193,32 @@ def test_systemd_hears_ready_only_when_every_peer_votes_and_the_buckets_exist(tm
             assert (systemd.values("READY"), systemd.values("STOPPING")) == (["1"], ["1"])
             assert f"serving 2 of 2 disks at 127.0.0.1:{machine.port + 1}" in systemd.values("STATUS")
             assert machine.log.count(": stopping: requests in flight") == 2
+
+
+@pytest.mark.parametrize("ending", ["Ctrl-C", "closed"])
+def test_in_a_terminal_it_stops_at_ctrl_c_and_when_that_is_closed(tmp_path: Path, ending: str) -> None:
+    """Goal: both reach the peers too, and the second is a SIGHUP, which otherwise stops nothing."""
+    with MachineWorld(tmp_path, start=False) as world:
+        machine = world.machines[0]
+        keyboard, terminal = os.openpty()
+        command = [
+            "setsid",
+            "--ctty",
+            sys.executable,
+            "-m",
+            "tools.cli",
+            "serve",
+            machine.disks[0],
+            *machine.options,
+        ]
+        with open(keyboard, "wb", buffering=0) as keys, open(terminal, "rb") as own:
+            machine.process = subprocess.Popen(
+                command, stdin=own, stdout=own, stderr=own, env=machine.environment
+            )
+            (machine.place / "log").touch()
+            machine.wait_ready()
+            keys.write(b"\x03") if ending == "Ctrl-C" else keys.close()
+            assert machine.exit_code() == 0 and not (machine.disks[0] / "peer.pid").exists()
 
 
 @pytest.mark.parametrize("above", [0, 1, 2, 3])
