@@ -46,20 +46,20 @@ async def enter(
     what. `held` are the machine's members, whose peers run. It may be repeated after a crash at any point.
 
     On return at least one of `new` holds a member, which `run_peer` starts. Others may be left for another call: those
-    that were added after a founding was agreed, and all but one if the cluster runs version 0.8.0 or older. It
-    returns with none if a disk is mounted at one of the paths meanwhile, or the operator answers the `doubt` (`admitted`).
+    that were added after a founding was agreed, and all but one if the cluster runs version 0.8.0 or older. The
+    process ends at once if a disk is mounted at a path meanwhile, or the operator answers the `doubt` (`admitted`).
     """
     for config in new:
         masterkeys.check(config)
     key = cluster_key(machine, new, held) or os.urandom(32)
     env = LoopEnv(asyncio.get_running_loop())
+    before = _identities(new)
     async with contextlib.AsyncExitStack() as stack:
         disks = [stack.enter_context(contextlib.closing(Newcomer(env, config))) for config in new]
         stack.push_async_callback(env.close)
         for disk in disks:
             disk.refuse_other(key)
         await asyncio.gather(*(disk.keep_id() for disk in disks))
-        before = _identities(new)
         masters = masterkeys.masters_of(new[0]).fingerprints
         accepted = next((disk.accepted for disk in disks if disk.accepted), None)
         epoch = next((disk.epoch for disk in disks if disk.epoch), None)
@@ -74,10 +74,8 @@ async def enter(
             search = asyncio.ensure_future(_search(env, machine, me, key, disks, held, say, doubt))
             while not search.done() and _identities(new) == before:
                 await asyncio.wait([search], timeout=WATCH_S)
-            if _identities(new) != before:  # the paths lead elsewhere now, perhaps to a member's files
-                search.cancel()
-                await asyncio.wait([search])
-                return
+            if _identities(new) != before:
+                os._exit(0)  # closing removes files by their paths, which may lead to a member's disk now
             epoch = search.result()
         elif epoch is None:
             epoch = _alone(disks, may_found)
