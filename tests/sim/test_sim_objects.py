@@ -21,7 +21,7 @@ from tools.sim.object_day import long_options
 from tools.sim.object_end import Ending
 from tools.sim.object_world import ObjectOptions, ObjectWorld, run_object_seed
 
-SEEDS = few(5, 12)
+SEEDS = few(6, 12)
 FOUND_BUGS = {
     22: "a chunk let go, named and let go again had no second time of grace",
     51: "a timer that ran in the turn in which the last copies were stored looked for fewer than none",
