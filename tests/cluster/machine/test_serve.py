@@ -195,6 +195,22 @@ def test_systemd_hears_ready_only_when_every_peer_votes_and_the_buckets_exist(tm
             assert machine.log.count(": stopping: requests in flight") == 2
 
 
+def test_a_machine_is_not_ready_while_its_file_cannot_be_applied(tmp_path: Path) -> None:
+    """Goal (MACHINE-3): it answers meanwhile, and is ready once the file is mended."""
+    file = tmp_path / "apply.toml"
+    file.write_text('[users.app]\n[buckets.kept]\ntenant = "app"\n')
+    with MachineWorld(tmp_path) as world:
+        machine = world.machines[0]
+        assert machine.call("PUT", "/v1/buckets/kept").status == 201  # of another tenant than the file's
+        assert machine.stop() == 0
+        machine.start("--apply", str(file))
+        wait_until(lambda: "it is tried again" in machine.log, "the file is refused")
+        assert machine.call("GET", "/ready").status == 503
+        file.write_text("[buckets.other]\n")
+        machine.signal(signal.SIGHUP)
+        assert machine.wait_ready().call("GET", "/v1/buckets/other").status == 200
+
+
 @pytest.mark.parametrize("ending", ["Ctrl-C", "closed"])
 def test_in_a_terminal_it_stops_at_ctrl_c_and_when_that_is_closed(tmp_path: Path, ending: str) -> None:
     """Goal: both reach the peers too, and the second is a SIGHUP, which otherwise stops nothing."""
