@@ -11,6 +11,21 @@ class WorkerReport(WorkerFigures):
     name: str
 
 
+class CodingReport(TypedDict):
+    """The misplaced bytes of one peer. Those without a reference are garbage, and are left out."""
+
+    looked: bool
+    """Whether it has looked everywhere since its start and the last change of code or seats. If not, there may be more."""
+    copy_bytes: int
+    """Copies that are to become fragments. Each owner counts its own, so a chunk counts once for each replica."""
+    fragment_bytes: int
+    """Fragments of another seat or code. Each holder counts its own."""
+    misplaced: int
+    """The number of these fragments."""
+    holds: int
+    """Bytes of all its fragments."""
+
+
 class HealingReport(TypedDict, total=False):
     behind: bool
     """Whether the peer may lack writes that it missed."""
@@ -37,6 +52,8 @@ class HealingReport(TypedDict, total=False):
     """The partitions with a digest, or a part of one."""
     outlook: dict[str, str]
     """By dead member, whether and when it will be removed from the ring."""
+    coding: CodingReport
+    """Absent while there is no code and the peer has no fragment."""
     workers: list[WorkerReport]
 
 
