@@ -15,6 +15,7 @@ The key in the table "hints" is the target's id (8 bytes), the kind (u8) and the
 
 REGISTER    a row's key; the value is the ballot that was missed
 CHUNK       a reference's key; the value is the number of bytes kept here for the target (u32) and the back pointer
+FRAGMENT    the key of a reference to a fragment, for the holder of its seat; the value as for CHUNK, never with bytes
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from peer.replication import messages
 from peer.replication.env import Env, Reply, RowStore, Write, answer_later, durable
 from peer.replication.messages import FAILED, OK
 
-REGISTER, CHUNK = 1, 2
+REGISTER, CHUNK, FRAGMENT = 1, 2, 3
 TARGET_BYTES = 8
 KEYS_MOST = 100_000
 BYTES_PART = 10
@@ -115,6 +116,10 @@ class Hints:
         for the same reference is not overwritten."""
         self._note(bytes.fromhex(member) + bytes((CHUNK,)) + reference, chunk_value(0, back))
 
+    def missed_fragment(self, member: str, reference: bytes, back: bytes) -> None:
+        """As `missed_chunk`, for the holder of a seat. `reference` is the key of the reference to its own fragment."""
+        self._note(bytes.fromhex(member) + bytes((FRAGMENT,)) + reference, chunk_value(0, back))
+
     def room_for(self, member: str, size: int) -> bool:
         """Whether a chunk of `size` bytes may be kept for this target, within KEYS_MOST and BYTES_PART. Only the
         durable hints in `kept` count."""
@@ -160,7 +165,7 @@ class Hints:
         for key in list(self._new)[:A_COMMIT]:
             value = self._new.pop(key)
             target, there = key[:TARGET_BYTES], self._size_of(key) is not None
-            if there and key[TARGET_BYTES] == CHUNK:
+            if there and key[TARGET_BYTES] != REGISTER:
                 continue  # the old hint may say that bytes are kept here
             if not there:
                 wanted[target] = wanted.get(target, 0) + 1
@@ -353,8 +358,7 @@ class Hints:
         return self._commit([*writes, *instead], committed)
 
     def _has_value(self, key: bytes, value: bytes) -> bool:
-        """Whether the durable hint still has this value, and no other one from `missed` or `missed_chunk` waits to be
-        written."""
+        """Whether the durable hint still has this value, and no other one waits to be written."""
         queued = self._new.get(key) or self._writing.get(key)
         return queued in (None, value) and self._rows.get("hints", key) == value
 
