@@ -1,6 +1,7 @@
 """What all rooms share. It imports no room.
 
 buffers              page-aligned buffers for chunks, lent as leases by pools with a bound
+erasure, isal        the Reed-Solomon code of fragments; the library that computes it fast
 failures, logs       unexpected errors; the format of the log
 requestid            the client's request that a task works for
 system               the names of `os` and `socket` that differ between builds of Python
