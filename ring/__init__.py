@@ -10,7 +10,9 @@ Start at `placement`, whose docstring states the rules. It rests on `shares` (wh
 - `shares`     the fair share of every member under the zone rules (water-filling, exact fractions)
 - `draft`      a table being changed: which single replica may still move, and the search that balances it
 - `placement`  `place(previous, members, replicas, partition_power) -> Table`
-- `epoch`      the record a ring change decides: members, table, voters; its versioned encoding
+- `code`       an erasure code, k+m, and its limits
+- `seats`      the second table: which member holds which fragment of a partition's chunks
+- `epoch`      the record a ring change decides: members, table, seats, voters; its versioned encoding
 - `room`       whether members have the room for their shares
 - `changes`    each change that an operator or a joining peer can ask for, as a function from one epoch to the next
 - `eviction`   which dead members are removed automatically, and when

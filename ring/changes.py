@@ -9,6 +9,11 @@ A joint epoch carries both the old and the new members and table, so that `abort
 change.
 
 A change may concern any number of members, such as all disks of a machine. The table is placed once, for all of them.
+
+SEAT-3  Seats change only in final epochs: a joint epoch keeps the old ones, and `completed` computes the new ones. So an
+    abort never removes a member that has taken fragments.
+SEAT-4  A drain is refused if fewer than k + m active members would be left. A dead member is removed even so, because
+    its heads need a new owner; `eviction` says when that is not done automatically.
 """
 
 from __future__ import annotations
@@ -18,10 +23,12 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
+from ring.code import CODES_LEVEL, LEAST_BYTES, Code, tolerated
 from ring.epoch import Epoch
 from ring.members import ACTIVE, DRAINING, LEAVING, Member
 from ring.placement import place
 from ring.room import overfull
+from ring.seats import Seats, first_seats, recoded, reseated
 from ring.table import MAX_REPLICAS, Table
 
 
@@ -82,7 +89,8 @@ def returned(base: Epoch, old_id: str, member: Member) -> Epoch:
 def drained(base: Epoch, member_id: str, *more: str, leave: bool = False) -> Epoch:
     """Take all partitions from members, which serve them until they have moved. Their state becomes DRAINING, or with
     `leave` LEAVING, which marks them for a later `removed`. Refused if one is no member, or if fewer active members
-    than replicas would be left."""
+    than replicas, or than a code has fragments, would be left."""
+    _refuse_vacancy(base, (member_id, *more))
     return _in_state(base, (member_id, *more), LEAVING if leave else DRAINING)
 
 
@@ -106,6 +114,7 @@ def removed(base: Epoch, member_id: str, *more: str) -> Epoch:
 def retired(base: Epoch, living: Sequence[str], dead: Sequence[str]) -> Epoch:
     """`drained` with `leave` for the living members, and `removed` for the dead ones, in one change. Those that have
     left already are skipped."""
+    _refuse_vacancy(base, living, dead)
     wanted = _in_state(base, list(filter(base.member, (*living, *dead))), LEAVING)
     if wanted is base:
         return removed(base, "", *dead)
@@ -140,6 +149,8 @@ def repeated(
     if _active(members) < min(replicas, _active(joint.members)):
         return None
     without = [one for one in base.members if one.id not in gone]
+    if base.seats is not None and _active(members) < min(base.seats.code.width, _active(without)):
+        return None  # SEAT-4
     crowded = zones_of(members) < min(replicas, zones_of(joint.members), zones_of(without))
     return None if crowded and not arrivals and _active(without) >= base.replicas else (members, replicas)
 
@@ -175,7 +186,7 @@ def revised(base: Epoch, member_id: str, *, capacity: int | None = None, zone: s
 
 def with_replicas(base: Epoch, replicas: int) -> Epoch:
     """Set the number of replicas for all partitions. From then on it no longer rises by itself. Refused if it is not
-    from 1 to MAX_REPLICAS, or if it is raised above the number of active members."""
+    from 1 to MAX_REPLICAS, or if it is raised above the number of active members, or if it does not suit the code."""
     if type(replicas) is not int or not 1 <= replicas <= MAX_REPLICAS:
         raise ChangeRefused(
             "InvalidArgument", f"replicas are from 1 to {MAX_REPLICAS}, not {str(replicas)[:20]}"
@@ -185,6 +196,12 @@ def with_replicas(base: Epoch, replicas: int) -> Epoch:
     _final(base)
     if replicas == base.replicas:
         return replace(base, number=base.number + 1, wanted_replicas=0)
+    if base.code is not None and not 1 <= tolerated(replicas) <= base.code.m:
+        raise ChangeRefused(
+            "InvalidRequest",
+            f"the code {base.code} needs from 3 to {_most_replicas(base.code)} replicas, not {replicas};"
+            f" change the code first (`atoll ring set-code`)",
+        )
     active = _active(base.members)
     if replicas > max(active, base.replicas):
         raise ChangeRefused(
@@ -192,6 +209,57 @@ def with_replicas(base: Epoch, replicas: int) -> Epoch:
             f"{replicas} replicas need {replicas} peers, and there are {active}; add peers first",
         )
     return replace(_next(base, base.members, replicas), wanted_replicas=0)
+
+
+def with_code(base: Epoch, code: Code | None, *, least_bytes: int = LEAST_BYTES) -> Epoch:
+    """Have chunks above `least_bytes` stored under this code; with None as copies. No owner changes, so this takes one
+    final epoch. Refused if the code does not suit the ring (`refuse_code`). The caller checks that the data fits."""
+    before = base.seats
+    if code == base.code and (before is None or before.least_bytes == least_bytes):
+        return base
+    _final(base)
+    seats = None
+    if code is not None:
+        refuse_code(base, code, least_bytes)
+        if before is None:
+            seats = first_seats(code, least_bytes, base.members, base.partition_power)
+        else:
+            seats = recoded(before, code, least_bytes, base.members)
+    return replace(base, number=base.number + 1, seats=seats)
+
+
+def refuse_code(base: Epoch, code: Code, least_bytes: int = LEAST_BYTES) -> None:
+    """Raise ChangeRefused, with the reason and the remedy, if this ring cannot have the code."""
+    active, losses = _active(base.members), tolerated(base.replicas)
+    if base.format_level < CODES_LEVEL:
+        raise ChangeRefused(
+            "InvalidRequest",
+            f"a code needs format level {CODES_LEVEL}, not {base.format_level}; run `atoll ring upgrade` first",
+        )
+    if base.chunk_bytes <= least_bytes:
+        raise ChangeRefused(
+            "InvalidRequest",
+            f"only chunks above {least_bytes // 1024} KiB are coded, and this cluster was founded with chunks of"
+            f" {base.chunk_bytes // 1024} KiB; found one with larger chunks, and import the data",
+        )
+    if active < code.width:
+        raise ChangeRefused(
+            "TooFewPeers",
+            f"{code} needs {code.width} active peers (disks), and the cluster has {active}; add peers"
+            + (", or choose a narrower code" if active >= 3 else " first"),
+        )
+    if losses < 1:
+        raise ChangeRefused(
+            "InvalidRequest",
+            f"a code needs at least 3 replicas for heads and small chunks, and the cluster has {base.replicas};"
+            f" run `atoll ring set-replicas 3` first",
+        )
+    if code.m < losses:
+        raise ChangeRefused(
+            "InvalidRequest",
+            f"with {base.replicas} replicas a write survives the loss of {losses} peers, and under {code} only of {code.m};"
+            f" choose more parity fragments, or run `atoll ring set-replicas {_most_replicas(code) - 1}` first",
+        )
 
 
 def upgraded(base: Epoch, level: int) -> Epoch:
@@ -204,26 +272,31 @@ def upgraded(base: Epoch, level: int) -> Epoch:
 
 
 def rebalanced(base: Epoch) -> Epoch:
-    """Bring the table one step nearer to balance. Some changes take several steps (RING-5). Return `base` if no owner
-    would change. Unlike the other changes, this does not refuse a joint `base`."""
+    """Bring the table and the seats one step nearer to balance. Some changes take several steps (RING-5). Return `base`
+    if no owner or holder would change. Unlike the other changes, this does not refuse a joint `base`."""
     wanted = _next(base, base.members)
-    return base if same_owners(base.table, wanted.table) else wanted
+    return base if same_owners(base.table, wanted.table) and wanted.seats == base.seats else wanted
 
 
 # --- the two steps
 
 
 def joint_of(base: Epoch, wanted: Epoch) -> Epoch:
-    """The joint epoch between two final epochs: `wanted`, with the table and members of `base` as the previous ones."""
+    """The joint epoch between two final epochs: `wanted`, with the table and members of `base` as the previous ones,
+    and with the seats of `base` (SEAT-3)."""
     return replace(
-        wanted, number=base.number + 1, kind="joint", previous=base.table, previous_members=base.members
-    )
+        wanted, number=base.number + 1, kind="joint", previous=base.table, previous_members=base.members,
+        seats=base.seats,
+    )  # fmt: skip
 
 
 def completed(joint: Epoch) -> Epoch:
-    """The final epoch with the new table. Use it only when each new owner holds all that a majority of the old owners
-    held."""
-    return replace(joint, number=joint.number + 1, kind="final", previous=None, previous_members=())
+    """The final epoch with the new table, and new seats. Use it only when each new owner holds all that a majority of
+    the old owners held."""
+    seats = _seats_for(joint.seats, joint.previous_members, joint.members)
+    return replace(
+        joint, number=joint.number + 1, kind="final", previous=None, previous_members=(), seats=seats
+    )
 
 
 def aborted(joint: Epoch) -> Epoch:
@@ -289,8 +362,14 @@ def _arrived(ring: Epoch, arrivals: Sequence[Arrival]) -> list[Member]:
 
 def _risen(base: Epoch, members: Sequence[Member], copy_bytes: int) -> int:
     """The most replicas, up to the wanted ones, for which these members suffice and have room; at least those of `base`."""
-    more = range(min(base.wanted_replicas, _active(members)), base.replicas, -1)
+    most = MAX_REPLICAS if base.code is None else _most_replicas(base.code)
+    more = range(min(base.wanted_replicas, _active(members), most), base.replicas, -1)
     return next((n for n in more if not overfull(members, n, copy_bytes, base.table)), base.replicas)
+
+
+def _most_replicas(code: Code) -> int:
+    """The most replicas whose promise the code keeps, too: f is at most m."""
+    return 2 * code.m + 2
 
 
 def _in_state(base: Epoch, ids: Collection[str], state: str) -> Epoch:
@@ -353,12 +432,35 @@ def _refuse_too_few(base: Epoch, members: Sequence[Member], going: Sequence[Memb
         )
 
 
+def _refuse_vacancy(base: Epoch, living: Collection[str], dead: Collection[str] = ()) -> None:
+    """Raise ChangeRefused if active members among `living` go, and too few would be left for the code (SEAT-4)."""
+    names = sorted(one.name for one in base.members if one.id in living and one.state == ACTIVE)
+    left = _active(one for one in base.members if one.id not in living and one.id not in dead)
+    if names and base.code is not None and left < base.code.width:
+        _final(base)
+        raise ChangeRefused(
+            "TooFewPeers",
+            f"without {', '.join(names)}, {left} peer{'s' * (left != 1)} would be left for the {base.code.width} fragments"
+            f" of {base.code}; add a peer first, or choose a narrower code or none (`atoll ring set-code`)",
+        )
+
+
+def _seats_for(seats: Seats | None, before: Sequence[Member], members: Sequence[Member]) -> Seats | None:
+    """The next seats. A newcomer with the name of a member that goes inherits its seats: it may be the same disk."""
+    if seats is None:
+        return None
+    old, new = {one.id: one.name for one in before}, {one.id: one.name for one in members}
+    arrived = {name: member_id for member_id, name in new.items() if member_id not in old}
+    heirs = {gone: arrived.pop(name) for gone, name in old.items() if gone not in new and name in arrived}
+    return reseated(seats, members, heirs)
+
+
 def _next(base: Epoch, members: Sequence[Member], replicas: int | None = None) -> Epoch:
-    """The epoch after `base` with these members, and a table placed over the active ones. `replicas` None keeps the
-    present number. Raises ValueError if no member is active."""
+    """The epoch after `base` with these members, and a table and seats placed over the active ones. `replicas` None
+    keeps the present number. Raises ValueError if no member is active."""
     copies = base.replicas if replicas is None else replicas
     active = [member for member in members if member.state == ACTIVE]
     return replace(
         base, number=base.number + 1, members=tuple(members), replicas=copies,
-        table=place(base.table, active, copies, base.partition_power),
+        table=place(base.table, active, copies, base.partition_power), seats=_seats_for(base.seats, base.members, members),
     )  # fmt: skip

@@ -10,13 +10,16 @@ Encoding: a msgpack array that starts with its version. Version 1:
      format level, chunk bytes, table, previous or nil, root access key, root secret key]  and the wanted replicas, unless 0
     previous = [table, [member, ...] by id], or only the table where its members are not known
     member = [id (8 bytes), name, host, peer port, s3 port, api port, zone, weight]  and its state, unless "active"
+
+Version 2 is written only for an epoch with a code. It always has the wanted replicas, and then
+[k, m, least bytes, seats].
 """
 
 from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import pairwise
@@ -24,8 +27,10 @@ from typing import Any, Literal
 
 import msgpack
 
+from ring.code import CODES_LEVEL, Code, tolerated
 from ring.hashing import check_partition_power
 from ring.members import ACTIVE, Member, by_id
+from ring.seats import Seats
 from ring.table import Table, check_replicas
 
 VOTERS = 5
@@ -42,7 +47,7 @@ MAX_KEY_BYTES = 1024
 
 Kind = Literal["final", "joint"]
 
-_ENCODING = 1
+_ENCODING, _WITH_SEATS = 1, 2
 _FIELDS = 14
 _CLUSTER_ID = re.compile(r"[0-9a-f]{32}\Z")
 
@@ -72,6 +77,11 @@ class Epoch:
     previous_members: tuple[Member, ...] = ()
     wanted_replicas: int = 0
     """`replicas` rises to this number as members join (`changes.admitted`); 0: it stays."""
+    seats: Seats | None = None
+    """The code and its holders; None if all chunks are copies. In a joint epoch these are the old seats (SEAT-3), whose
+    holders are among `everybody`."""
+    _zones: dict[str, str] = field(init=False, repr=False, compare=False, default_factory=dict)
+    """The zone of each member, if there are seats."""
     _encoded: list[bytes] = field(init=False, repr=False, compare=False, default_factory=list)
     """The result of `encode`, kept because it is sent to every member that asks for the epoch."""
 
@@ -93,6 +103,21 @@ class Epoch:
             if self.format_level < MACHINES_LEVEL:
                 raise ValueError(f"epoch: wanted replicas need format level {MACHINES_LEVEL}")
         self._check_tables()
+        if self.seats is not None:
+            self._zones.update((one.id, one.zone) for one in self.everybody)
+            self._check_seats(self.seats)
+
+    def _check_seats(self, seats: Seats) -> None:
+        if self.format_level < CODES_LEVEL:
+            raise ValueError(f"epoch: a code needs format level {CODES_LEVEL}")
+        if seats.partition_power != self.partition_power:
+            raise ValueError(
+                f"the epoch's partition power is {self.partition_power}, not {seats.partition_power}"
+            )
+        if unknown := set(seats.member_ids).difference(self._zones):
+            raise ValueError(
+                f"the seats have holders that are not members of the epoch: {', '.join(sorted(unknown))}"
+            )
 
     def _check_tables(self) -> None:
         """Raise ValueError if the tables do not fit the epoch's other fields."""
@@ -141,6 +166,40 @@ class Epoch:
             return frozenset()
         return frozenset(one.id for one in self.members).difference(one.id for one in self.previous_members)
 
+    @property
+    def code(self) -> Code | None:
+        return None if self.seats is None else self.seats.code
+
+    def coded(self, length: int) -> bool:
+        """Whether a chunk of this length is to be stored as fragments."""
+        return self.seats is not None and length > self.seats.least_bytes
+
+    def is_seat(self, member: str, partition: int, k: int, index: int) -> bool:
+        """Whether the member is to hold this fragment of the partition's chunks. If not, it is misplaced there."""
+        seats = self.seats
+        if seats is None or k != seats.code.k or not 0 <= index < seats.code.width:
+            return False
+        return seats.rows[partition][index] == member
+
+    def enough(self, partition: int, indexes: Collection[int]) -> bool:
+        """Whether the fragments in these seats suffice to acknowledge a chunk (FRAG-2): k + f, of which k remain without
+        any one zone. The zones do not count if there is only one, or if even all k + m fragments would fail that."""
+        seats = self.seats
+        if seats is None:
+            return False
+        k, row = seats.code.k, seats.rows[partition]
+        least = k + max(1, tolerated(max(self.replicas, (self.previous or self.table).replicas)))
+        if len(indexes) < least:
+            return False
+        zones = [self._zones[one] for index, one in enumerate(row) if one is not None and index in indexes]
+        if len(zones) < least:
+            return False
+        if len(zones) - max(map(zones.count, zones)) >= k:
+            return True
+        zones = [self._zones[one] for one in row if one is not None]
+        outside = len(zones) - max(map(zones.count, zones))
+        return outside == 0 or (outside < k and None not in row)
+
     def voters(self) -> tuple[str, ...]:
         """The ids of the members that decide the next epoch, sorted: see `choose_voters`. From MACHINES_LEVEL on:
 
@@ -170,7 +229,7 @@ class Epoch:
         """The epoch as msgpack, including the root credentials in plain text."""
         packed: bytes = msgpack.packb(
             (
-                _ENCODING,
+                _ENCODING if self.seats is None else _WITH_SEATS,
                 self.generation,
                 self.number,
                 self.kind == "joint",
@@ -184,10 +243,16 @@ class Epoch:
                 self._pack_previous(),
                 self.root_access_key,
                 self.root_secret_key,
-                *((self.wanted_replicas,) if self.wanted_replicas else ()),
+                *self._pack_last(),
             )
         )
         return packed
+
+    def _pack_last(self) -> tuple[Any, ...]:
+        seats = self.seats
+        if seats is None:
+            return (self.wanted_replicas,) if self.wanted_replicas else ()
+        return self.wanted_replicas, (seats.code.k, seats.code.m, seats.least_bytes, seats.encode())
 
     def _pack_previous(self) -> Any:
         """The field `previous` of the encoding: [table, members], only the table if its members are not known, or None
@@ -208,7 +273,7 @@ def _decode(data: bytes) -> Epoch:
     """Decode an epoch, caching the last four. Raises ValueError if it is malformed."""
     fields = _unpack(data)
     (_, generation, number, joint, cluster_id, members, replicas, power, level, chunk_bytes) = fields[:10]
-    table, previous, access_key, secret_key, *wanted = fields[10:]
+    table, previous, access_key, secret_key, *last = fields[10:]
     if type(joint) is not bool:
         raise ValueError("malformed epoch: a field has the wrong type")
     if type(previous) is not list:
@@ -230,8 +295,16 @@ def _decode(data: bytes) -> Epoch:
         previous_members=_unpack_members(previous[1]),
         root_access_key=access_key,
         root_secret_key=secret_key,
-        wanted_replicas=wanted[0] if wanted else 0,
+        wanted_replicas=last[0] if last else 0,
+        seats=_unpack_seats(last[1]) if len(last) > 1 else None,
     )
+
+
+def _unpack_seats(packed: Any) -> Seats:
+    if type(packed) is not list or len(packed) != 4:
+        raise ValueError("malformed epoch: the code must be a list of four fields")
+    k, m, least_bytes, rows = packed
+    return Seats.decode(Code(k, m), least_bytes, _bytes(rows))
 
 
 def _check_named(table: Table, members: Sequence[Member]) -> None:
@@ -306,10 +379,13 @@ def _unpack(data: bytes) -> list[Any]:
         raise ValueError(f"malformed epoch: {error}") from error
     if type(fields) is not list or not fields or type(fields[0]) is not int:
         raise ValueError("malformed epoch: not an array that starts with its version")
-    if fields[0] != _ENCODING:
-        raise ValueError(f"unknown epoch encoding {fields[0]}; this version of Atoll reads {_ENCODING}")
-    if len(fields) != _FIELDS and not (len(fields) == _FIELDS + 1 and fields[-1]):
-        raise ValueError(f"malformed epoch: {len(fields)} fields instead of {_FIELDS}")
+    if fields[0] not in (_ENCODING, _WITH_SEATS):
+        raise ValueError(
+            f"unknown epoch encoding {fields[0]}; this version of Atoll reads up to {_WITH_SEATS}"
+        )
+    expected = _FIELDS if fields[0] == _ENCODING else _FIELDS + 2
+    if len(fields) != expected and not (fields[0] == _ENCODING and len(fields) == _FIELDS + 1 and fields[-1]):
+        raise ValueError(f"malformed epoch: {len(fields)} fields instead of {expected}")
     return fields
 
 

@@ -40,6 +40,8 @@ TOLERANCE = Fraction(1, 50)
 FEW_MEMBERS = 16
 """Up to so many candidates are ordered by bisection, which is cheaper for them than a walk that meets all members."""
 
+Rows = Sequence[Sequence[str | None]]
+
 
 def place(previous: Table | None, members: Sequence[Member], replicas: int, partition_power: int) -> Table:
     """The next table for these members: as balanced as one step allows (RING-5), and close to `previous` (None: there
@@ -59,33 +61,49 @@ def place(previous: Table | None, members: Sequence[Member], replicas: int, part
             f"the partition power was fixed at {previous.partition_power} when the cluster was founded: "
             f"it cannot be {partition_power}"
         )
-    step = _Step(previous, ordered, replicas, partition_power)
-    step.trim()
-    step.fill()
-    step.respread()
-    step.balance()
-    return step.table()
+    before = ((),) * (1 << partition_power) if previous is None else previous.all_owners
+    return _Step(before, ordered, replicas, 0).run().table()
+
+
+def place_rows(
+    before: Rows, members: Sequence[Member], width: int, *, zone_most: int
+) -> list[list[str]]:  # fmt: skip
+    """`place` for rows that may have gaps, under the zone rule of `zone_bounds` with `zone_most`. Of each row that is
+    returned, only the newcomers are in the order of the walk."""
+    step = _Step(before, by_id(members), width, zone_most).run()
+    rows = []
+    for partition, (row, fresh) in enumerate(zip(step.draft.rows, step.draft.fresh, strict=True)):
+        new = [step.ids[m] for m in row if m in fresh]
+        if len(new) > 1:
+            new = step.circle.order(new, partition, step.power)
+        rows.append([step.ids[m] for m in row if m not in fresh] + new)
+    return rows
 
 
 class _Step:
     """One run of `place`: the draft, with what is needed to choose owners by the walk and by zone."""
 
-    def __init__(
-        self, previous: Table | None, members: tuple[Member, ...], replicas: int, partition_power: int
-    ) -> None:
-        """Compute the goal, and begin the draft with the owners in `previous` that are still members."""
+    def __init__(self, before: Rows, members: tuple[Member, ...], replicas: int, zone_most: int) -> None:
+        """Compute the goal, and begin the draft with the owners in `before` that are still members."""
         self.ids = tuple(member.id for member in members)
         self.index = {member_id: at for at, member_id in enumerate(self.ids)}
-        self.replicas, self.power = replicas, partition_power
+        self.replicas, self.power = replicas, len(before).bit_length() - 1
         self.width = min(replicas, len(members))
         self.circle = Circle(members)
-        rows = _survivors(previous, self.index, 1 << partition_power)
+        rows = [[self.index[owner] for owner in row if owner in self.index] for row in before]
         held = [0] * len(members)
         for row in rows:
             for member in row:
                 held[member] += 1
-        self.goal = _goal(members, held, replicas, 1 << partition_power)
+        self.goal = _goal(members, held, replicas, len(rows), zone_most)
         self.draft = Draft(rows, self.goal)
+
+    def run(self) -> _Step:
+        self.trim()
+        self.fill()
+        self.respread()
+        self.balance()
+        return self
 
     def trim(self) -> None:
         """Drop the excess owners that partitions have if the number of replicas was lowered: first those in zones above
@@ -226,25 +244,17 @@ class _Step:
         return Table(ids, self.power, self.replicas, tuple(rows))
 
 
-def _survivors(previous: Table | None, index: dict[str, int], partitions: int) -> list[list[int]]:
-    """The owners in the previous table that are still members, for each partition, as indexes of the new members.
-    `index` maps their ids to these indexes. Without a previous table all rows are empty."""
-    if previous is None:
-        return [[] for _ in range(partitions)]
-    return [
-        [index[owner] for owner in row if owner in index] for row in map(previous.owners, range(partitions))
-    ]
-
-
-def _goal(members: tuple[Member, ...], held: Sequence[int], replicas: int, partitions: int) -> Goal:
+def _goal(
+    members: tuple[Member, ...], held: Sequence[int], replicas: int, partitions: int, zone_most: int
+) -> Goal:
     """The goal of a step: whole targets, the tolerated range around each fair share, and the bounds for zones. `held`
     is the number of partitions that each member owns now."""
     names = sorted({member.zone for member in members})
     number = {name: at for at, name in enumerate(names)}
     zone_of = tuple(number[member.zone] for member in members)
-    by_member = fair_shares(members, replicas)
+    by_member = fair_shares(members, replicas, zone_most)
     shares = [by_member[member.id] for member in members]
-    bounds = zone_bounds({name: zone_of.count(number[name]) for name in names}, replicas)
+    bounds = zone_bounds({name: zone_of.count(number[name]) for name in names}, replicas, zone_most)
     bands = [tolerated(share * partitions) for share in shares]
     return Goal(
         zone_of=zone_of,

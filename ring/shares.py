@@ -30,27 +30,30 @@ from ring.members import Member
 ZERO, ONE = Fraction(0), Fraction(1)
 
 
-def zone_bounds(sizes: Mapping[str, int], replicas: int) -> dict[str, tuple[int, int]]:
+def zone_bounds(sizes: Mapping[str, int], replicas: int, zone_most: int = 0) -> dict[str, tuple[int, int]]:
     """The least and the most replicas of one partition in each zone (SHARE-2). `sizes` is the number of members in each
-    zone."""
+    zone. With `zone_most` the rule is SEAT-2, with that number for m."""
     wanted = min(replicas, sum(sizes.values()))
     ceiling = 1
     while sum(min(ceiling, size) for size in sizes.values()) < wanted:
         ceiling += 1
+    if zone_most:
+        return {zone: (0, min(max(ceiling, zone_most), size)) for zone, size in sizes.items()}
     return {zone: (min(ceiling - 1, size), min(ceiling, size)) for zone, size in sizes.items()}
 
 
-def fair_shares(members: Sequence[Member], replicas: int) -> dict[str, Fraction]:
+def fair_shares(members: Sequence[Member], replicas: int, zone_most: int = 0) -> dict[str, Fraction]:
     """Each member's fair share in copies of the key space, from 0 to 1, by member id.
 
-    The shares add up to the number of owners of a partition. Raises ValueError if there are no members.
+    The shares add up to the number of owners of a partition. `zone_most` is as for `zone_bounds`. Raises ValueError if
+    there are no members.
     """
     if not members:
         raise ValueError("a ring needs at least one member")
     zones: dict[str, list[Member]] = {}
     for member in sorted(members, key=lambda one: one.id):
         zones.setdefault(member.zone, []).append(member)
-    bounds = zone_bounds({zone: len(inside) for zone, inside in zones.items()}, replicas)
+    bounds = zone_bounds({zone: len(inside) for zone, inside in zones.items()}, replicas, zone_most)
     filled = [_Zone([one.weight for one in inside], *bounds[zone]) for zone, inside in zones.items()]
     level = _common_level(filled, min(replicas, len(members)))
     shares = {}

@@ -24,6 +24,7 @@ from peer.storage.sqlite import SqliteRows
 from ring.epoch import Epoch
 from ring.members import ACTIVE, Member
 from ring.placement import place
+from ring.seats import reseated
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +83,7 @@ def plan(disk: Path, lost: Sequence[str]) -> Override:
     table = place(epoch.table, active, replicas, epoch.partition_power)
     new = replace(
         epoch, generation=epoch.generation + 1, number=epoch.number + 1, kind="final", members=members, table=table,
-        replicas=replicas, previous=None, previous_members=(),
+        replicas=replicas, previous=None, previous_members=(), seats=epoch.seats and reseated(epoch.seats, members, {}),
     )  # fmt: skip
     return Override(epoch, new, gone, 1 << epoch.partition_power, in_doubt, without_owner)
 

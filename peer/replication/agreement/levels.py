@@ -10,6 +10,7 @@ stored or sent that needs a higher level than the epoch's.
       text, and removes locked objects |
 | 4 | access keys that are given, notes of what `serve --apply` has applied: earlier software refuses such keys, and
       does not keep them revoked |
+| 5 | a code, and fragments: earlier software takes their records for free space |
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ NEEDS: Final = {
     2: Needs(database=4, wire=3),
     3: Needs(database=5, wire=4),
     4: Needs(database=6, wire=5),
+    5: Needs(database=7, wire=6),
 }
 READS: Final = max(NEEDS)
 """The highest level that this software reads. New clusters have it."""

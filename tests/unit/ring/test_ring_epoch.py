@@ -166,8 +166,8 @@ def test_odd_fields_decode_or_raise_value_error(kind: str, field: int, inner: in
 def test_a_newer_encoding_and_unsorted_members_are_refused_with_the_reason() -> None:
     """Goal: an epoch in a newer encoding is refused, and the error names that encoding and the one that this version reads.
     An epoch whose members are not sorted is refused, too."""
-    with pytest.raises(ValueError, match="unknown epoch encoding 2; this version of Atoll reads 1"):
-        Epoch.decode(b"\x9e\x02" + YESTERDAY["final"][2:])
+    with pytest.raises(ValueError, match="unknown epoch encoding 3; this version of Atoll reads up to 2"):
+        Epoch.decode(b"\x9e\x03" + YESTERDAY["final"][2:])
     with pytest.raises(ValueError, match="distinct and ascending"):
         fields = msgpack.unpackb(YESTERDAY["final"])
         fields[5].reverse()
