@@ -127,8 +127,10 @@ class NodeFacts(Member, Addresses):
     say."""
     partitions: Count
     """Replicas that it holds."""
+    seats: NotRequired[Count]
+    """With a code: the partitions of which it keeps a fragment."""
     share: Amount
-    """Its part of all replicas."""
+    """Its part of all replicas; with a code, of all seats."""
     owned_fair: Amount
     """The share that its capacity asks for."""
 
@@ -151,7 +153,8 @@ class Machine(TypedDict):
     down: bool
     """Whether all its peers are."""
     may_fail: bool
-    """Whether every partition keeps a majority of owners that lack nothing and take writes, if it stops now."""
+    """Whether every partition keeps a majority of owners that lack nothing and take writes, if it stops now. With a
+    code, also k holders that are known to lack nothing."""
     other_disks: list[Disk]
     """Its disks that hold no member of the ring."""
 
@@ -266,10 +269,45 @@ class Reason(TypedDict):
 class Partitions(TypedDict):
     total: Count
     full: Count
-    """No owner may lack copies, and the owners are not changing."""
+    """No owner may lack copies, no holder may lack fragments, and the owners are not changing."""
     degraded: Count
-    """Not full, but a majority of the owners votes."""
+    """Not full, but a majority of the owners votes, and k holders live."""
     unavailable: Count
+
+
+class Coding(TypedDict):
+    """The state of erasure coding. Heads, and chunks up to 256 KiB, are copies under any code."""
+
+    code: str | None
+    """Such as `4+2`; null while the fragments of a former code become copies."""
+    raw_bytes: Count
+    """The capacity of the active members."""
+    usable_bytes: Count
+    """Large objects of this size in all would fill the first member."""
+    used_bytes: Count
+    """About how much of `usable_bytes` is taken. Under a code, copies take more than their size."""
+    survives_disks: Count | None
+    """So many more peers may be lost for good, and no byte is. Null while that is not known, as during recoding.
+    `tolerates` says how many may fail while clients go on."""
+    survives_machines: Count | None
+    """The same of machines."""
+    vacant: Count
+    """Seats without a holder."""
+    unreadable: Count
+    """Partitions with fewer than k living holders."""
+    as_copies: Count
+    """Partitions whose new data is stored as copies, because too few holders take fragments."""
+    copy_bytes: Count
+    """About so much data is still copies, and will be coded."""
+    moving_bytes: Count
+    """About so much lies in fragments of another seat or code."""
+    part: Part | None
+    """How much of the stored bytes has the form that the ring asks for; null if all have."""
+    left_s: Amount | None
+    """About how long the rest takes; null if nobody can tell."""
+    message: str
+    """What may fail, and what is under way, in sentences."""
+    look: Look
 
 
 class Health(TypedDict):
@@ -283,15 +321,18 @@ class Health(TypedDict):
     further peer (no_failures_tolerated) or no machine (no_machine_may_fail) may fail, or a disk without a member that
     needs an operator (disk_failed, disk_not_mounted, disk_waiting)."""
     tolerates: Count
-    """Peers that may fail now without any partition losing its majority."""
+    """Peers that may fail now without any partition losing its majority, or k of its holders. 0 also if
+    `coding.survives_disks` is null."""
     partitions: Partitions
+    coding: NotRequired[Coding]
+    """Present if there is a code, or if fragments of a former one are left."""
 
 
 class Redundancy(TypedDict):
     """Whether every object has all its copies. It describes the worst cause of missing copies only."""
 
     whole: bool
-    """Every object has all its replicas."""
+    """Every object has all its replicas, or all its fragments."""
     lacking: Count
     """About how many objects do not; 0 if that is not known. After damage it counts chunks or rows."""
     objects: Count
@@ -351,7 +392,7 @@ class Machines(TypedDict):
 
     each: list[Machine]
     tolerates: Count
-    """Machines that may fail now, whichever they are, without any partition losing its majority."""
+    """Machines that may fail now, whichever they are; as `tolerates` of peers."""
     tolerates_writing: Annotated[int, Meta(ge=-1)]
     """The same if peers with a full disk do not count; -1 if some partition takes no writes now."""
 
@@ -392,6 +433,10 @@ class Ring(TypedDict):
     """Whom the owners refer to; in a joint epoch those of the old ring, too."""
     owners: list[list[Count]]
     """For each partition, indices into `members`, in order of preference."""
+    code: NotRequired[str]
+    """Such as `4+2`; absent if there is none, as `holders`."""
+    holders: NotRequired[list[list[Count | None]]]
+    """For each partition and each index of a fragment, an index into `members`; null for a vacant seat."""
     before: NotRequired[list[list[Count]]]
     """In a joint epoch: the former owners, like `owners`."""
     pending: NotRequired[Annotated[str, about(contentEncoding="base64")]]
@@ -461,13 +506,34 @@ class ChunkCopy(Member):
     """Null if it did not answer, or its version cannot say."""
 
 
+class Fragment(TypedDict):
+    k: Positive
+    """So many fragments of this k restore the chunk."""
+    index: Count
+    """Below k it holds data, from k on parity."""
+    node: ChunkCopy | None
+    """Null for a vacant seat."""
+    misplaced: bool
+    """It is of another seat or code, and will be moved or recoded."""
+
+
+class ChunkStanding(TypedDict):
+    word: str
+    """Such as `4+2`, `5 of 6 fragments`, `3 copies, to be coded` or `unreadable`."""
+    look: Look
+
+
 class Chunk(TypedDict):
     index: Count
     name: Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
     partition: Count
     size: Positive
     copies: list[ChunkCopy]
-    """Its owners, and whoever else holds it."""
+    """Its owners, and whoever else holds it. Empty if it is stored as fragments only."""
+    fragments: NotRequired[list[Fragment]]
+    """One for each seat, by index, and then the misplaced ones. Absent if it neither has nor should have any."""
+    standing: NotRequired[ChunkStanding]
+    """Present with `fragments`."""
 
 
 class ObjectChunks(TypedDict):
