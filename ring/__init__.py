@@ -13,6 +13,7 @@ Start at `placement`, whose docstring states the rules. It rests on `shares` (wh
 - `code`       an erasure code, k+m, and its limits
 - `seats`      the second table: which member holds which fragment of a partition's chunks
 - `epoch`      the record a ring change decides: members, table, seats, voters; its versioned encoding
+- `space`      how much a ring holds, which losses it survives, and the best code for it
 - `room`       whether members have the room for their shares
 - `changes`    each change that an operator or a joining peer can ask for, as a function from one epoch to the next
 - `eviction`   which dead members are removed automatically, and when

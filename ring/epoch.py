@@ -80,8 +80,8 @@ class Epoch:
     seats: Seats | None = None
     """The code and its holders; None if all chunks are copies. In a joint epoch these are the old seats (SEAT-3), whose
     holders are among `everybody`."""
-    _zones: dict[str, str] = field(init=False, repr=False, compare=False, default_factory=dict)
-    """The zone of each member, if there are seats."""
+    _zones: dict[str | None, str] = field(init=False, repr=False, compare=False, default_factory=dict)
+    """The zone of each of `members`, if there are seats."""
     _encoded: list[bytes] = field(init=False, repr=False, compare=False, default_factory=list)
     """The result of `encode`, kept because it is sent to every member that asks for the epoch."""
 
@@ -104,7 +104,7 @@ class Epoch:
                 raise ValueError(f"epoch: wanted replicas need format level {MACHINES_LEVEL}")
         self._check_tables()
         if self.seats is not None:
-            self._zones.update((one.id, one.zone) for one in self.everybody)
+            self._zones.update((one.id, one.zone) for one in self.members)
             self._check_seats(self.seats)
 
     def _check_seats(self, seats: Seats) -> None:
@@ -114,7 +114,7 @@ class Epoch:
             raise ValueError(
                 f"the epoch's partition power is {self.partition_power}, not {seats.partition_power}"
             )
-        if unknown := set(seats.member_ids).difference(self._zones):
+        if unknown := set(seats.member_ids).difference(one.id for one in self.everybody):
             raise ValueError(
                 f"the seats have holders that are not members of the epoch: {', '.join(sorted(unknown))}"
             )
@@ -183,7 +183,8 @@ class Epoch:
 
     def enough(self, partition: int, indexes: Collection[int]) -> bool:
         """Whether the fragments in these seats suffice to acknowledge a chunk (FRAG-2): k + f, of which k remain without
-        any one zone. The zones do not count if there is only one, or if even all k + m fragments would fail that."""
+        any one zone. The zones do not count if there is only one, or if even all k + m fragments would fail that.
+        A holder that a joint epoch removes counts for nothing."""
         seats = self.seats
         if seats is None:
             return False
@@ -191,14 +192,15 @@ class Epoch:
         least = k + max(1, tolerated(max(self.replicas, (self.previous or self.table).replicas)))
         if len(indexes) < least:
             return False
-        zones = [self._zones[one] for index, one in enumerate(row) if one is not None and index in indexes]
+        zone_of = self._zones
+        zones = [zone_of[one] for index, one in enumerate(row) if index in indexes and one in zone_of]
         if len(zones) < least:
             return False
         if len(zones) - max(map(zones.count, zones)) >= k:
             return True
-        zones = [self._zones[one] for one in row if one is not None]
+        zones = [zone_of[one] for one in row if one in zone_of]
         outside = len(zones) - max(map(zones.count, zones))
-        return outside == 0 or (outside < k and None not in row)
+        return outside == 0 or (outside < k and len(zones) == len(row))
 
     def voters(self) -> tuple[str, ...]:
         """The ids of the members that decide the next epoch, sorted: see `choose_voters`. From MACHINES_LEVEL on:
