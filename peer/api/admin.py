@@ -49,6 +49,10 @@ class Replicas(Struct):
     replicas: Annotated[int, about(minimum=1, maximum=MAX_REPLICAS)]
 
 
+class WantedCode(Struct):
+    code: Annotated[str, about("auto, off, or data+parity fragments as in 4+2.")]
+
+
 NodeOrMachine = Annotated[
     str,
     about(
@@ -88,6 +92,16 @@ async def set_replicas(call: Call, body: Later[Replicas], *, plan: Plan = False)
     """Keep another number of copies of everything."""
     with _noted(call, "replicas", plan):
         return await call.context.ring.set_replicas((await body()).replicas, plan=plan)
+
+
+@ring_route("POST /v1/cluster/ring/code")
+async def set_code(call: Call, body: Later[WantedCode], *, plan: Plan = False) -> RingChange:
+    """Store large chunks under an erasure code, under another one, or as copies again.
+
+    Refused (409) if the code does not suit the cluster, or the stored data would not fit.
+    """
+    with _noted(call, "code", plan):
+        return await call.context.ring.set_code((await body()).code, plan=plan)
 
 
 @ring_route("POST /v1/cluster/ring/upgrade", id="upgradeRing")

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
-from peer.errors import NotFound
+from peer.errors import Invalid, NotFound
 from peer.replication.agreement.levels import READS
 from peer.replication.agreement.proposals import RingRefused
 from peer.replication.agreement.removal import remove_dead, without_dead
@@ -32,6 +32,7 @@ from ring.epoch import Epoch
 from ring.eviction import lost_majorities
 from ring.members import ACTIVE, Member
 from ring.table import moves
+from ring.wishes import understood, with_wish
 
 Change = Callable[[Epoch], Epoch]
 
@@ -103,6 +104,14 @@ class RingAdmin:
     async def set_replicas(self, replicas: int, *, plan: bool) -> RingChange:
         """An increase beyond the number of living active peers is refused, because the change would wait for a dead peer."""
         return await self._run(f"{replicas} replicas", lambda base: self._with_replicas(base, replicas), plan)
+
+    async def set_code(self, code: str, *, plan: bool) -> RingChange:
+        """`code` is what the operator has typed."""
+        try:
+            wish = understood(code)
+        except ValueError as error:
+            raise Invalid(str(error), code="InvalidArgument") from None
+        return await self._run(f"code {wish}", lambda base: with_wish(base, wish), plan)
 
     async def upgrade(self, *, plan: bool) -> RingChange:
         """Raise the ring's format level to the highest that this peer reads, if it is lower. That is refused unless

@@ -11,6 +11,7 @@ from peer.client.calls import Call, Headers, Steps, given, having, read, send
 from peer.client.model import ClusterInfo, NodeInfo
 from peer.client.operations import Operation
 from peer.client.wire import Repeat, Request, parse_json
+from peer.errors import AtollError, Conflict
 
 
 class ClusterOperations:
@@ -153,6 +154,25 @@ class ClusterOperations:
         """Set the number of copies that the cluster keeps of everything. Returns before the data has moved. With `plan`
         nothing changes, and the result has the partitions and bytes that would move. Raises Conflict."""
         return _change_ring("ring/replicas", "set replicas", {"replicas": replicas}, plan=plan)
+
+    @Operation
+    def set_code(self, code: str, *, plan: bool = False) -> Steps[dict[str, Any]]:
+        """Set the erasure code of large chunks: "auto", data+parity fragments as in "4+2", or "off" for copies. Returns
+        before the stored data is recoded. With `plan` nothing changes. The result's `outlook` has usable space and
+        losses survived, `before` and `after`. Raises Invalid, and Conflict if the code or the data does not fit."""
+        try:
+            answer: dict[str, Any] = yield _change_ring(
+                "ring/code", "set the code", {"code": code}, plan=plan
+            )
+        except AtollError as error:
+            if not wire.is_unknown(error):
+                raise
+            raise Conflict(
+                "set the code: the peer runs a version without erasure coding; start all peers with this version,"
+                " then run `atoll ring upgrade`",
+                code="OldVersion",
+            ) from error
+        return answer
 
     @Operation
     def upgrade_ring(self, *, plan: bool = False) -> Call[dict[str, Any]]:

@@ -171,6 +171,7 @@ def ring_history() -> None:
 
 
 ring.add_command(ringchange.set_replicas)
+ring.add_command(ringchange.set_code)
 ring.add_command(ringchange.upgrade)
 ring.add_command(ringchange.abort)
 

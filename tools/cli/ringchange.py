@@ -1,4 +1,4 @@
-"""`atoll node drain, undrain, remove, set` and `atoll ring set-replicas, upgrade, abort`: changes of the ring.
+"""`atoll node drain, undrain, remove, set` and `atoll ring set-replicas, set-code, upgrade, abort`: changes of the ring.
 
 A command that moves data first shows how much, and asks. To remove a peer, its name must be typed.
 """
@@ -114,6 +114,23 @@ def set_replicas(replicas: int, plan: bool) -> None:
     _change(ask, f"Keep {replicas} copies of everything?", plan)
 
 
+@click.command("set-code")
+@click.argument("code", nargs=-1, required=True, metavar="auto|K+M|off")
+@plan_option
+@confirms
+@lists
+@connects
+def set_code(code: tuple[str, ...], plan: bool) -> None:
+    """Store large chunks as K data and M parity fragments, of which any K restore them, instead of as copies.
+
+    4+2 takes 1.5 times the bytes, needs 6 disks, and survives the loss of 2. `auto` chooses a code for the present
+    disks, once; `off` returns to copies. Stored data is recoded in the background while clients work. The command shows
+    usable space and the losses survived, before and after, and asks first.
+    """
+    ask: Ask = lambda client, only: client.set_code(" ".join(code), plan=only)  # noqa: E731
+    _change(ask, "Set this code?", plan)
+
+
 @click.command()
 @plan_option
 @confirms
@@ -121,7 +138,7 @@ def set_replicas(replicas: int, plan: bool) -> None:
 @connects
 def upgrade(plan: bool) -> None:
     """Let the peers use a newer storage format. It is needed for features such as old versions, uploads in parts, tags,
-    accounts, encryption and object lock.
+    accounts, encryption, object lock and erasure coding.
 
     It is refused until all peers, even dead ones, are known to read the new format. After the upgrade, no peer can go
     back to the earlier version.

@@ -416,7 +416,7 @@ def test_what_cannot_be_undone_is_sent_again_and_the_switch_for_encryption_is_no
 
 
 @pytest.mark.full
-@writes("command_workers", "change_node", "set_replicas", "abort_change")
+@writes("command_workers", "change_node", "set_replicas", "set_code", "abort_change")
 def test_changes_of_the_cluster_are_not_made_again(c: Stage) -> None:
     def scrubs() -> set[str]:
         return {one["state"] for one in c.other.workers()["workers"] if one["worker"] == "scrub"}
@@ -435,6 +435,7 @@ def test_changes_of_the_cluster_are_not_made_again(c: Stage) -> None:
         c.lose("set_replicas", 1, then=lambda: settled() and c.other.set_replicas(2) and settled()) is UNKNOWN
     )
     assert settled()["replicas"] == 2
+    assert c.lose("set_code", "off") is UNKNOWN
 
     def theirs() -> None:
         settled()

@@ -41,6 +41,7 @@ LINES = {
     "bucket set": "box --title t | !box", "user set": "box --email a@b.invalid | !box",
     "tenant set": "box --quota 1GB | !box", "target create": "box http://hook.invalid",
     "node set": "peer-2 --zone z | !peer-2", "node remove": "peer-2", "ring set-replicas": "2", "ring lookup": "box/a",
+    "ring set-code": "2+1",
     "repair throttle": "scrub 1", "recover export": "new --data tree", "recover epoch": "--data tree --lost a",
     "bench": " | --endpoint https://one.invalid | list --start 1", "chaos": " | --figures", "sim gossip": " | --stall 2",
     "completion": "bash", "sim registers": " | --story", "sim objects": " | --story", "sim versions": " | --story",
