@@ -13,7 +13,7 @@ Each line may import only the lines above it:
     hints                           durable notes that an owner missed a write; `healing.handoff` delivers them
     agreement/                      epochs and identity: the ring in force, and which peers may vote
     registers/                      metadata: owner, coordinator, listings
-    chunks/                         the bytes of objects: owner and coordinator
+    chunks/, fragments/             the bytes of objects, as copies or coded: owner and coordinator
     copying/                        finds and fetches the differences between two owners
     garbage/                        removes chunks that nothing references, and old tombstones
     replica                         one peer's registers, epochs and identity together

@@ -131,6 +131,9 @@ chunk_key = data(PARTITION_BYTES + NAME_BYTES, PARTITION_BYTES + NAME_BYTES)
 reference = data(PARTITION_BYTES + NAME_BYTES + 1, PARTITION_BYTES + NAME_BYTES + ATTEMPT_MOST)
 item = data(1 + PREFIX_BYTES, 1 + KEY_MOST)
 attempt = data(1, ATTEMPT_MOST)
+back = data(PARTITION_BYTES + 1, KEY_MOST)
+k = whole(2, 8)
+index = whole(0, 11)
 label = data(1, 64)
 partition = whole(0, 2**16 - 1)
 count = whole(0, 2**64 - 1)
@@ -157,7 +160,10 @@ Value = Annotated[bytes, value]
 """Bytes of any length; the size of a frame limits them."""
 ChunkName = Annotated[bytes, chunk_name]
 Attempt = Annotated[bytes, attempt]
-Back = Annotated[bytes, data(PARTITION_BYTES + 1, KEY_MOST)]
+K = Annotated[int, k]
+"""How many fragments restore a chunk."""
+Index = Annotated[int, index]
+Back = Annotated[bytes, back]
 """The row key of the head that a reference points back to: long enough to name a partition."""
 EncodedEpoch = Annotated[bytes, epoch]
 

@@ -23,6 +23,7 @@ EPOCH_PREPARE, EPOCH_ACCEPT, EPOCH_RELEASE, EPOCH_DECIDED, EPOCH_GET, JOIN = 10,
 MERGED, FOUNDING = 16, 17
 BOOTS = 20
 ADD_REF, STORE_CHUNK, ADD_REFS = 30, 31, 32
+ADD_FRAGMENT_REFS, LOCATE, CODED = 33, 34, 35
 INFO, WORKERS, LOG, HOLDS, HISTORY, METRICS = 40, 41, 42, 43, 44, 45
 COPY_DIGESTS, COPY_LEAVES, COPY_LIST, COPY_FETCH = 50, 51, 52, 53
 HINTS, HINTED, HINT_KEEP, REPAIR = 60, 61, 62, 63
@@ -48,8 +49,8 @@ READ_ONLY = 11  # the replier's disk takes no writes now; to ACCEPT: as IS_FULL
 
 NO_GATE = -1
 
-REGISTERS, CHUNKS = 0, 1
-"""The datasets of COPY_DIGESTS to COPY_FETCH: rows of registers, and references to chunks."""
+REGISTERS, CHUNKS, FRAGMENTS = 0, 1, 2
+"""The datasets of COPY_DIGESTS to COPY_FETCH: rows of registers, references to chunks, and references to fragments."""
 
 NO_ROOM = (IS_FULL, BUSY, READ_ONLY)
 """Statuses of an owner that cannot write now. It has stored nothing."""
@@ -265,7 +266,35 @@ class Holds(NamedTuple):
     names: Annotated[tuple[bytes, ...], f.many(f.chunk_name)]
 
 
-# --- copying; `dataset`: REGISTERS or CHUNKS
+# --- fragments (from format level 5 on)
+
+
+class AddFragmentRefs(NamedTuple):
+    """Reply: OK, [whether the replier holds exactly this fragment, and the reference is durable]; `references`: up to 256
+    of [k, index, name, attempt, back]"""
+
+    tag: f.Tag
+    references: Annotated[
+        tuple[tuple[int, int, bytes, bytes, bytes], ...],
+        f.many(f.row(f.k, f.index, f.chunk_name, f.attempt, f.back)),
+    ]
+
+
+class Locate(NamedTuple):
+    """Reply: OK, [[k, index] of each fragment of the chunk that the replier holds]; [1, 0] is a copy"""
+
+    tag: f.Tag
+    name: f.ChunkName
+
+
+class Coded(NamedTuple):
+    """Reply: OK; `names`: up to 64 chunks that have the form that the epoch asks for, which the receiver checks soon"""
+
+    tag: f.Tag
+    names: Annotated[tuple[bytes, ...], f.many(f.chunk_name)]
+
+
+# --- copying; `dataset`: REGISTERS, CHUNKS or FRAGMENTS
 
 
 class CopyDigests(NamedTuple):
@@ -458,13 +487,13 @@ RECORDS: Mapping[int, type[Message]] = {
     HINT_KEEP: HintKeep, REPAIR: Repair, PURGE_PROMISE: PurgePromise, PURGE: Purge, FLOORS: Floors,
     NAMED: Named, ATTEMPTS: Attempts, DROP: Drop, REFERENCES: References, HELD: Held, USAGE: Usage, HISTORY: History,
     METRICS: Metrics,
-    FOUNDING: Founding,
+    FOUNDING: Founding, ADD_FRAGMENT_REFS: AddFragmentRefs, LOCATE: Locate, CODED: Coded,
 }  # fmt: skip
 """Operation -> the type of its record."""
 
 GROW = {
     EPOCH_RELEASE, EPOCH_DECIDED, EPOCH_GET, MERGED, INFO, HOLDS, COPY_FETCH, HINT_KEEP, PURGE, FLOORS, NAMED, ATTEMPTS,
-    DROP, REFERENCES, HELD, USAGE, HISTORY, FOUNDING, METRICS,
+    DROP, REFERENCES, HELD, USAGE, HISTORY, FOUNDING, METRICS, LOCATE, CODED,
 }  # fmt: skip
 """Operations to which a later version may add fields: unknown ones at the end are ignored. Other operations are refused
 if they have unknown fields."""

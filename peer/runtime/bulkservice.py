@@ -1,7 +1,7 @@
 """Serves bulk transfers: stores a chunk that has arrived, or sends one. Runs in the thread of the transfer.
 
-A transfer begins with a header: an array of its kind and the fields of `Put` or `Get`. `peer.rpc.bulkserver` receives
-the header and the payload, and sends the answer.
+A transfer begins with a header: an array of its kind and the fields of `Put` or `Get`, or of their like for fragments
+(`peer.replication.fragments.holder`). `peer.rpc.bulkserver` receives the header and the payload, and sends the answer.
 """
 
 from __future__ import annotations
@@ -9,21 +9,25 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import os
 from collections.abc import Callable, Iterator
 from concurrent.futures import CancelledError, Future
+from functools import partial
 from typing import Any, NamedTuple
 
-from peer.base.buffers import Buffer, BufferPool, Lease
+from peer.base.buffers import HEADER_BYTES, Buffer, BufferPool, Lease
 from peer.base.failures import FAILURES
 from peer.errors import AtollError, Corrupt, NotFound, ProtocolError
 from peer.replication import fields as f
 from peer.replication.chunks.store import ChunkStore, answer_to
+from peer.replication.fragments import holder
+from peer.replication.fragments.names import fragment_name
 from peer.replication.messages import ABSTAIN, FAILED, MISSING, OK
 from peer.replication.replica import Replica
 from peer.rpc.bulkserver import Answer
 from peer.rpc.bulksocket import LEND
 from peer.storage.chunkfiles import ChunkFiles
-from peer.storage.records import Extent, payload_name
+from peer.storage.records import NAME_BYTES, TRAILER_BYTES, Extent, any_header, payload_name, unpack_trailer
 
 log = logging.getLogger(__name__)
 
@@ -31,16 +35,19 @@ COMMIT_S = 10.0
 """Seconds that a transfer waits for the commit of a row, or for a newer epoch."""
 BUFFER_S = 5.0
 
+Lent = tuple[tuple[Any, ...], tuple[int, int, int] | None]
+
 
 class Put(NamedTuple):
     """Store the payload. Answered with (OK,) when the row and the reference are durable. `instead_of` as in
-    `messages.AddRef`."""
+    `messages.AddRef`; `by_coder` (from format level 5 on) as in SEG-11."""
 
     tag: f.Tag
     name: f.ChunkName
     attempt: f.Attempt
     back: f.Back
     instead_of: f.InsteadOf = ""
+    by_coder: f.Flag = False
 
 
 class Get(NamedTuple):
@@ -94,8 +101,10 @@ class BulkService:
         try:
             if kind == "put" and payload is not None:
                 return self._put(sender, _PUT(header), payload), None
-            if kind in ("get", LEND):
-                return self._get(_GET(header).name)
+            if kind == holder.PUT_FRAGMENT and payload is not None:
+                return self._put_fragment(sender, holder.decode_put(header), payload), None
+            if kind in ("get", holder.GET_FRAGMENT, LEND):
+                return self._get(_wanted(header))
         except ProtocolError as error:
             FAILURES.refused(sender, error)
             return (FAILED, error.code, str(error)), None
@@ -105,18 +114,18 @@ class BulkService:
         )
 
     @contextlib.contextmanager
-    def lend(
-        self, sender: str, header: list[Any]
-    ) -> Iterator[tuple[tuple[Any, ...], tuple[int, int, int] | None]]:
+    def lend(self, sender: str, header: list[Any]) -> Iterator[Lent]:
         """Answer a sibling's get with the place of the chunk in its file, unverified. Whatever is amiss, the answer is
         MISSING: the sibling then sends an ordinary get, which tells the cause."""
         with contextlib.ExitStack() as held:
-            part = None
+            answer: Lent = (MISSING,), None
             with contextlib.suppress(AtollError, OSError):
                 if sender in {member.id for member in self._replica.epoch.everybody}:
-                    extent = self._store.find(_GET(header).name)
-                    part = None if extent is None else held.enter_context(self._files.lent(extent))
-            yield (MISSING if part is None else OK,), part
+                    name = _wanted(header)
+                    if (extent := self._store.of(name).find(name)) is not None:
+                        part = held.enter_context(self._files.lent(extent))
+                        answer = ((OK,), part) if len(name) == NAME_BYTES else _lent_fragment(*part)
+            yield answer
 
     def _put(self, sender: str, put: Put, payload: Lease) -> tuple[Any, ...]:
         """Store a chunk that has arrived, and answer when it is durable. If the sender's epoch is newer, try to learn
@@ -125,23 +134,31 @@ class BulkService:
         Returns the store's answer (`answer_to`), ABSTAIN while this peer's identity is not confirmed (MSG-2), or FAILED
         for a wrong hash or after COMMIT_S. In the last case the chunk may still be stored.
         """
-        tag, name, attempt, back, instead_of = put
-        if payload_name(payload.data) != name:
+        if payload_name(payload.data) != put.name:
             return (FAILED, "Corrupt", "the received bytes do not match the chunk's name")
-        if tag > self._replica.tag:
-            self._catch_up(tag, sender)
+        if put.tag > self._replica.tag:
+            self._catch_up(put.tag, sender)
+        return self._keep(put, put.name, payload, instead_of=put.instead_of)
+
+    def _put_fragment(self, sender: str, put: holder.PutFragment, payload: Lease) -> tuple[Any, ...]:
+        """As `_put`."""
+        if put.tag > self._replica.tag:
+            self._catch_up(put.tag, sender)
+        try:
+            name = holder.complete(put, payload, self._replica.epoch)
+        except Corrupt as error:
+            return answer_to(error)
+        return self._keep(put, name, payload, sum=put.sum)
+
+    def _keep(
+        self, put: Put | holder.PutFragment, name: bytes, payload: Lease, **more: Any
+    ) -> tuple[Any, ...]:
         if not self._replica.identity.confirmed:
             return (ABSTAIN, "its identity is not confirmed yet")
         stored: Future[AtollError | None] = Future()
-        self._store.put(
-            payload,
-            name,
-            attempt,
-            back,
-            stored.set_result,
-            instead_of=instead_of,
-            tag=tag,
-            append=self._append,
+        append = partial(self._append, by_coder=put.by_coder)
+        self._store.of(name).put(
+            payload, name, put.attempt, put.back, stored.set_result, tag=put.tag, append=append, **more
         )
         try:
             return answer_to(stored.result(COMMIT_S))
@@ -149,13 +166,13 @@ class BulkService:
             return (FAILED, "ServiceUnavailable", "the row of this chunk was not committed in time")
 
     def _append(
-        self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None]
-    ) -> None:
+        self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None], by_coder: bool
+    ) -> None:  # fmt: skip
         """Write and sync the payload in this thread, which waits for the answer anyway. `done` gets the extent or the
         error, on the loop."""
         result: Extent | AtollError
         try:
-            result = self._files.append(buffer, length, name)
+            result = self._files.append(buffer, length, name, by_coder=by_coder)
         except AtollError as error:
             result = error
         self._loop.call_soon_threadsafe(done, result)
@@ -168,14 +185,15 @@ class BulkService:
             asyncio.run_coroutine_threadsafe(learning, self._loop).result(COMMIT_S)
 
     def _get(self, name: bytes) -> Answer:
-        """Read and verify a chunk. Answer OK with the payload, MISSING, or FAILED for a damaged copy, which is also
+        """Read and verify a record. Answer OK with the payload, MISSING, or FAILED for a damaged one, which is also
         quarantined. If the chunk has moved, it is read once more; if it has moved again, the answer is MISSING.
 
         Raises Unavailable if no buffer becomes free within BUFFER_S.
         """
+        store = self._store.of(name)
         with self._pool.take_blocking(BUFFER_S) as lease:
             for _ in range(2):
-                extent = self._store.find(name)
+                extent = store.find(name)
                 if extent is None:
                     break
                 try:
@@ -183,7 +201,26 @@ class BulkService:
                 except NotFound:
                     continue  # its bytes were moved after its row was read
                 except Corrupt as error:
-                    self._loop.call_soon_threadsafe(self._store.quarantine, name, extent)
+                    self._loop.call_soon_threadsafe(store.quarantine, name, extent)
                     return (FAILED, "Corrupt", str(error)), None
-                return (OK,), lease.hand_on()
+                return (OK,) if store is self._store else holder.strip(lease, lease.length), lease.hand_on()
         return (MISSING,), None
+
+
+def _wanted(header: list[Any]) -> bytes:
+    """The name of the chunk or fragment that a get asks for. A LEND has the fields of either kind of get."""
+    if header[0] == "get" or (header[0] == LEND and len(header) <= 1 + len(Get._fields)):
+        return _GET(header).name
+    return fragment_name(*holder.decode_get(header)[1:])
+
+
+def _lent_fragment(fd: int, offset: int, length: int) -> Lent:
+    """The answer that lends a fragment, given the place of its payload. Its sum covers all that the answer says."""
+    size = length - TRAILER_BYTES
+    header, trailer = (
+        any_header(os.pread(fd, HEADER_BYTES, offset - HEADER_BYTES)),
+        os.pread(fd, TRAILER_BYTES, offset + size),
+    )
+    if header is None or len(trailer) < TRAILER_BYTES:
+        return (MISSING,), None
+    return (OK, unpack_trailer(trailer).length, header[1]), (fd, offset, size)

@@ -1,6 +1,7 @@
 """Counts the chunks of a large disk into their segments while the peer serves, so that a start need not read their rows.
 
-CENSUS-1  Each row of an earlier start is counted once: by the scan, or just before a commit that changes it.
+CENSUS-1  Each row of an earlier start, of a copy or a fragment (FRAG-8), is counted once: by the scan, or just before a
+    commit that changes it.
 CENSUS-2  A chunk whose bytes cannot be there counts as lost from the start on, whether its row was read or not. The row
     stays as it is, so the chunk counts again at a start that finds its segment.
 CENSUS-3  A segment's id is not issued again (SEG-9), even if its file is missing: a row of `meta` has the highest id, from
@@ -19,12 +20,12 @@ import msgpack
 
 from peer.errors import AtollError, Corrupt
 from peer.replication import meta
-from peer.replication.chunks.rows import LIVE, decode_chunk_row
+from peer.replication.chunks.rows import KEYS_END, LIVE, decode_chunk_row
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Env, RowStore, Write, durable
 from peer.replication.throttle import Throttle
 from peer.storage.chunkfiles import ChunkFiles
-from peer.storage.records import Extent
+from peer.storage.records import Extent, described
 
 log = logging.getLogger(__name__)
 
@@ -32,7 +33,6 @@ ROWS_A_STEP = 500
 AGAIN_S = 5.0
 
 _NEWEST = b"segments/newest"
-_END = b"\xff" * 35
 
 
 class Census:
@@ -42,9 +42,9 @@ class Census:
         self._env = env
         self._rows = rows
         self._files = files
-        self._store = store
+        self._stores = store, store.fragments
         self._boot = boot
-        self._cursor: bytes | None = None  # None: nothing is left to count
+        self._cursors: dict[ChunkStore, bytes] = {}  # of the stores in which rows are left to count
         self._ahead: set[bytes] = set()  # rows that are counted although the scan has not reached them
         self._earlier = 0  # the highest id of a segment of an earlier start
         self._kept = 0  # the id that is known to be durable
@@ -60,7 +60,8 @@ class Census:
     async def keep_newest(self) -> None:
         """Keep that id in the rows from now on. Call it once this start is durable, and only if no row marks a chunk as
         lost: a start has to read such rows, to see whether their bytes are there again."""
-        self._store.beside_chunk = self._beside
+        for store in self._stores:
+            store.beside_chunk = self._beside
         with suppress(AtollError):  # then the next start reads the rows
             await durable(self._env, partial(self._rows.commit, [self._write()]))
 
@@ -85,13 +86,15 @@ class Census:
 
     def begin(self) -> None:
         """Call this if the segments were opened without their rows, before the peer answers anything."""
-        self._cursor, self._earlier = b"", self._files.newest
-        self._store.is_gone = self._files.lacks
-        self._store.before_change = self._count_ahead
+        self._earlier = self._files.newest
+        for store in self._stores:
+            self._cursors[store] = b""
+            store.is_gone = self._files.lacks
+            store.before_change = partial(self._count_ahead, store)
 
     async def run(self, throttle: Throttle) -> None:
         """Count what is left to count."""
-        while self._cursor is not None:
+        while self._cursors:
             began_s = self._env.now()
             try:
                 self.step()
@@ -103,27 +106,35 @@ class Census:
 
     def step(self) -> None:
         """Count the next rows."""
-        assert self._cursor is not None
-        page = self._rows.scan("chunks", self._cursor, _END, ROWS_A_STEP)
+        store, cursor = next(iter(self._cursors.items()))
+        page = self._rows.scan(store.tables.chunks, cursor, KEYS_END, ROWS_A_STEP)
         for key, row in page:
-            if key not in self._ahead:
-                self._count(key, row)
-        self._cursor = page[-1][0] + b"\0" if len(page) == ROWS_A_STEP else None
-        self._ahead = {key for key in self._ahead if self._cursor is not None and key >= self._cursor}
-        if self._cursor is None:
-            self._files.counted()
-            if not self._lost:
-                self._store.is_gone = None
-            log.info("chunks: %d, lost: %d", self._files.stats["live_count"], self._lost)
+            if key in self._ahead:
+                self._ahead.remove(key)
+            else:
+                self._count(store, key, row)
+        if len(page) == ROWS_A_STEP:
+            self._cursors[store] = page[-1][0] + b"\0"
+            return None
+        del self._cursors[store]
+        if self._cursors:
+            return self.step()
+        self._ahead.clear()
+        self._files.counted()
+        if not self._lost:
+            for store in self._stores:
+                store.is_gone = None
+        log.info("chunks: %d, lost: %d", self._files.stats["live_count"], self._lost)
+        return None
 
-    def _count_ahead(self, key: bytes) -> None:
-        if self._cursor is not None and key >= self._cursor and key not in self._ahead:
-            row = self._rows.get("chunks", key)
+    def _count_ahead(self, store: ChunkStore, key: bytes) -> None:
+        if store in self._cursors and key >= self._cursors[store] and key not in self._ahead:
+            row = self._rows.get(store.tables.chunks, key)
             if row is not None:
                 self._ahead.add(key)
-                self._count(key, row)
+                self._count(store, key, row)
 
-    def _count(self, key: bytes, row: bytes) -> None:
+    def _count(self, store: ChunkStore, key: bytes, row: bytes) -> None:
         try:
             state, extent = decode_chunk_row(key, row)
         except Corrupt:
@@ -134,6 +145,6 @@ class Census:
         if why is not None:
             self._lost += 1
             if self._lost <= 10:
-                log.error("the bytes of chunk %s are gone: %s", key[2:].hex(), why)
+                log.error("the bytes of %s are gone: %s", described(key[2:]), why)
         if why is not None or state != LIVE:
-            self._store.found_damaged()
+            store.found_damaged()

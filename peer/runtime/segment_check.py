@@ -10,16 +10,16 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterator
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
-from peer.replication.chunks.rows import ROWS_A_PAGE, named_extents
+from peer.replication.chunks.rows import BOTH, KEYS_END, ROWS_A_PAGE, named_extents
 from peer.replication.env import RowStore, durable
 from peer.replication.healing.adoption import is_adopting
 from peer.runtime import summary
 from peer.runtime.assembly import Assembly
-from peer.storage.records import Extent
+from peer.storage.records import Extent, described
 
 log = logging.getLogger(__name__)
 
@@ -42,7 +42,7 @@ async def open_segments(parts: Assembly, segments: Path, database: Path) -> Open
     kept = await in_thread(partial(summary.take, database, rows.sequence))
     adopting = is_adopting(rows) or await in_thread(partial(_other_disk, rows, segments))
     newest, marked = census.newest(), False
-    if adopting or newest is None or len(rows.scan("chunks", b"", b"\xff" * 35, ROWS_A_PAGE)) < ROWS_A_PAGE:
+    if adopting or newest is None or _few(rows):
         marked = await _compare(parts, adopting)
     else:
         report = await in_thread(partial(files.open, (), lambda *_: None, newest=newest))
@@ -50,7 +50,9 @@ async def open_segments(parts: Assembly, segments: Path, database: Path) -> Open
             census.begin()
         log.info("segments: %d%s", report.segments, "; their chunks are being counted" * files.counting)
     if kept is not None:
-        summary.resume(parts, kept, chunks=not (files.counting or parts.store.damaged))
+        summary.resume(
+            parts, kept, chunks=not (files.counting or parts.store.damaged or parts.store.fragments.damaged)
+        )
     return Opened(adopting, marked)
 
 
@@ -62,20 +64,22 @@ async def _compare(parts: Assembly, adopting: bool) -> bool:
 
     Return whether any chunk is marked as lost now.
     """
-    env, files, rows, holder = parts.env, parts.files, parts.rows, parts.store
+    env, files, rows = parts.env, parts.files, parts.rows
+    stores = parts.store, parts.store.fragments  # FRAG-8
     lost: list[tuple[bytes, Extent]] = []
     # Chunks that were lost at an earlier start. The extent is set when `named` meets them.
     before: dict[bytes, Extent | None] = {}
 
     def named() -> Iterator[tuple[bytes, Extent]]:
         """Yield the chunks that rows name, those marked as lost included, and note the latter in `before`. Calls
-        `holder.found_damaged` for each lost or quarantined chunk. Damaged rows are skipped."""
-        for name, extent in named_extents(
-            rows, holder.found_damaged, lambda name: before.update({name: None})
-        ):
-            if name in before:
-                before[name] = extent
-            yield name, extent
+        `found_damaged` for each lost or quarantined chunk. Damaged rows are skipped."""
+        for store in stores:
+            for name, extent in named_extents(
+                rows, store.found_damaged, lambda name: before.update({name: None}), [store.tables]
+            ):
+                if name in before:
+                    before[name] = extent
+                yield name, extent
 
     def missing(name: bytes, extent: Extent, why: str) -> None:
         """Add a chunk whose bytes are gone to `lost`, and log the first ten. If it is marked as lost already, only drop
@@ -84,7 +88,7 @@ async def _compare(parts: Assembly, adopting: bool) -> bool:
             del before[name]
             return
         if len(lost) < 10:
-            log.error("the bytes of chunk %s are gone: %s", name.hex(), why)
+            log.error("the bytes of %s are gone: %s", described(name), why)
         lost.append((name, extent))
 
     report = await in_thread(partial(files.open, named(), missing, adopting=adopting))
@@ -94,20 +98,27 @@ async def _compare(parts: Assembly, adopting: bool) -> bool:
     )  # fmt: skip
     if lost:
         await parts.census.forget_newest()
-    for some, keep in ((lost, holder.lost), (again, holder.found_again)):
-        for at in range(0, len(some), 1000):
-            await durable(env, partial(keep, some[at : at + 1000]))
+    for store in stores:
+        for both, keep in ((lost, store.lost), (again, store.found_again)):
+            some = [one for one in both if parts.store.of(one[0]) is store]
+            for at in range(0, len(some), 1000):
+                await durable(env, partial(keep, some[at : at + 1000]))
     return report.lost > 0
+
+
+def _few(rows: RowStore) -> bool:
+    return all(len(rows.scan(kind.chunks, b"", KEYS_END, ROWS_A_PAGE)) < ROWS_A_PAGE for kind in BOTH)
 
 
 def _other_disk(rows: RowStore, segments: Path) -> bool:
     """Whether most of a sample of chunk rows name segments that are missing. Then another disk is, or was, mounted
     here, and may hold chunks without rows.
 
-    This reads only one page of rows. They are ordered by hash, so any page is a random sample.
+    This reads only one page of each table. Rows are ordered by hash, so any page is a random sample.
     """
     found = {int(path.stem) for path in segments.glob("*.*") if path.stem.isdigit()}
-    page = [extent for _, extent in islice(named_extents(rows, lost=lambda name: None), ROWS_A_PAGE)]
+    pages = (islice(named_extents(rows, lost=lambda name: None, kinds=[kind]), ROWS_A_PAGE) for kind in BOTH)
+    page = [extent for _, extent in chain(*pages)]
     return 2 * sum(extent.segment not in found for extent in page) > len(page)
 
 

@@ -45,7 +45,8 @@ def write(parts: Assembly, database: Path) -> None:
     epoch, sums = replica.epochs.current, replica.acceptor.sums
     if epoch is None or epoch.previous is not None or replica.recovering:
         return
-    if parts.rows.dead or parts.running.damage or parts.store.damaged or healing.scrub.knows_damage:
+    damaged = parts.store.damaged or parts.store.fragments.damaged
+    if parts.rows.dead or parts.running.damage or damaged or healing.scrub.knows_damage:
         return
     mine = [at for at, owners in enumerate(epoch.table.all_owners) if parts.me in owners]
     try:

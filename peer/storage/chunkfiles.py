@@ -26,7 +26,7 @@ from peer.base.buffers import HEADER_BYTES, Buffer
 from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, StartupError, Unavailable
 from peer.storage.durable import end_process
 from peer.storage.monitor import DiskMonitor
-from peer.storage.records import Extent, lay_out, payload_name, unpack_header
+from peer.storage.records import Extent, any_header, described, lay_out, verified_name
 from peer.storage.segmentdir import SegmentDir
 from peer.storage.segments import Create, Limits, Operation, Punch, Remove, Seal, Segments
 from peer.storage.syscalls import NO_ROOM_ERRNOS
@@ -209,18 +209,19 @@ class ChunkFiles:
 
     # --- appending ---
 
-    def append(self, buffer: Buffer, length: int, name: bytes) -> Extent:
+    def append(self, buffer: Buffer, length: int, name: bytes, *, by_coder: bool = False) -> Extent:
         """Write the payload in `buffer` as a record, and return its extent once an fdatasync covers it.
 
-        Overwrites the buffer's header and padding. `name` must be the payload's BLAKE3; it is not checked here. Then
-        the caller must commit a row and call `named`, or call `abandon`.
+        Overwrites the buffer's header and padding. `name` must be the payload's BLAKE3, for a fragment behind its name;
+        it is not checked here. Then the caller must commit a row and call `named`, or call `abandon`. `by_coder`: see
+        SEG-11.
 
         Raises Full if there is no room above the floor or within the capacity, or none for a new segment. Raises
         ReadOnly if the disk takes no writes, and Unavailable if the write or a segment's creation failed otherwise, or
         the store is closing. Raises OSError if the free space cannot be measured. Nothing is stored then. A failed sync
         ends the process (`fatal`).
         """
-        extent, fd = self._write(buffer, length, name)
+        extent, fd = self._write(buffer, length, name, by_coder)
         with self._lock:
             self._machine.written(extent)
         self._sync(extent, fd)
@@ -247,12 +248,12 @@ class ChunkFiles:
             self._sync(extent, fd)
         return results
 
-    def _write(self, buffer: Buffer, length: int, name: bytes) -> tuple[Extent, int]:
+    def _write(self, buffer: Buffer, length: int, name: bytes, by_coder: bool = False) -> tuple[Extent, int]:
         """Write one record, unsynced. Returns its extent and the descriptor of the segment's file. Raises as `append`.
         If no extent can be allocated for lack of room, that is recorded for `full`."""
         record = lay_out(buffer.record, name, length)
         try:
-            extent = self._allocate(length)
+            extent = self._allocate(length, by_coder)
         except Full as error:
             with self._lock:
                 self._refusal = _Refusal(time.monotonic(), str(error), self._machine.stats.free_bytes)
@@ -267,7 +268,7 @@ class ChunkFiles:
             raise self._write_failed(extent, OSError(errno.ENOSPC, f"short write of {wrote} bytes"))
         return extent, fd
 
-    def _allocate(self, length: int) -> Extent:
+    def _allocate(self, length: int, by_coder: bool) -> Extent:
         """Reserve an extent for a payload of `length` bytes, and wait for a new segment if one is needed. Raises
         ReadOnly; Full if there is no room; Unavailable if creating the segment failed otherwise, or at shutdown;
         OSError if the free space cannot be measured."""
@@ -281,7 +282,7 @@ class ChunkFiles:
             while not self._closing:
                 if self._monitor.read_only:
                     raise self._read_only()
-                extent = machine.allocate(length)
+                extent = machine.allocate(length, by_coder)
                 if machine.has_urgent:
                     self._work.notify_all()
                 if extent is not None:
@@ -437,11 +438,11 @@ class ChunkFiles:
         try:
             if not self._read_record(extent, buffer, direct, cached):
                 return None
-            header = unpack_header(buffer.record[:HEADER_BYTES])
-            if header != (name, extent.length):
-                raise self._corrupt(extent, name, "its header is damaged or of another chunk")
-            if payload_name(buffer.payload(extent.length)) != name:
+            found = verified_name(buffer.record, extent.length)
+            if found is None and any_header(buffer.record[:HEADER_BYTES]) is not None:
                 raise self._corrupt(extent, name, "its bytes do not have the hash that names them")
+            if found != name:
+                raise self._corrupt(extent, name, "its header is damaged or of another chunk")
         finally:
             with self._lock:
                 if self._machine.unpin(extent):
@@ -476,7 +477,7 @@ class ChunkFiles:
     def _corrupt(self, extent: Extent, name: bytes, why: str) -> Corrupt:
         """Count a damaged record, and return the error for the caller."""
         self._counts["corrupt"] += 1
-        return Corrupt(f"chunk {name.hex()} in {extent}: {why}")
+        return Corrupt(f"{described(name)} in {extent}: {why}")
 
     def try_out(self) -> None:
         """Test the disk by a write (`DiskMonitor.try_out`)."""

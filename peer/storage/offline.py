@@ -19,10 +19,10 @@ from urllib.parse import quote
 from peer.base.buffers import HEADER_BYTES, Buffer
 from peer.base.system import exists
 from peer.errors import Corrupt, NotFound
-from peer.storage.records import Extent, payload_name, unpack_header
+from peer.storage.records import Extent, verified_name
 from peer.storage.rows import Key
 from peer.storage.segmentdir import records_in
-from peer.storage.sqlite_connections import GET, SCAN
+from peer.storage.sqlite_connections import GET, SCAN, absent_tables
 
 PAGE_ROWS = 1000
 _ENDINGS = ("", "-wal", "-shm")
@@ -61,13 +61,13 @@ class OfflineRows:
         except sqlite3.DatabaseError as error:
             raise Corrupt(f"{path} is not a readable database: {error}") from error
 
-    @staticmethod
-    def _open(path: Path) -> sqlite3.Connection:
+    def _open(self, path: Path) -> sqlite3.Connection:
         """Open the database read-only, and read one row to check it. Raises sqlite3.DatabaseError."""
         connection = sqlite3.connect(f"file:{quote(str(path))}?mode=ro", uri=True, check_same_thread=False)
         connection.text_factory = bytes
         try:
             connection.execute(GET["meta"], (b"",)).fetchall()
+            self._absent = absent_tables(connection.execute("pragma user_version").fetchone()[0])
         except BaseException:
             connection.close()
             raise
@@ -89,6 +89,8 @@ class OfflineRows:
     def get(self, table: str, key: Key) -> bytes | None:
         """The key's value; None if it has no row. Damage or a read error is reported to `problem`, and gives None,
         too."""
+        if table in self._absent:
+            return None
         try:
             rows = self._connection.execute(GET[table], (key,)).fetchall()
         except sqlite3.DatabaseError as error:
@@ -100,7 +102,7 @@ class OfflineRows:
         """The rows with start <= key < end, in key order. Damage is reported to `problem`, and the scan goes on behind
         it. Left out are the rows that SQLite reaches only through a damaged page, and perhaps those between two damaged
         pages whose keys are close together."""
-        while start < end:
+        while start < end and table not in self._absent:
             try:
                 page = self._connection.execute(SCAN[table], (start, end, PAGE_ROWS)).fetchall()
             except sqlite3.DatabaseError as error:
@@ -166,7 +168,9 @@ class OfflineSegments:
         self._reported: set[Path] = set()
 
     def read(self, extent: Extent, name: bytes) -> bytes:
-        """Return the payload, whose hash is verified. Raises NotFound if there is no such segment, Corrupt if the
+        """Return the verified payload: a chunk, or a fragment with its trailer.
+
+        Raises NotFound if there is no such segment, Corrupt if the
         extent does not hold the chunk or cannot be read, or if the segment's file cannot be opened."""
         for ending in ("seg", "open"):
             path = self._path / f"{extent.segment:08d}.{ending}"
@@ -189,16 +193,14 @@ class OfflineSegments:
     def _record(fd: int, extent: Extent, name: bytes) -> bytes:
         """Return the verified payload of one record in the segment file `fd`. Raises Corrupt or OSError."""
         record = os.pread(fd, HEADER_BYTES + extent.length, extent.offset)
-        payload = record[HEADER_BYTES:]
-        if (
-            unpack_header(record[:HEADER_BYTES]) != (name, extent.length)
-            or payload_name(memoryview(payload)) != name
-        ):
+        if verified_name(memoryview(record), extent.length) != name:
             raise Corrupt(f"{extent} does not hold the chunk")
-        return payload
+        return record[HEADER_BYTES:]
 
     def scan(self) -> Iterator[tuple[bytes, Extent]]:
-        """Yield (chunk name, extent) of every intact record in all segments. Records are found by their headers,
+        """Yield (name, extent) of every intact record in all segments; a name of 34 bytes is a fragment's.
+
+        Records are found by their headers,
         without rows; damaged bytes are skipped in steps of 4 KiB. A file that cannot be opened is skipped. A missing
         directory yields nothing, and is not reported."""
         try:

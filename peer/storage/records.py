@@ -1,35 +1,54 @@
-"""What a chunk looks like on disk.
+"""What a chunk, or a fragment of one, looks like on disk.
 
 A record starts at a multiple of 4 KiB: a header of 64 bytes, the payload, zeros to the next multiple.
 
     offset  bytes
          0      8  magic
-         8      2  format, 1
+         8      2  format: 1 a chunk, 2 a fragment
         10      2  zero
         12      4  length of the payload
-        16     32  name: BLAKE3 of the payload
+        16     32  BLAKE3 of the payload: the name of a chunk, the sum of a fragment
         48      8  zero
         56      8  BLAKE3 of the 56 bytes before, cut to 8
 
+The payload of format 2 is the fragment and a trailer: chunk name 32 | k u8 | index u8 | chunk length u32.
+
 All integers are little-endian. The headers make a segment readable without rows.
+
+A record's **name** is that of its chunk (32 bytes), or of its fragment (k | index | chunk name, 34 bytes). Only the header's
+format marks a fragment: a client may upload a chunk whose bytes are the payload of one.
 """
 
 from __future__ import annotations
 
 import struct
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from blake3 import blake3
 
-from peer.base.buffers import HEADER_BYTES, PAGE_BYTES
+from peer.base.buffers import HEADER_BYTES, PAGE_BYTES, Buffer
 
 MAGIC = b"ATOLLCHK"
 FORMAT = 1
+FRAGMENT_FORMAT = 2
 NAME_BYTES = 32
+FRAGMENT_NAME_BYTES = 34
 
 _HEADER = struct.Struct("<8sHHI32s8x")
 _EXTENT = struct.Struct("<IQI")
 EXTENT_BYTES = _EXTENT.size
+_TRAILER = struct.Struct("<32sBBI")
+TRAILER_BYTES = _TRAILER.size
+
+
+class Trailer(NamedTuple):
+    """Which fragment a payload is. `name` and `length` are those of the whole chunk."""
+
+    name: bytes
+    k: int
+    seat: int
+    length: int
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -72,24 +91,70 @@ def record_bytes(length: int) -> int:
 
 
 def pack_header(name: bytes, length: int) -> bytes:
-    """The 64 bytes in front of a payload."""
-    assert len(name) == NAME_BYTES
-    head = _HEADER.pack(MAGIC, FORMAT, 0, length, name)
+    """The 64 bytes in front of a payload. `name` is that of a chunk, or that of a fragment followed by its sum."""
+    assert len(name) in (NAME_BYTES, FRAGMENT_NAME_BYTES + NAME_BYTES)
+    fmt = FORMAT if len(name) == NAME_BYTES else FRAGMENT_FORMAT
+    head = _HEADER.pack(MAGIC, fmt, 0, length, name[-NAME_BYTES:])
     return head + blake3(head).digest(8)
 
 
 def unpack_header(data: bytes | memoryview) -> tuple[bytes, int] | None:
     """Return (name, payload length), or None if these 64 bytes are not an intact header of format 1."""
+    header = any_header(data)
+    return header[1:] if header is not None and header[0] == FORMAT else None
+
+
+def any_header(data: bytes | memoryview) -> tuple[int, bytes, int] | None:
+    """Return (format, hash, payload length), or None if these 64 bytes are not an intact header of a known format."""
     head = bytes(data[: _HEADER.size])
     if head[:8] != MAGIC or bytes(data[_HEADER.size : HEADER_BYTES]) != blake3(head).digest(8):
         return None
     _, fmt, _, length, name = _HEADER.unpack(head)
-    return (name, length) if fmt == FORMAT else None
+    known = fmt == FORMAT or (fmt == FRAGMENT_FORMAT and length >= TRAILER_BYTES)
+    return (fmt, name, length) if known else None
+
+
+def verified_name(record: memoryview, length: int) -> bytes | None:
+    """The name of the record that begins `record`; None unless it is intact and its payload has `length` bytes."""
+    header, payload = any_header(record[:HEADER_BYTES]), record[HEADER_BYTES : HEADER_BYTES + length]
+    if header is None or header[2] != length or len(payload) != length or payload_name(payload) != header[1]:
+        return None
+    if header[0] == FORMAT:
+        return header[1]
+    name, k, index, _ = unpack_trailer(payload)
+    return bytes((k, index)) + name
+
+
+def sum_in(buffer: Buffer) -> bytes:
+    """The sum of the fragment whose record was read into `buffer`."""
+    return bytes(buffer.record[16 : 16 + NAME_BYTES])
+
+
+def pack_trailer(name: bytes, k: int, index: int, length: int) -> bytes:
+    """The bytes behind fragment `index` of the chunk with this name and length."""
+    return _TRAILER.pack(name, k, index, length)
+
+
+def unpack_trailer(payload: bytes | memoryview) -> Trailer:
+    """The trailer at the end of a fragment's payload."""
+    return Trailer(*_TRAILER.unpack(payload[-TRAILER_BYTES:]))
+
+
+def fragment_sum(fragment: bytes | memoryview, trailer: bytes) -> bytes:
+    """The sum of a fragment whose trailer lies elsewhere."""
+    return blake3(fragment).update(trailer).digest()
+
+
+def described(name: bytes) -> str:
+    """A record's name, for messages."""
+    if len(name) == NAME_BYTES:
+        return f"chunk {name.hex()}"
+    return f"fragment {name[1]} (k = {name[0]}) of chunk {name[2:].hex()}"
 
 
 def lay_out(record: memoryview, name: bytes, length: int) -> memoryview:
     """Write the header and the padding around a payload that is already in `record`. Return the part of `record` to
-    write to disk."""
+    write to disk. `name` as in `pack_header`."""
     total = record_bytes(length)
     record[:HEADER_BYTES] = pack_header(name, length)
     tail = HEADER_BYTES + length

@@ -35,7 +35,11 @@ Write = tuple[str, Key, bytes | None]
 
 Done = Callable[[AtollError | None], None]
 
-BYTES_TABLES = ("rows", "chunks", "refs", "hints", "meta")
+FRAGMENT_TABLES = ("fragments", "fragment_refs")
+FRAGMENTS_FORMAT = 7
+"""A database of a lower format lacks FRAGMENT_TABLES. They read as empty, and a write to them needs this format (ROW-9)."""
+
+BYTES_TABLES = ("rows", "chunks", "refs", "hints", "meta", *FRAGMENT_TABLES)
 """Tables ordered by a bytes key, compared as unsigned bytes. Values of some hundred bytes."""
 
 INT_TABLES = ("side",)

@@ -21,7 +21,7 @@ from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.system import exists
 from peer.errors import StartupError
 from peer.storage.durable import sync_directory
-from peer.storage.records import Extent, payload_name, record_bytes, unpack_header
+from peer.storage.records import Extent, any_header, record_bytes, verified_name
 from peer.storage.syscalls import (
     NO_ROOM_ERRNOS,
     UNSUPPORTED_ERRNOS,
@@ -264,7 +264,7 @@ class SegmentDir:
     # --- scanning ---
 
     def scan(self, segment: int, buffer: Buffer) -> Iterator[tuple[bytes, Extent]]:
-        """Yield (chunk name, extent) of every intact record in the segment. Reads into `buffer`, with O_DIRECT if
+        """Yield (name, extent) of every intact record in the segment. Reads into `buffer`, with O_DIRECT if
         possible."""
         with self.readable(segment, direct=True) as fd:
             yield from records_in(fd, segment, buffer)
@@ -313,8 +313,8 @@ def _written_end(fd: int, segment: int, size: int) -> int:
     first = max(0, end - record_bytes(DEFAULT_CHUNK_BYTES))
     for offset in range(first, end, PAGE_BYTES):
         with suppress(OSError):  # a page that the disk cannot read must not prevent the start
-            header = unpack_header(os.pread(fd, HEADER_BYTES, offset).ljust(HEADER_BYTES, b"\0"))
-            if header is not None and offset + record_bytes(header[1]) > end:
+            header = any_header(os.pread(fd, HEADER_BYTES, offset).ljust(HEADER_BYTES, b"\0"))
+            if header is not None and offset + record_bytes(header[2]) > end:
                 found = _record_at(fd, segment, offset, size, Buffer(DEFAULT_CHUNK_BYTES))
                 end = end if found is None else found[1].end
     return end
@@ -323,7 +323,7 @@ def _written_end(fd: int, segment: int, size: int) -> int:
 def records_in(
     fd: int, segment: int, buffer: Buffer, unreadable: Callable[[int, OSError], None] | None = None
 ) -> Iterator[tuple[bytes, Extent]]:
-    """Yield (chunk name, extent) of every intact record in a segment's file. Records are found by their headers,
+    """Yield (name, extent) of every intact record in a segment's file. Records are found by their headers,
     without rows; damaged bytes are skipped. A record that does not fit in `buffer` is skipped, too.
 
     `unreadable(offset, error)` is called where the disk fails, and the rest is still read. Without it, OSError is raised.
@@ -352,17 +352,18 @@ def _record_at(fd: int, segment: int, offset: int, size: int, buffer: Buffer) ->
     record = buffer.record
     if os.preadv(fd, [record[:PAGE_BYTES]], offset) < HEADER_BYTES:
         return None
-    header = unpack_header(record[:HEADER_BYTES])
+    header = any_header(record[:HEADER_BYTES])
     if header is None:
         return None
-    name, length = header
+    length = header[2]
     total = record_bytes(length)
     if total > len(record) or offset + HEADER_BYTES + length > size:
         return None
     rest = HEADER_BYTES + length - PAGE_BYTES
     if rest > 0 and os.preadv(fd, [record[PAGE_BYTES:total]], offset + PAGE_BYTES) < rest:
         return None
-    return (name, Extent(segment, offset, length)) if payload_name(buffer.payload(length)) == name else None
+    name = verified_name(record, length)
+    return None if name is None else (name, Extent(segment, offset, length))
 
 
 class _Descriptor:

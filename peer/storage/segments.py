@@ -27,14 +27,15 @@ Invariants, checked where they are cited:
  SEG-8  A segment is removed when nothing in it is named, pinned or in flight; and not while it is the newest.
  SEG-9  Ids are never reissued; the newest segment's file stays, so that the next start knows its id.
 SEG-10  What no row names is punched only in segments of an earlier start whose adoption is complete.
-SEG-11  Nothing is allocated or created below the free-space floor or beyond the peer's capacity.
+SEG-11  Nothing is allocated or created below the free-space floor or beyond the peer's capacity. Only the coder may
+    pass both, by half the floor, so that a full cluster can begin to shrink. The other half is the ballast's room.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 
 from peer.base.buffers import PAGE_BYTES
@@ -55,6 +56,12 @@ class Limits:
     least: int = 8 * MIB  # how small segments become when space is scarce; at least one full record
     punch_bytes: int = 32 * MIB  # extents are punched once so many bytes wait ...
     punch_count: int = 256  # ... or so many extents, or when asked to flush
+
+    def for_coder(self) -> Limits:
+        """The limits for what the coder writes (SEG-11)."""
+        half = self.floor // 2
+        capacity = None if self.capacity is None else self.capacity + half
+        return replace(self, floor=self.floor - half, capacity=capacity)
 
 
 @dataclass(frozen=True, slots=True)
@@ -254,11 +261,11 @@ class Segments:
         self._free_bytes = free_bytes
         self._create_failed = False
 
-    def no_room(self, need: int, free: int = 0) -> str | None:
+    def no_room(self, need: int, free: int = 0, limits: Limits | None = None) -> str | None:
         """Return why a record of `need` bytes is refused (SEG-11), or None if it is not. It is refused if it would
         exceed the capacity, or if the free space is below the floor plus a margin of `free` bytes. `need` is not added
         to that margin."""
-        limits = self.limits
+        limits = limits or self.limits
         if self._free_bytes < limits.floor + free:
             what = "is below" if self._free_bytes < limits.floor else "leaves no room for a segment above"
             return f"{self._free_bytes >> 20} MiB free {what} the floor of {limits.floor >> 20} MiB"
@@ -269,17 +276,18 @@ class Segments:
 
     # --- appending ---
 
-    def allocate(self, length: int) -> Extent | None:
+    def allocate(self, length: int, by_coder: bool = False) -> Extent | None:
         """Allocate an extent for a payload of `length` bytes. Return None if a `Create` must end first; then call
         again. Raises Full if SEG-11 forbids it or no segment can be created; nothing has changed then. May queue a
         `Create` or a `Seal`: check `has_urgent` afterwards."""
         need = record_bytes(length)
         _require(need <= self.limits.least, "SEG-1: a record larger than the smallest segment")
-        if why := self.no_room(need):
+        limits = self.limits.for_coder() if by_coder else self.limits
+        if why := self.no_room(need, 0, limits):
             raise Full(why)
         if self._open is None or self._open.end + need > self._open.size:
             if self._next is None:
-                self._create(need)
+                self._create(need, limits)
                 return None
             if self._next.phase is not Phase.OPEN:
                 return None
@@ -296,7 +304,7 @@ class Segments:
         home.writing += 1
         self._held += need
         if self._next is None and home.size - home.end < home.size // 4 and not self._create_failed:
-            self._create(0)
+            self._create(0, self.limits)
         return extent
 
     def written(self, extent: Extent) -> None:
@@ -544,11 +552,11 @@ class Segments:
         self._live_count += count
         self._live_bytes += size
 
-    def _create(self, need: int) -> None:
+    def _create(self, need: int, limits: Limits) -> None:
         """Queue the creation of a segment with room for `need` bytes. Raises Full if there is no room for one, or if a
         `Create` has failed since the last `space`. `need` 0 creates a segment in advance, and does nothing in these
         cases."""
-        size = 0 if self._create_failed else segment_bytes(self._held, self._free_bytes, self.limits)
+        size = 0 if self._create_failed else segment_bytes(self._held, self._free_bytes, limits)
         if size < max(need, 1):
             if need:
                 raise Full(f"{self._free_bytes >> 20} MiB free leave no room for another segment")

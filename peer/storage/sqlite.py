@@ -107,6 +107,7 @@ class SqliteRows:
         self._counts = dict.fromkeys(COUNTED, 0)
         self._writer = _open_writer(path, self._options, self._space, self._monitor)
         self._readers = Readers(path, self._options, damaged)
+        self._readers.absent = connections.absent_tables(self.format)
         self.get, self.scan = self._readers.get, self._readers.scan
         self.heads, self.last = self._readers.heads, self._readers.last
         self._sequence = self._writer.sequence
@@ -308,6 +309,7 @@ class SqliteRows:
         if error is None:
             self._uncopied |= idle
             self._readers.renew()
+            self._readers.absent = connections.absent_tables(self.format)
             self._monitor.wrote()
             self._counts["groups"] += 1
             self._counts["batches"] += len(group)

@@ -15,13 +15,13 @@ from pathlib import Path
 from peer.base.system import exists
 from peer.errors import Corrupt, StartupError
 from peer.storage.durable import sync_directory
-from peer.storage.rows import BYTES_TABLES, INT_TABLES, TABLES, Key, Write
+from peer.storage.rows import BYTES_TABLES, FRAGMENT_TABLES, FRAGMENTS_FORMAT, INT_TABLES, TABLES, Key, Write
 
 FORMATS = (3, 4, 5, 6, 7)
 """The database formats that this version opens. A new database has the first; `Writer.write` may raise it.
 
 Format 1 had no checksums in `meta` and `commits`, format 2 none in `refs`. Later formats are as 3, but hold rows
-that earlier software would misread, or delete as garbage.
+that earlier software would misread, or delete as garbage. Format 7 adds the tables of fragments.
 """
 APPLICATION_ID = 0x41544F4C  # "ATOL", in the file's header
 PAGE_BYTES = 4096
@@ -56,6 +56,11 @@ HEADS = {
     for t in TABLES
 }
 LAST = {t: f"select k from {t} order by k desc limit 1" for t in TABLES}
+
+
+def absent_tables(database_format: int) -> tuple[str, ...]:
+    """The tables that a database of this format lacks."""
+    return FRAGMENT_TABLES if database_format < FRAGMENTS_FORMAT else ()
 
 
 def _put_sql(table: str, n: int) -> str:
@@ -203,8 +208,7 @@ class Writer:
         """Create the tables of a new database."""
         db = self._db
         db.execute("begin immediate")
-        for table in BYTES_TABLES:
-            db.execute(f"create table {table}(k blob primary key, v blob not null) without rowid")
+        self._add_tables(table for table in BYTES_TABLES if table not in FRAGMENT_TABLES)
         for table in INT_TABLES:
             db.execute(f"create table {table}(k integer primary key, v blob not null)")
         db.execute(
@@ -214,6 +218,12 @@ class Writer:
         db.execute(f"pragma application_id = {APPLICATION_ID}")
         db.execute(f"pragma user_version = {FORMATS[0]}")
         db.execute("commit")
+
+    def _add_tables(self, tables: Iterable[str]) -> None:
+        for table in tables:
+            self._db.execute(
+                f"create table if not exists {table}(k blob primary key, v blob not null) without rowid"
+            )
 
     def write(self, batches: Iterable[Sequence[Write]], least_format: int = 0) -> int:
         """Commit the batches as one transaction, and advance `sequence`. Return the number of distinct keys put or deleted.
@@ -230,6 +240,11 @@ class Writer:
                     folded[table] = {key: value}
         execute = self._db.execute
         execute("begin immediate")
+        if self.format < FRAGMENTS_FORMAT:
+            if not folded.keys().isdisjoint(FRAGMENT_TABLES):
+                least_format = max(least_format, FRAGMENTS_FORMAT)
+            if least_format >= FRAGMENTS_FORMAT:
+                self._add_tables(FRAGMENT_TABLES)
         rows = written = 0
         for table, writes in folded.items():
             puts: list[Key | bytes] = []

@@ -46,6 +46,8 @@ class Readers:
         self._damaged = damaged
         self._spare: deque[sqlite3.Connection] = deque()
         self._closed = False
+        self.absent: tuple[str, ...] = ()
+        """Tables that read as empty. Remove one only after `renew`, as an older snapshot lacks it."""
         self._loop_thread = threading.get_ident()
         self._turn = threading.Lock()  # held while the loop reads, and while its snapshot is replaced
         self._snapshots = [connections.Snapshot(path, options) for _ in range(2)]
@@ -77,7 +79,7 @@ class Readers:
 
     def get(self, table: str, key: Key) -> bytes | None:
         """The committed value of the key; None if it has no row. Raises Corrupt, Unavailable."""
-        rows = self._query(connections.GET[table], (key,))
+        rows = self._query(connections.GET, table, (key,))
         if not rows:
             return None
         if type(rows[0][0]) is not bytes:
@@ -86,7 +88,7 @@ class Readers:
 
     def scan(self, table: str, start: Key, end: Key, limit: int) -> list[tuple[Key, bytes]]:
         """At most `limit` rows (key, value) with start <= key < end, in key order. Raises Corrupt, Unavailable."""
-        found = self._query(connections.SCAN[table], (start, end, limit))
+        found = self._query(connections.SCAN, table, (start, end, limit))
         self._check(table, found)
         return found
 
@@ -94,7 +96,7 @@ class Readers:
         self, table: str, start: Key, end: Key, limit: int, head_bytes: int
     ) -> list[tuple[Key, bytes, int]]:
         """As `scan`, but each row is (key, first `head_bytes` of the value, length of the whole value)."""
-        found = self._query(connections.HEADS[table], (head_bytes, start, end, limit))
+        found = self._query(connections.HEADS, table, (head_bytes, start, end, limit))
         self._check(table, found)
         return found
 
@@ -107,7 +109,7 @@ class Readers:
 
     def last(self, table: str) -> Key | None:
         """The greatest committed key of the table; None if it is empty. Raises Corrupt, Unavailable."""
-        rows = self._query(connections.LAST[table], ())
+        rows = self._query(connections.LAST, table, ())
         if rows and type(rows[0][0]) is not KEY_TYPE[table]:
             raise self._wrong_type(table)
         return rows[0][0] if rows else None
@@ -120,12 +122,17 @@ class Readers:
             " Other peers may have the data. Check this peer's disk"
         )
 
-    def _query(self, sql: str, parameters: tuple[Key, ...]) -> list[tuple[Any, ...]]:
+    def _query(
+        self, queries: dict[str, str], table: str, parameters: tuple[Key, ...]
+    ) -> list[tuple[Any, ...]]:
         """Run a query: on the event loop in the loop's snapshot if it has one, otherwise on a spare connection, which
         may block. Raises Corrupt for a damaged file, after calling `damaged`; Corrupt with the code UNREADABLE for an
         I/O error; Unavailable for any other error, and after `close`."""
         if self._closed:  # a connection would create a new file if the database was moved away
             raise Unavailable("this peer is shutting down")
+        if table in self.absent:
+            return []
+        sql = queries[table]
         try:
             if threading.get_ident() == self._loop_thread:
                 with self._turn:

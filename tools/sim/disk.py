@@ -17,8 +17,9 @@ from typing import Any
 
 from peer.errors import AtollError, Full, ReadOnly, Unavailable
 from peer.replication import meta
-from peer.storage.records import Extent
-from peer.storage.rows import TABLES, Done, Key, Write
+from peer.replication.fragments.names import fragment_name
+from peer.storage.records import Extent, payload_name, unpack_trailer
+from peer.storage.rows import FRAGMENT_TABLES, FRAGMENTS_FORMAT, TABLES, Done, Key, Write
 from peer.storage.sqlite_connections import FORMATS
 from tools.sim.env import SimEnv
 from tools.sim.story import Story
@@ -110,13 +111,18 @@ class SimDisk:
     unsynced: list[Undo] = field(default_factory=list)  # only of a lying disk, oldest first
     extents: dict[Extent, bytes] = field(default_factory=dict)  # chunk bytes that are synced (`extents`)
     newest_segment: int = 0
+    sums: dict[Extent, bytes] = field(
+        default_factory=dict
+    )  # of the extents that are fragments: their headers
+    at_floor: bool = False  # only the coder may append (SEG-11)
 
     def copy(self) -> SimDisk:
         """An independent copy of the rows and chunk bytes. Faults such as `full` and `lying` are not copied."""
         tables = {name: OrderedRows(table) for name, table in self.tables.items()}
         return SimDisk(
-            tables, self.sequence, self.format, extents=dict(self.extents), newest_segment=self.newest_segment
-        )
+            tables, self.sequence, self.format, extents=dict(self.extents), newest_segment=self.newest_segment,
+            sums=dict(self.sums),
+        )  # fmt: skip
 
     def apply(self, group: Sequence[Write], least_format: int = 0) -> None:
         """Commit one transaction, and raise the database's format to at least `least_format`. The transaction is
@@ -125,6 +131,8 @@ class SimDisk:
         self.format = max(self.format, least_format)
         for name, key, value in group:
             table = self.tables[name]
+            if name in FRAGMENT_TABLES:
+                self.format = max(self.format, FRAGMENTS_FORMAT)
             if self.lying:
                 undo.append((name, key, table.get(key)))
             if value is None:
@@ -147,6 +155,15 @@ class SimDisk:
             self.sequence -= 1
         self.unsynced.clear()
         return lost
+
+    def name_in(self, extent: Extent) -> bytes | None:
+        """The name that the bytes of an extent have now; None for a damaged fragment."""
+        data = self.extents[extent]
+        hashed = payload_name(memoryview(data))
+        if extent not in self.sums:
+            return hashed
+        name, k, index, _ = unpack_trailer(data)
+        return fragment_name(k, index, name) if hashed == self.sums[extent] else None
 
     def kept(self, key: bytes) -> bytes | None:
         """The value under this key in the peer's meta table; None if there is none. Raises Corrupt."""

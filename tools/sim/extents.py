@@ -14,7 +14,7 @@ from blake3 import blake3
 
 from peer.base.buffers import Buffer
 from peer.errors import AtollError, Corrupt, Full, NotFound
-from peer.storage.records import Extent
+from peer.storage.records import FRAGMENT_NAME_BYTES, NAME_BYTES, Extent, lay_out
 from tools.sim.cluster import SimPeer
 
 APPEND_S, READ_S, NAME_S = 0.002, 0.001, 0.0005
@@ -41,20 +41,28 @@ class SimExtents:
         self._later(NAME_S, lambda: done(blake3(buffer.payload(length)).digest()))
 
     def append(
-        self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None]
-    ) -> None:
+        self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None], *,
+        by_coder: bool = False,
+    ) -> None:  # fmt: skip
         """Store the chunk after a delay; `done` gets its extent, or Full. Leave `buffer` unchanged until then. `name`
-        must be the chunk's hash."""
+        must be the chunk's hash, or a fragment's name and sum."""
 
         def act() -> None:
             """Store the buffer's bytes in a new extent and pass that to `done`; pass Full if the disk is full."""
-            if self._disk.full:
+            if self._disk.full or (self._disk.at_floor and not by_coder):
                 return done(Full("the simulated disk is full"))
             data = bytes(buffer.payload(length))
-            assert blake3(data).digest() == name, "the buffer was reused before its bytes were written"
+            assert blake3(data).digest() == name[-NAME_BYTES:], (
+                "the buffer was reused before its bytes were written"
+            )
             self._next += 1
             extent = Extent(self._segment, self._next << 16, length)
             self._disk.extents[extent] = data
+            if len(name) > NAME_BYTES:
+                self._disk.sums[extent] = name[-NAME_BYTES:]
+                assert self._disk.name_in(extent) == name[:FRAGMENT_NAME_BYTES], (
+                    "the trailer of another fragment"
+                )
             return done(extent)
 
         self._later(APPEND_S, act)
@@ -69,12 +77,14 @@ class SimExtents:
 
         def act() -> None:
             """Unpin the extent, which frees it if it was released, and deliver its bytes or Corrupt."""
-            data = self._disk.extents[extent]
+            data, found = self._disk.extents[extent], self._disk.name_in(extent)
+            header = name + self._disk.sums.get(extent, b"")
             self._pins[extent] -= 1
             self._punch(extent)
-            if blake3(data).digest() != name:
+            if found != name:
                 return done(Corrupt(f"{extent} does not hold the chunk"))
             buffer.payload(len(data))[:] = data
+            lay_out(buffer.record, header, len(data))
             return done(len(data))
 
         self._later(READ_S, act)
@@ -111,8 +121,10 @@ class SimExtents:
 
         def act() -> None:
             """Release the segment's strays for which `named` is false, and pass their number to `done`."""
-            found = [e for e in self._strays() if e.segment == segment]
-            strays = [e for e in found if not named(blake3(self._disk.extents[e]).digest(), e)]
+            # Real segments do not know which records are named, so fragments depend on `named` alone (FRAG-8).
+            fragments = (self._disk.sums.keys() & self._disk.extents.keys()) - self._dying
+            found = self._records(segment, sorted({*self._strays(), *fragments}))
+            strays = [extent for name, extent in found if not named(name, extent)]
             for extent in strays:
                 self._release(extent)
             done(len(strays))
@@ -124,10 +136,13 @@ class SimExtents:
         return sorted({extent.segment for extent in self._disk.extents if extent.segment < self._segment})
 
     def scan(self, segment: int, buffer: Buffer) -> Iterator[tuple[bytes, Extent]]:
-        """(hash of the bytes, extent) for each record of the segment that no row names. Empty for this process's own
+        """(name, extent) for each record of the segment that no row names. Empty for this process's own
         segment."""
-        for extent in [extent for extent in self._strays() if extent.segment == segment]:
-            yield blake3(self._disk.extents[extent]).digest(), extent
+        yield from self._records(segment, self._strays())
+
+    def _records(self, segment: int, extents: list[Extent]) -> list[tuple[bytes, Extent]]:
+        found = [(self._disk.name_in(extent), extent) for extent in extents if extent.segment == segment]
+        return [(name, extent) for name, extent in found if name is not None]
 
     def some(
         self, records: Iterator[tuple[bytes, Extent]], most: int,
@@ -159,6 +174,7 @@ class SimExtents:
         if extent in self._dying and not self._pins[extent]:
             self._dying.discard(extent)
             self._disk.extents.pop(extent, None)
+            self._disk.sums.pop(extent, None)
 
     def _later(self, delay_s: float, act: Callable[[], None]) -> None:
         """Run `act` after 0.5 to 1.5 times `delay_s`."""

@@ -26,7 +26,7 @@ from peer.replication.healing.departure import Evicted, Removed
 from peer.replication.healing.service import Healing, HealingOptions
 from peer.replication.healing.storage import Storage
 from peer.replication.hints import Hints
-from tools.sim.bulk import Bulk, SimBulk
+from tools.sim.bulk import SimBulk
 from tools.sim.cluster import SimPeer, believes_alive
 from tools.sim.expiry import BY_AGE_ALONE, Expiry, JudgedUpkeep
 from tools.sim.extents import SimExtents
@@ -70,7 +70,7 @@ class Store:
         peer.hints = hints
         store = ChunkStore(env, rows, self.files, replica, replica_pool, hints, unsafe)
         self.chunks = Chunks(env, replica, store, bulk, self.pool, replica_pool)
-        replica.serve(Bulk, partial(bulk.serve, store))
+        bulk.listen(store)
         healing = HealingOptions(
             garbage_after_s=options.grace_s,
             garbage_every_s=options.pass_every_s,

@@ -25,6 +25,7 @@ from peer.replication.chunks.rows import NAME_END
 from peer.replication.chunks.shared import Bulk, ChunkRing, Shared, has_none
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Env, Reply
+from peer.replication.fragments.holder import Holder
 from peer.replication.messages import OK, REPAIR
 
 HASH_S = 60.0
@@ -59,6 +60,9 @@ class Chunks:
         ring.serve(messages.AddRef, store.on_add_ref)
         ring.serve(messages.AddRefs, store.on_add_refs)
         ring.serve(messages.StoreChunk, store.on_store)
+        holder = Holder(store)
+        ring.serve(messages.AddFragmentRefs, holder.on_add_refs)
+        ring.serve(messages.Locate, holder.on_locate)
 
     async def put(self, lease: Lease, attempt: bytes, back: bytes) -> bytes:
         """Take over `lease`, store its data, and return the chunk's name once a majority of the copies is durable, each

@@ -2,29 +2,55 @@
 
 chunks: key partition u16 | name 32;            crc32 u32 | version u8 | state u8 | extent 16
 refs:   key partition u16 | name 32 | attempt;  crc32 u32 | back pointer, the row key of the head that names the attempt
+
+The tables `fragments` and `fragment_refs` have the same rows. There a name has 34 bytes: k u8 | index u8 | chunk name.
+
+FRAG-8  Copies and fragments share the segments. So whatever asks which extents are named reads the rows of both kinds, or
+    fragments would be punched.
 """
 
 from __future__ import annotations
 
 import contextlib
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple
 
 from peer.errors import Corrupt
 from peer.replication.env import RowStore
-from peer.storage.records import NAME_BYTES, Extent
+from peer.storage.records import FRAGMENT_NAME_BYTES, NAME_BYTES, Extent
 from ring.hashing import partition_of
 
 LIVE, QUARANTINED, LOST = 1, 2, 3
 ROWS_A_PAGE = 2000
 NAME_END = 34
 """A reference's key is the chunk's key, of this length, followed by the attempt."""
+KEYS_END = b"\xff" * 80
+"""Greater than the key of every chunk, fragment and reference."""
 _ROW_VERSION = 1
 
 
+class Tables(NamedTuple):
+    """Where the rows of one kind of record are, and how long the key of a record's row is."""
+
+    chunks: str
+    refs: str
+    name_end: int
+
+
+COPIES = Tables("chunks", "refs", NAME_END)
+FRAGMENTS = Tables("fragments", "fragment_refs", 2 + FRAGMENT_NAME_BYTES)
+BOTH = (COPIES, FRAGMENTS)
+
+
+def tables_of(name: bytes) -> Tables:
+    """The tables for the name of a chunk or of a fragment."""
+    return COPIES if len(name) == NAME_BYTES else FRAGMENTS
+
+
 def chunk_key(name: bytes, partition_power: int) -> bytes:
-    """Row key of a chunk: partition u16, name."""
-    return partition_of(name, partition_power).to_bytes(2, "big") + name
+    """Row key of a chunk or a fragment: the chunk's partition u16, name."""
+    return partition_of(name[-NAME_BYTES:], partition_power).to_bytes(2, "big") + name
 
 
 def split_names(names: bytes) -> list[bytes]:
@@ -63,31 +89,36 @@ def encode_reference(key: bytes, back: bytes) -> bytes:
 def decode_reference(key: bytes, row: bytes) -> bytes:
     """The back pointer in the row of a reference. Raises Corrupt if the checksum does not match."""
     if zlib.crc32(row[4:], zlib.crc32(key)).to_bytes(4, "big") != row[:4]:
-        raise Corrupt(f"a reference to chunk {key[2:NAME_END].hex()} does not match its checksum")
+        raise Corrupt(f"the reference {key.hex()} does not match its checksum")
     return row[4:]
 
 
 def named_extents(
-    rows: RowStore, damaged: Callable[[], None] = lambda: None, lost: Callable[[bytes], None] | None = None
-) -> Iterator[tuple[bytes, Extent]]:
-    """Yield (chunk name, extent) for every live or quarantined chunk. Rows that fail their checksum are skipped. Reads
-    the rows in pages.
+    rows: RowStore, damaged: Callable[[], None] = lambda: None, lost: Callable[[bytes], None] | None = None,
+    kinds: Sequence[Tables] = BOTH,
+) -> Iterator[tuple[bytes, Extent]]:  # fmt: skip
+    """Yield (name, extent) for every live or quarantined chunk and fragment (FRAG-8). Rows that fail their checksum are
+    skipped. Reads the rows in pages.
 
     `damaged` is called for each chunk that is marked as lost or quarantined. `lost`, if it is given, is called with the
     name of each lost chunk; then these chunks are yielded, too, because their bytes may be there again.
     """
+    for key, row in (found for kind in kinds for found in _all_rows(rows, kind.chunks)):
+        with contextlib.suppress(Corrupt):
+            state, extent = decode_chunk_row(key, row)
+            if state != LIVE:
+                damaged()
+            if state == LOST and lost is not None:
+                lost(key[2:])
+            if state != LOST or lost is not None:
+                yield key[2:], extent
+
+
+def _all_rows(rows: RowStore, table: str) -> Iterator[tuple[bytes, bytes]]:
     start = b""
     while True:
-        page = rows.scan("chunks", start, b"\xff" * 35, ROWS_A_PAGE)
-        for key, row in page:
-            start = key + b"\0"
-            with contextlib.suppress(Corrupt):
-                state, extent = decode_chunk_row(key, row)
-                if state != LIVE:
-                    damaged()
-                if state == LOST and lost is not None:
-                    lost(key[2:])
-                if state != LOST or lost is not None:
-                    yield key[2:], extent
+        page = rows.scan(table, start, KEYS_END, ROWS_A_PAGE)
+        yield from page
         if len(page) < ROWS_A_PAGE:
             return
+        start = page[-1][0] + b"\0"

@@ -4,6 +4,9 @@ A chunk is an extent in a segment file, and a row that names the extent. Each re
 which says for which attempt at a put the chunk is kept. All bytes are stored with `ChunkStore.put`, whether they come
 from this peer as the coordinator of a put, from another coordinator, or from a repair. CHUNK-4 is in `get`.
 
+FRAG-1   A second `ChunkStore` holds the fragments. Each has references of its own, and all rules below hold for it. So no
+    answer of another peer is needed to keep a fragment.
+
 CHUNK-1  A chunk's row commits only after its bytes are synced; the row decides existence.
 CHUNK-2  If two puts store the same chunk on a peer, only one extent gets a row. While the first put commits, the second
     waits; then it adds its reference and releases its own extent. A callback that waits for this must not raise, or
@@ -32,10 +35,12 @@ from peer.base.buffers import Buffer, BufferPool, Lease
 from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.rows import (
+    COPIES,
+    FRAGMENTS,
     LIVE,
     LOST,
-    NAME_END,
     QUARANTINED,
+    Tables,
     chunk_key,
     decode_chunk_row,
     decode_reference,
@@ -45,7 +50,7 @@ from peer.replication.chunks.rows import (
 from peer.replication.env import Env, Reply, Ring, RowStore, Write, answer_later
 from peer.replication.hints import Hints
 from peer.replication.messages import BUSY, FAILED, IS_FULL, MISSING, OK, READ_ONLY, STALE
-from peer.storage.records import Extent
+from peer.storage.records import NAME_BYTES, Extent, described
 
 log = logging.getLogger(__name__)
 
@@ -56,6 +61,7 @@ more."""
 FULL_MESSAGE = "its disk is full, except for space reserved for deletions"
 _LAST = b"\xff" * 32
 """Greater than every attempt, so that chunk key + _LAST ends a scan of the chunk's references."""
+_CURE = {COPIES: "another owner's copy is fetched", FRAGMENTS: "it is rebuilt from the others"}
 _COUNTS = ("stored", "referenced", "quarantined", "duplicates", "lost", "dropped", "removed", "removed_bytes")
 
 Ended = Callable[[AtollError | None], None]
@@ -71,10 +77,11 @@ class Disk(Protocol):
         """Pass the payload's hash, which is the chunk's name, to `done`, possibly before this returns."""
 
     def append(
-        self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None]
-    ) -> None:
+        self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None], *,
+        by_coder: bool = False,
+    ) -> None:  # fmt: skip
         """Write the payload; `done` gets its extent once it is synced, or an error. `named` or `abandon` must follow
-        for the extent."""
+        for the extent. A fragment's `name` is followed by its sum. `by_coder`: see SEG-11."""
 
     def read(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
@@ -117,13 +124,23 @@ class ChunkStore:
     """The chunks of one peer. Methods take a chunk's name (`name`) or its row key (`chunk`), which is partition and name.
 
     All methods run on the event loop, except `find` and `put` with `append`, which any thread may call.
+
+    `fragments` is a second instance on the same disk. For it a "chunk" is a fragment with its trailer, and a name has 34
+    bytes (`peer.replication.fragments.names`).
     """
 
     def __init__(
         self, env: Env, rows: RowStore, disk: Disk, ring: Ring, pool: BufferPool, hints: Hints,
-        unsafe: frozenset[str] = frozenset(),
+        unsafe: frozenset[str] = frozenset(), tables: Tables = COPIES,
     ) -> None:  # fmt: skip
         """`pool`: the buffers for receiving replicas. `unsafe` names safeguards that a simulation switches off."""
+        self.tables = tables
+        self.name_end = tables.name_end
+        """A reference's key is the chunk's key, of this length, followed by the attempt."""
+        self.fragments: ChunkStore = (
+            self if tables is FRAGMENTS else ChunkStore(env, rows, disk, ring, pool, hints, unsafe, FRAGMENTS)
+        )
+        self.unsafe = unsafe
         self.hints = hints
         self.name_of = disk.name_of
         """`name_of(buffer, length, done)` computes the name of a payload without blocking the loop."""
@@ -154,13 +171,30 @@ class ChunkStore:
         """Keys of new reference rows that are being committed."""
         self._pending: Counter[bytes] = Counter()
         """By chunk key: how many references to the chunk are being committed."""
+        self._dropping: dict[bytes, list[Callable[[], None]]] = {}
+        """By the key of a reference that is being deleted: the functions to call after that."""
         self._unchecked = "remove_unchecked" in unsafe
+
+    def of(self, name: bytes) -> ChunkStore:
+        """The store for a record's name: this one for a chunk, `fragments` for a fragment."""
+        return self if len(name) == NAME_BYTES else self.fragments
+
+    @property
+    def congested(self) -> bool:
+        """Whether so many commits are queued that requests should be turned away."""
+        return self._rows.congested
+
+    @property
+    def holds_any(self) -> bool:
+        """Whether any chunk has a row here, or is getting one. Raises as `find`."""
+        return bool(self._committing) or self._rows.last(self.tables.chunks) is not None
 
     # --- storing a chunk
 
     def put(
         self, lease: Lease, name: bytes, attempt: bytes, back: bytes, done: Ended, *, instead_of: str = "",
         tag: int | None = None, written: Callable[[], None] = lambda: None, append: Append | None = None,
+        sum: bytes = b"", by_coder: bool = False,
     ) -> None:  # fmt: skip
         """Take over `lease` and store its data, whose BLAKE3 is `name`, as a chunk with a reference to it.
 
@@ -177,7 +211,11 @@ class ChunkStore:
         that will name the attempt. `instead_of` is the owner for which this peer keeps the chunk (CHUNK-6). `tag`:
         refuse the chunk if the epoch with this tag is no longer in force when the bytes are synced. `append` replaces
         `Disk.append`, for a thread that writes the bytes itself.
+
+        A fragment's data ends with its trailer, and `sum` is its BLAKE3. `by_coder`: see SEG-11.
         """
+        assert len(name) + 2 == self.name_end and bool(sum) == (self.tables is FRAGMENTS), "the other store's"
+        append = append or (partial(self._disk.append, by_coder=True) if by_coder else self._disk.append)
 
         def appended(_: Lease, result: Extent | AtollError) -> None:
             if isinstance(result, AtollError):
@@ -189,7 +227,7 @@ class ChunkStore:
                 self.commit(name, result, attempt, back, done, instead_of)
             written()
 
-        (append or self._disk.append)(lease.buffer, lease.length, name, lease.until(appended))
+        append(lease.buffer, lease.length, name + sum, lease.until(appended))
 
     def commit(
         self, name: bytes, extent: Extent, attempt: bytes, back: bytes, done: Ended, instead_of: str = ""
@@ -215,7 +253,7 @@ class ChunkStore:
             return done(refused)
         duplicate = state == LIVE
         if not duplicate:
-            writes.append(("chunks", key, encode_chunk_row(key, LIVE, extent)))
+            writes.append((self.tables.chunks, key, encode_chunk_row(key, LIVE, extent)))
 
         def committed(error: AtollError | None) -> None:
             """Unless the chunk was here already, keep or release the extent and resume waiting calls. Then call `done`."""
@@ -281,7 +319,35 @@ class ChunkStore:
         if no_room := self._no_room("", 0):
             return done(no_room)
         self.counts["referenced"] += len(references)
-        return self._add(references, back, [], lambda error: done(held if error is None else error))
+        backs = dict.fromkeys(references, back)
+        return self._add(references, backs, [], lambda error: done(held if error is None else error))
+
+    def confirm(
+        self, references: Sequence[tuple[bytes, bytes, bytes]], done: Callable[[list[bool] | AtollError], None]
+    ) -> None:  # fmt: skip
+        """As `refer_all`, for references that are each (name, attempt, back). Those that are durable already are not
+        written again, so a confirmation needs no room and no commit."""
+        keys = [self.key_of(name) + attempt for name, attempt, _ in references]
+        for key in keys:
+            waiting = self._committing.get(key[2 : self.name_end], self._dropping.get(key))
+            if waiting is not None:
+                return waiting.append(lambda: self.confirm(references, done))
+        try:
+            held = [self.find(name) is not None for name, _, _ in references]
+            backs = {
+                key: back
+                for key, (_, _, back), here in zip(keys, references, held, strict=True)
+                if here and (key in self._referring or self.back_of(key) is None)
+            }
+            new = {key: self._is_new(key) for key in backs}
+        except (Corrupt, Unavailable) as error:
+            return done(error)
+        if not backs:
+            return done(held)
+        if no_room := self._no_room("", 0):
+            return done(no_room)
+        self.counts["referenced"] += len(backs)
+        return self._add(new, backs, [], lambda error: done(held if error is None else error))
 
     def _refer(
         self, key: bytes, back: bytes, writes: list[Write], new: bool, done: Ended, instead_of: str, size: int
@@ -290,7 +356,7 @@ class ChunkStore:
         hint for that owner is in the same commit. `new`: whether the reference did not exist before. `size`: the
         chunk's length in bytes, for the hint."""
         if not instead_of:
-            return self._add({key: new}, back, writes, done)
+            return self._add({key: new}, {key: back}, writes, done)
         hint, hinted = self.hints.write_of(instead_of, key, size, back)
 
         def committed(error: AtollError | None) -> None:
@@ -298,21 +364,23 @@ class ChunkStore:
             hinted(error)
             done(error)
 
-        return self._add({key: new}, back, [*writes, hint], committed)
+        return self._add({key: new}, {key: back}, [*writes, hint], committed)
 
-    def _add(self, references: Mapping[bytes, bool], back: bytes, writes: list[Write], done: Ended) -> None:
+    def _add(
+        self, references: Mapping[bytes, bool], backs: Mapping[bytes, bytes], writes: list[Write], done: Ended
+    ) -> None:
         """Commit reference rows together with `writes`. `references` has the rows' keys; a row whose value is True is
         new, so `on_reference` is called for it once it is durable."""
         for key, new in references.items():
             if new:
                 self._referring.add(key)
-            self._pending[key[:NAME_END]] += 1
+            self._pending[key[: self.name_end]] += 1
 
         def committed(error: AtollError | None) -> None:
             """Stop counting the references as pending, call `on_reference` for the new durable ones, then `done`."""
             self.changes += 1
             for key, new in references.items():
-                chunk = key[:NAME_END]
+                chunk = key[: self.name_end]
                 self._pending[chunk] -= 1
                 if not self._pending[chunk]:
                     del self._pending[chunk]
@@ -322,13 +390,13 @@ class ChunkStore:
                         self.on_reference(key)
             done(error)
 
-        rows: list[Write] = [("refs", key, encode_reference(key, back)) for key in references]
+        rows: list[Write] = [(self.tables.refs, key, encode_reference(key, backs[key])) for key in references]
         self._rows.commit([*rows, *writes], committed)
 
     def _is_new(self, reference: bytes) -> bool:
         """Whether there is no such reference row yet, neither stored nor being committed. Raises Corrupt or
         Unavailable."""
-        return reference not in self._referring and self._rows.get("refs", reference) is None
+        return reference not in self._referring and self._rows.get(self.tables.refs, reference) is None
 
     def _no_room(self, instead_of: str, size: int) -> Full | None:
         """The error if there is no room now for another row, or to keep `size` more bytes for the owner `instead_of`,
@@ -404,6 +472,30 @@ class ChunkStore:
         state, extent = self._row(name)
         return extent if state == LIVE else None
 
+    def fragments_of(self, name: bytes) -> list[tuple[int, int]]:
+        """(k, index) of each fragment of a chunk that this peer holds, in whichever seat. Raises as `find`."""
+        partition, found = self.key_of(name)[:2], []
+        start = partition
+        while page := self._rows.scan(FRAGMENTS.chunks, start, partition + b"\xff", 1):  # once for each seat
+            seat = page[0][0][2:4]
+            if self.fragments.find(seat + name) is not None:
+                found.append((seat[0], seat[1]))
+            start = max(partition + seat + _LAST, page[0][0]) + b"\0"
+        return found
+
+    def names(self, name: bytes, extent: Extent) -> bool:
+        """Whether the row of a chunk or of a fragment names this record (FRAG-8). A row that marks it as lost does not; a
+        damaged one may. Any thread may call this. Raises as `find`."""
+        store, key = self if "extents_chunks_only" in self.unsafe else self.of(name), self.key_of(name)
+        row = self._rows.get(store.tables.chunks, key)
+        if row is None:
+            return False
+        try:
+            state, named = decode_chunk_row(key, row)
+        except Corrupt:
+            return True
+        return state != LOST and named == extent
+
     def read(self, name: bytes, lease: Lease, done: Callable[[Lease, int | AtollError], None]) -> None:
         """Read a chunk into the lease's buffer and verify it. `done` gets the lease back, with the chunk's length or
         NotFound, Unavailable or Corrupt. A damaged chunk is quarantined, unless its row cannot be read again."""
@@ -446,7 +538,7 @@ class ChunkStore:
         """The (state, extent) in a chunk's row; (0, None) if there is no row or it fails its checksum. Raises Corrupt
         or Unavailable if the rows cannot be read."""
         key = self.key_of(name)
-        row = self._rows.get("chunks", key)
+        row = self._rows.get(self.tables.chunks, key)
         if row is not None:
             with contextlib.suppress(Corrupt):
                 state, extent = decode_chunk_row(key, row)
@@ -462,8 +554,8 @@ class ChunkStore:
         Raises Corrupt or Unavailable if the rows cannot be read."""
         live: dict[bytes, bool] = {}
         found = []
-        for key, row in self._rows.scan("refs", start, end, limit):
-            name = key[2:NAME_END]
+        for key, row in self._rows.scan(self.tables.refs, start, end, limit):
+            name = key[2 : self.name_end]
             if name not in live:
                 live = {name: self.find(name) is not None}
             counts = live[name] and key not in self._referring and _back(key, row) is not None
@@ -472,14 +564,14 @@ class ChunkStore:
 
     def back_of(self, key: bytes) -> bytes | None:
         """The back pointer of a reference, given its key; None if the row does not exist or is damaged."""
-        row = self._rows.get("refs", key)
+        row = self._rows.get(self.tables.refs, key)
         return None if row is None else _back(key, row)
 
     def references_of(self, chunk: bytes, limit: int) -> list[tuple[bytes, bytes | None]]:
         """Up to `limit` durable references to a chunk, each as (attempt, back pointer). The back pointer is None if the
         row is damaged."""
-        rows = self._rows.scan("refs", chunk, chunk + _LAST, limit)
-        return [(key[NAME_END:], _back(key, row)) for key, row in rows]
+        rows = self._rows.scan(self.tables.refs, chunk, chunk + _LAST, limit)
+        return [(key[self.name_end :], _back(key, row)) for key, row in rows]
 
     def referenced(self, chunk: bytes) -> bool:
         """Whether a chunk has to be kept: there is a reference to it, or a commit about it is under way."""
@@ -488,7 +580,7 @@ class ChunkStore:
         return (
             chunk in self._pending
             or chunk[2:] in self._committing
-            or bool(self._rows.scan("refs", chunk, chunk + _LAST, 1))
+            or bool(self._rows.scan(self.tables.refs, chunk, chunk + _LAST, 1))
         )
 
     def needs_no_copy(self, chunk: bytes, attempts: Sequence[bytes]) -> bool:
@@ -504,7 +596,7 @@ class ChunkStore:
     def drop(self, keys: Sequence[bytes], done: Ended) -> None:
         """Delete reference rows, given their keys. `done` is called when that is durable or has failed. The chunks
         themselves stay. Raises Corrupt or Unavailable, without calling `done`, if the rows cannot be read."""
-        there = [key for key in keys if self._rows.get("refs", key) is not None]
+        there = [key for key in keys if self._rows.get(self.tables.refs, key) is not None]
         if not there:
             return done(None)
 
@@ -514,10 +606,15 @@ class ChunkStore:
                 self.changes += 1
                 self.counts["dropped"] += len(there)
                 for key in there:
-                    self.on_change(key[:NAME_END])
+                    self.on_change(key[: self.name_end])
+            for resume in [resume for key in there for resume in self._dropping.pop(key, ())]:
+                resume()
             done(error)
 
-        return self._rows.commit([("refs", key, None) for key in there], committed)
+        self._rows.commit([(self.tables.refs, key, None) for key in there], committed)
+        for key in there:
+            self._dropping.setdefault(key, [])
+        return None
 
     def remove(
         self, chunk: bytes, done: Callable[[int | None], None], references: Sequence[bytes] | None = None
@@ -530,10 +627,10 @@ class ChunkStore:
         reference to it. `references` is for a peer that no longer owns the chunk: the attempts whose references all
         present owners are known to hold. They are deleted with the chunk, which stays if it has any other reference.
         """
-        if self._rows.get("chunks", chunk) is None:
+        if self._rows.get(self.tables.chunks, chunk) is None:
             return done(None)
         state, extent = self._row(chunk[2:])  # unknown if the row is damaged: scrub finds the bytes
-        writes: list[Any] = [("chunks", chunk, None)]
+        writes: list[Any] = [(self.tables.chunks, chunk, None)]
         if references is None:
             if self.referenced(chunk):
                 return done(None)
@@ -541,13 +638,13 @@ class ChunkStore:
             held = [attempt for attempt, _ in self.references_of(chunk, len(references) + 1)]
             if chunk in self._pending or chunk[2:] in self._committing or not set(held) <= set(references):
                 return done(None)
-            writes += [("refs", chunk + attempt, None) for attempt in held]
+            writes += [(self.tables.refs, chunk + attempt, None) for attempt in held]
         return self._remove(chunk, state, extent, writes, done)
 
     def drop_delivered(self, reference: bytes) -> None:
         """Delete a reference that was kept for another owner, and the chunk if this was the last reference to it here
         (CHUNK-6, CHUNK-7). If the commit fails or the rows cannot be read, both stay, as garbage. Never raises."""
-        name, chunk = reference[2:NAME_END], reference[:NAME_END]
+        name, chunk = reference[2 : self.name_end], reference[: self.name_end]
         if name in self._committing:
             self._committing[name].append(lambda: self.drop_delivered(reference))
             return
@@ -556,7 +653,7 @@ class ChunkStore:
             if others or chunk in self._pending:
                 return self.drop([reference], lambda error: None)
             state, extent = self._row(name)
-            writes: list[Any] = [("refs", reference, None), ("chunks", chunk, None)]
+            writes: list[Any] = [(self.tables.refs, reference, None), (self.tables.chunks, chunk, None)]
             return self._remove(chunk, state, extent, writes, lambda size: None)
 
     def _remove(
@@ -598,7 +695,7 @@ class ChunkStore:
             return done()
         self.before_change(self.key_of(name))
         self.counts["quarantined"] += 1
-        log.warning("chunk %s is damaged on this disk; another owner's copy is fetched", name.hex())
+        log.warning("%s is damaged on this disk; %s", described(name), _CURE[self.tables])
         # until this is durable, puts must wait, or they would count the damaged bytes as a copy (CHUNK-2)
         self._committing[name] = []
         key = self.key_of(name)
@@ -611,7 +708,9 @@ class ChunkStore:
                 resume()
             done()
 
-        return self._rows.commit([("chunks", key, encode_chunk_row(key, QUARANTINED, extent))], committed)
+        return self._rows.commit(
+            [(self.tables.chunks, key, encode_chunk_row(key, QUARANTINED, extent))], committed
+        )
 
     def adopt(self, name: bytes, extent: Extent, done: Callable[[bool | AtollError], None]) -> None:
         """Add a row for a verified record that was found in a segment. `done` gets True when the row is durable, False
@@ -635,7 +734,7 @@ class ChunkStore:
             for resume in self._committing.pop(name):
                 resume()
 
-        return self._rows.commit([("chunks", key, encode_chunk_row(key, LIVE, extent))], committed)
+        return self._rows.commit([(self.tables.chunks, key, encode_chunk_row(key, LIVE, extent))], committed)
 
     def found_damaged(self) -> None:
         """Count a chunk that is marked as lost or quarantined. Called at the start, for each such row."""
@@ -653,7 +752,9 @@ class ChunkStore:
                 self.damaged -= len(keys)
             done(error)
 
-        self._rows.commit([("chunks", key, encode_chunk_row(key, LIVE, at)) for key, at in keys], committed)
+        self._rows.commit(
+            [(self.tables.chunks, key, encode_chunk_row(key, LIVE, at)) for key, at in keys], committed
+        )
 
     def lost(self, extents: Iterable[tuple[bytes, Extent]], done: Ended) -> None:
         """Mark these chunks, each (name, extent), as lost, because a start found rows whose bytes are not there. `done`
@@ -665,7 +766,7 @@ class ChunkStore:
         for name, extent in extents:
             key = self.key_of(name)
             live += self._row(name)[0] == LIVE
-            writes.append(("chunks", key, encode_chunk_row(key, LOST, extent)))
+            writes.append((self.tables.chunks, key, encode_chunk_row(key, LOST, extent)))
 
         def committed(error: AtollError | None) -> None:
             """Unless the commit failed, count the chunks as lost, and those that were live as damaged. Then call

@@ -1,6 +1,6 @@
 """Adoption: a peer that lost its database makes new rows for the chunks in its segments, so that they need not be copied.
 
-Each record in a segment carries the name of its chunk. If the record's bytes match the hash in its header, the chunk
+Each record in a segment carries the name of its chunk or fragment. If its bytes match the hash in its header, it
 gets a row, without references. The references come from the other owners: anti-entropy fetches them, and the garbage
 collector asks for them before it deletes anything. No chunk is sent for that. Chunks that have no references then are
 garbage.
@@ -19,6 +19,7 @@ from functools import partial
 from peer.base.buffers import Lease
 from peer.errors import AtollError
 from peer.replication import meta
+from peer.replication.chunks.rows import BOTH
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Env, RowStore, durable
 from peer.replication.healing.storage import Records, Storage
@@ -31,8 +32,9 @@ _KEY = b"adopting"
 
 
 def is_adopting(rows: RowStore) -> bool:
-    """Whether chunks have to be adopted: there are no rows of chunks, or an earlier adoption has not ended."""
-    return not rows.scan("chunks", b"", b"\xff" * 35, 1) or meta.load(rows, _KEY) is not None
+    """Whether chunks have to be adopted: there are no rows of chunks or fragments (FRAG-8), or an earlier adoption has
+    not ended."""
+    return all(rows.last(kind.chunks) is None for kind in BOTH) or meta.load(rows, _KEY) is not None
 
 
 class Adoption(Worker):
@@ -108,7 +110,7 @@ class Adoption(Worker):
                 self._disk.adopt(extent)
             named.set_result(result)
 
-        self._store.adopt(name, extent, committed)
+        self._store.of(name).adopt(name, extent, committed)
         result = await named
         if isinstance(result, AtollError):
             raise result

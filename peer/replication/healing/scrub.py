@@ -31,7 +31,7 @@ import msgpack
 from peer.base.buffers import Buffer
 from peer.errors import AtollError, Corrupt, NotFound
 from peer.replication import meta
-from peer.replication.chunks.rows import LIVE, LOST, NAME_END, chunk_key, decode_chunk_row, decode_reference
+from peer.replication.chunks.rows import LIVE, NAME_END, chunk_key, decode_chunk_row, decode_reference
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Done, durable
 from peer.replication.garbage.attempts import ATTEMPT_BYTES
@@ -451,20 +451,7 @@ class Scrub(Worker):
     def _reclaim(self, segment: int, buffer: Buffer, done: Done) -> None:
         """Queue the records of a segment that no row names to be punched, as far as SEG-10 allows. `done` gets the
         number of queued records, or the error."""
-        self._disk.reclaim(segment, buffer, self._is_named, done)
-
-    def _is_named(self, name: bytes, extent: Extent) -> bool:
-        """Whether a row names these bytes. A row that marks them as lost does not count. True if the chunk's row is
-        damaged, as it may name them. Runs in a thread."""
-        key = chunk_key(name, self._replica.epoch.partition_power)
-        row = self._rows.get("chunks", key)
-        if row is None:
-            return False
-        try:
-            state, named = decode_chunk_row(key, row)
-        except Corrupt:
-            return True
-        return state != LOST and named == extent
+        self._disk.reclaim(segment, buffer, self._store.names, done)
 
 
 def _is_intact(decode: Callable[[bytes, bytes], object], key: bytes, row: bytes) -> bool:

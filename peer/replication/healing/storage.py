@@ -13,7 +13,7 @@ from peer.replication.env import RowStore
 from peer.storage.records import Extent
 
 Records = Iterator[tuple[bytes, Extent]]
-"""The records of a segment: the name of each chunk, and where its bytes are."""
+"""The records of a segment: the name of each chunk or fragment, and where its bytes are."""
 
 
 class Disk(store.Disk, Protocol):

@@ -22,7 +22,14 @@ from peer.storage.ballast import Unlimited
 from peer.storage.durable import EXIT_IO_ERROR
 from peer.storage.rows import BYTES_TABLES, INT_TABLES
 from peer.storage.sqlite import SqliteRows
-from peer.storage.sqlite_connections import APPLICATION_ID, FORMATS, PAGE_BYTES, SqliteOptions, Writer
+from peer.storage.sqlite_connections import (
+    APPLICATION_ID,
+    FORMATS,
+    PAGE_BYTES,
+    SqliteOptions,
+    Writer,
+    absent_tables,
+)
 from tests.support.effort import examples
 from tests.support.storage_tools import commit_wait, committed, limit_growth, run, small_tmpfs
 
@@ -54,7 +61,8 @@ def test_a_group_commit_gives_the_same_rows_as_single_writes(
                 model[table][key] = value
     connection = sqlite3.connect(path)
     for table, expected in model.items():
-        assert dict(connection.execute(f"select k, v from {table}")) == expected
+        absent = table in absent_tables(writer.format)
+        assert ({} if absent else dict(connection.execute(f"select k, v from {table}"))) == expected
     assert connection.execute("select sequence from commits").fetchone() == (len(groups),)
     connection.close()
     writer.close()

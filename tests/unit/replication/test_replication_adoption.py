@@ -42,6 +42,9 @@ class Store:
         self.names: set[bytes] = set()
         self.refused = False
 
+    def of(self, name: bytes) -> Store:
+        return self
+
     def adopt(self, name: bytes, extent: object, told: Any) -> None:
         """Give a record a row. The first attempt for REFUSED fails, as the disk is full."""
         if name == REFUSED and not self.refused:

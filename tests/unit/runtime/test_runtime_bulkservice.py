@@ -31,7 +31,7 @@ def service() -> BulkService:
     """The service of a peer in a ring of two that holds no chunk."""
     epoch = ring_of(member(1), member(2))
     replica: Any = SimpleNamespace(epochs=SimpleNamespace(current=epoch), tag=TAG)
-    store: Any = SimpleNamespace(find=lambda name: None)
+    store: Any = SimpleNamespace(find=lambda name: None, of=lambda name: store)
     pool = BufferPool(1, chunk_bytes=4096)
     nothing: Any = None
     return BulkService(nothing, replica, store, nothing, pool)
@@ -143,8 +143,8 @@ def _moves_on(owner: Owner) -> None:
     """Have the epoch change while the chunk's bytes are being stored."""
     append = owner.files.append
 
-    def appending(*args: Any) -> Any:
-        extent = append(*args)
+    def appending(*args: Any, **more: Any) -> Any:
+        extent = append(*args, **more)
         owner.replica.tag = TAG + 5
         return extent
 

@@ -1,0 +1,104 @@
+"""What a peer answers about the fragments that it holds, and the headers of their bulk transfers.
+
+FRAG-3  Every request names k and index. A holder answers for exactly that fragment, never for one of an earlier seat:
+    two peers with the same fragment would count as two fragments.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, NamedTuple
+
+from peer.base.buffers import Lease
+from peer.base.erasure import fragment_bytes
+from peer.errors import AtollError, Corrupt, ProtocolError
+from peer.replication import fields as f
+from peer.replication import messages
+from peer.replication.chunks.store import ChunkStore, answer_to
+from peer.replication.env import Reply
+from peer.replication.fragments.names import COPY, fragment_name
+from peer.replication.messages import BUSY, OK
+from peer.storage.records import TRAILER_BYTES, pack_trailer, payload_name, sum_in, unpack_trailer
+from ring.code import CODES_LEVEL
+from ring.epoch import Epoch
+
+PUT_FRAGMENT, GET_FRAGMENT = "put-fragment", "get-fragment"
+REFERENCES_MOST = 256
+
+
+class PutFragment(NamedTuple):
+    """Store the payload, a fragment without its trailer. Answered as the put of a chunk. `length` is the chunk's."""
+
+    tag: f.Tag
+    k: f.K
+    seat: f.Index
+    name: f.ChunkName
+    length: Annotated[int, f.whole(1, 2**32 - 1)]
+    sum: f.ChunkName
+    attempt: f.Attempt
+    back: f.Back
+    by_coder: f.Flag = False
+
+
+class GetFragment(NamedTuple):
+    """Send a fragment without its trailer. Answered with (OK, the chunk's length, sum) and the payload, or (MISSING,)."""
+
+    tag: f.Tag
+    k: f.K
+    seat: f.Index
+    name: f.ChunkName
+
+
+decode_put = f.Decoder(PUT_FRAGMENT, PutFragment, grows=False)
+decode_get = f.Decoder(GET_FRAGMENT, GetFragment, grows=False)
+
+
+def complete(put: PutFragment, payload: Lease, epoch: Epoch) -> bytes:
+    """Append the trailer to a fragment that has arrived, check its sum, and return its name. Blocks. Raises Corrupt, or
+    ProtocolError if this ring has no such fragments."""
+    size = payload.length
+    if epoch.format_level < CODES_LEVEL:
+        raise ProtocolError(f"{PUT_FRAGMENT}: a ring of format level {epoch.format_level} has no fragments")
+    if put.length > epoch.chunk_bytes or size != fragment_bytes(put.length, put.k):
+        raise ProtocolError(f"{PUT_FRAGMENT}: {size} bytes are no fragment of {put.length} with k = {put.k}")
+    payload.select(size + TRAILER_BYTES)[size:] = pack_trailer(put.name, put.k, put.seat, put.length)
+    if payload_name(payload.data) != put.sum:
+        raise Corrupt("the received bytes do not match the fragment's sum")
+    return fragment_name(put.k, put.seat, put.name)
+
+
+def strip(lease: Lease, size: int) -> tuple[Any, ...]:
+    """Make the fragment, whose payload of `size` bytes was read, the lease's data. Return the answer to its get."""
+    length = unpack_trailer(lease.select(size)).length
+    lease.select(size - TRAILER_BYTES)
+    return OK, length, sum_in(lease.buffer)
+
+
+class Holder:
+    """The handlers of ADD_FRAGMENT_REFS and LOCATE."""
+
+    def __init__(self, store: ChunkStore) -> None:
+        """`store` is that of the copies."""
+        self._store = store
+
+    def on_add_refs(self, message: messages.AddFragmentRefs, reply: Reply) -> None:
+        """Add references to the fragments that this peer holds, and say for each whether it is durable."""
+        if len(message.references) > REFERENCES_MOST:
+            raise ProtocolError(f"ADD_FRAGMENT_REFS: more than {REFERENCES_MOST} references")
+        if self._store.congested:
+            return reply((BUSY,))
+
+        def done(result: list[bool] | AtollError) -> None:
+            reply(answer_to(result) if isinstance(result, AtollError) else (OK, result))
+
+        references = [(self._name(*one[:3]), *one[3:]) for one in message.references]
+        return self._store.fragments.confirm(references, done)
+
+    def on_locate(self, message: messages.Locate, reply: Reply) -> None:
+        """Say which fragments of a chunk this peer holds, and whether it has a copy."""
+        copy = [] if self._store.find(message.name) is None else [COPY]
+        reply((OK, copy + self._store.fragments_of(message.name)))
+
+    def _name(self, k: int, index: int, name: bytes) -> bytes:
+        if "fragments_any_seat" in self._store.unsafe:  # FRAG-3
+            k, index = next(iter(self._store.fragments_of(name)), (k, index))
+        return fragment_name(k, index, name)

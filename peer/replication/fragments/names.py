@@ -1,0 +1,16 @@
+"""The name of a fragment: k u8 | index u8 | the name of its chunk. So the rows of one seat lie together."""
+
+from __future__ import annotations
+
+COPY = (1, 0)
+"""Stands for a whole copy among (k, index) pairs."""
+
+
+def fragment_name(k: int, index: int, chunk_name: bytes) -> bytes:
+    """The name under which `ChunkStore.fragments` keeps a fragment."""
+    return bytes((k, index)) + chunk_name
+
+
+def split_fragment(name: bytes) -> tuple[int, int, bytes]:
+    """(k, index, chunk name) of a fragment's name."""
+    return name[0], name[1], name[2:]
