@@ -14,6 +14,9 @@ SEAT-3  Seats change only in final epochs: a joint epoch keeps the old ones, and
     abort never removes a member that has taken fragments.
 SEAT-4  A drain is refused if fewer than k + m active members would be left. A dead member is removed even so, because
     its heads need a new owner; `eviction` says when that is not done automatically.
+SEAT-5  An epoch that changes or drops seats is `unsettled`, and so are those after it, until every member has said that it
+    fetches no more fragments and has no misplaced one (`settled`). Reports alone could not tell: the members that hold
+    misplaced fragments may be the dead ones.
 """
 
 from __future__ import annotations
@@ -225,7 +228,7 @@ def with_code(base: Epoch, code: Code | None, *, least_bytes: int = LEAST_BYTES)
             seats = first_seats(code, least_bytes, base.members, base.partition_power)
         else:
             seats = recoded(before, code, least_bytes, base.members)
-    return replace(base, number=base.number + 1, seats=seats)
+    return replace(base, number=base.number + 1, seats=seats, unsettled=_unsettled(base, seats))
 
 
 def refuse_code(base: Epoch, code: Code, least_bytes: int = LEAST_BYTES) -> None:
@@ -278,6 +281,14 @@ def rebalanced(base: Epoch) -> Epoch:
     return base if same_owners(base.table, wanted.table) and wanted.seats == base.seats else wanted
 
 
+def settled(base: Epoch) -> Epoch:
+    """Note that all fragments are where `base` wants them (SEAT-5). The caller has asked every member."""
+    if not base.unsettled:
+        return base
+    _final(base)
+    return replace(base, number=base.number + 1, unsettled=False)
+
+
 # --- the two steps
 
 
@@ -286,7 +297,7 @@ def joint_of(base: Epoch, wanted: Epoch) -> Epoch:
     and with the seats of `base` (SEAT-3)."""
     return replace(
         wanted, number=base.number + 1, kind="joint", previous=base.table, previous_members=base.members,
-        seats=base.seats,
+        seats=base.seats, unsettled=base.unsettled,
     )  # fmt: skip
 
 
@@ -295,8 +306,9 @@ def completed(joint: Epoch) -> Epoch:
     the old owners held."""
     seats = _seats_for(joint.seats, joint.previous_members, joint.members)
     return replace(
-        joint, number=joint.number + 1, kind="final", previous=None, previous_members=(), seats=seats
-    )
+        joint, number=joint.number + 1, kind="final", previous=None, previous_members=(), seats=seats,
+        unsettled=_unsettled(joint, seats),
+    )  # fmt: skip
 
 
 def aborted(joint: Epoch) -> Epoch:
@@ -445,6 +457,11 @@ def _refuse_vacancy(base: Epoch, living: Collection[str], dead: Collection[str] 
         )
 
 
+def _unsettled(base: Epoch, seats: Seats | None) -> bool:
+    """Whether the epoch after `base` is unsettled if it has these seats (SEAT-5)."""
+    return base.unsettled or base.seats not in (None, seats)
+
+
 def _seats_for(seats: Seats | None, before: Sequence[Member], members: Sequence[Member]) -> Seats | None:
     """The next seats. A newcomer with the name of a member that goes inherits its seats: it may be the same disk."""
     if seats is None:
@@ -460,7 +477,8 @@ def _next(base: Epoch, members: Sequence[Member], replicas: int | None = None) -
     keeps the present number. Raises ValueError if no member is active."""
     copies = base.replicas if replicas is None else replicas
     active = [member for member in members if member.state == ACTIVE]
+    seats = _seats_for(base.seats, base.members, members)
     return replace(
         base, number=base.number + 1, members=tuple(members), replicas=copies,
-        table=place(base.table, active, copies, base.partition_power), seats=_seats_for(base.seats, base.members, members),
+        table=place(base.table, active, copies, base.partition_power), seats=seats, unsettled=_unsettled(base, seats),
     )  # fmt: skip

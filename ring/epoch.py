@@ -11,8 +11,8 @@ Encoding: a msgpack array that starts with its version. Version 1:
     previous = [table, [member, ...] by id], or only the table where its members are not known
     member = [id (8 bytes), name, host, peer port, s3 port, api port, zone, weight]  and its state, unless "active"
 
-Version 2 is written only for an epoch with a code. It always has the wanted replicas, and then
-[k, m, least bytes, seats].
+Version 2 is written only for an epoch that has a code or is unsettled. It always has the wanted replicas, then
+[k, m, least bytes, seats] or nil, then unsettled?.
 """
 
 from __future__ import annotations
@@ -80,6 +80,8 @@ class Epoch:
     seats: Seats | None = None
     """The code and its holders; None if all chunks are copies. In a joint epoch these are the old seats (SEAT-3), whose
     holders are among `everybody`."""
+    unsettled: bool = False
+    """Whether a member may hold fragments that are misplaced, or lack those of seats that it has gained (SEAT-5)."""
     _zones: dict[str | None, str] = field(init=False, repr=False, compare=False, default_factory=dict)
     """The zone of each of `members`, if there are seats."""
     _encoded: list[bytes] = field(init=False, repr=False, compare=False, default_factory=list)
@@ -102,14 +104,16 @@ class Epoch:
             check_replicas(self.wanted_replicas)
             if self.format_level < MACHINES_LEVEL:
                 raise ValueError(f"epoch: wanted replicas need format level {MACHINES_LEVEL}")
+        if type(self.unsettled) is not bool:
+            raise ValueError(f"epoch: unsettled is true or false, not {self.unsettled!r}")
+        if self.has_fragments and self.format_level < CODES_LEVEL:
+            raise ValueError(f"epoch: a code needs format level {CODES_LEVEL}")
         self._check_tables()
         if self.seats is not None:
             self._zones.update((one.id, one.zone) for one in self.members)
             self._check_seats(self.seats)
 
     def _check_seats(self, seats: Seats) -> None:
-        if self.format_level < CODES_LEVEL:
-            raise ValueError(f"epoch: a code needs format level {CODES_LEVEL}")
         if seats.partition_power != self.partition_power:
             raise ValueError(
                 f"the epoch's partition power is {self.partition_power}, not {seats.partition_power}"
@@ -169,6 +173,11 @@ class Epoch:
     @property
     def code(self) -> Code | None:
         return None if self.seats is None else self.seats.code
+
+    @property
+    def has_fragments(self) -> bool:
+        """Whether any chunk may depend on fragments: there is a code, or a former one is not undone yet."""
+        return self.seats is not None or self.unsettled
 
     def coded(self, length: int) -> bool:
         """Whether a chunk of this length is to be stored as fragments."""
@@ -231,7 +240,7 @@ class Epoch:
         """The epoch as msgpack, including the root credentials in plain text."""
         packed: bytes = msgpack.packb(
             (
-                _ENCODING if self.seats is None else _WITH_SEATS,
+                _WITH_SEATS if self.has_fragments else _ENCODING,
                 self.generation,
                 self.number,
                 self.kind == "joint",
@@ -252,9 +261,10 @@ class Epoch:
 
     def _pack_last(self) -> tuple[Any, ...]:
         seats = self.seats
-        if seats is None:
+        if not self.has_fragments:
             return (self.wanted_replicas,) if self.wanted_replicas else ()
-        return self.wanted_replicas, (seats.code.k, seats.code.m, seats.least_bytes, seats.encode())
+        code = seats and (seats.code.k, seats.code.m, seats.least_bytes, seats.encode())
+        return self.wanted_replicas, code, self.unsettled
 
     def _pack_previous(self) -> Any:
         """The field `previous` of the encoding: [table, members], only the table if its members are not known, or None
@@ -298,7 +308,8 @@ def _decode(data: bytes) -> Epoch:
         root_access_key=access_key,
         root_secret_key=secret_key,
         wanted_replicas=last[0] if last else 0,
-        seats=_unpack_seats(last[1]) if len(last) > 1 else None,
+        seats=_unpack_seats(last[1]) if len(last) > 1 and last[1] is not None else None,
+        unsettled=len(last) > 2 and last[2],
     )
 
 
@@ -385,9 +396,11 @@ def _unpack(data: bytes) -> list[Any]:
         raise ValueError(
             f"unknown epoch encoding {fields[0]}; this version of Atoll reads up to {_WITH_SEATS}"
         )
-    expected = _FIELDS if fields[0] == _ENCODING else _FIELDS + 2
+    expected = _FIELDS if fields[0] == _ENCODING else _FIELDS + 3
     if len(fields) != expected and not (fields[0] == _ENCODING and len(fields) == _FIELDS + 1 and fields[-1]):
         raise ValueError(f"malformed epoch: {len(fields)} fields instead of {expected}")
+    if fields[0] == _WITH_SEATS and fields[-2] is None and not fields[-1]:
+        raise ValueError(f"malformed epoch: without fragments it has encoding {_ENCODING}")
     return fields
 
 

@@ -21,6 +21,9 @@ EVICT-5  The dead members of one zone are removed in one change, when the last o
 EVICT-6  Each living voter waits for a different time before it proposes a removal, so that usually only one does. A
     voter that is only joining proposes none: after the abort it is no member, and could not repeat the change.
 EVICT-7  No member is removed if those that would take over its share lack the room (`room`).
+EVICT-8  No member is removed if a chunk may need its fragments (SEAT-4): while a partition has fewer than k living
+    holders; while a living member lacks chunks that it cannot rebuild; in an unsettled epoch, while more than one member
+    is dead, unless they are in one zone whose loss the seats survive.
 """
 
 from __future__ import annotations
@@ -34,6 +37,7 @@ from ring.changes import aborted, differing, repeated, too_few_for, zones_of
 from ring.epoch import Epoch
 from ring.members import ACTIVE, Member
 from ring.room import FULLEST, overfull
+from ring.space import survives
 from ring.table import Table
 
 EVICT_AFTER_S = 900.0
@@ -152,21 +156,24 @@ def next_to_go(epoch: Epoch, known: Iterable[Prospect]) -> list[Prospect]:
     return [one for one in due.values() if one.member in group]
 
 
-def obstacles(epoch: Epoch, dead: Collection[str], copy_bytes: int = 0) -> dict[str, str]:
+def obstacles(
+    epoch: Epoch, dead: Collection[str], copy_bytes: int = 0, fragment_bytes: int = 0, lacking: Collection[str] = ()
+) -> dict[str, str]:  # fmt: skip
     """Dead member -> what prevents its removal, however long it has been dead; "" if nothing does (EVICT-2 to EVICT-4,
-    EVICT-7). Ids that the epoch does not know are left out. `copy_bytes` is the size of one copy of everything."""
+    EVICT-7, EVICT-8). Ids that the epoch does not know are left out. The sizes are those of `room`. `lacking` are the
+    living members that lack chunks which they could not fetch or rebuild."""
     groups = _groups(epoch, dead)
     if not groups:
         return {}
-    for_all = lost_majorities(epoch, dead) or _zones(epoch.members, dead)
+    for_all = lost_majorities(epoch, dead) or _zones(epoch.members, dead) or _fragments(epoch, dead, lacking)
     awaited = _awaited(epoch)
     found: dict[str, str] = {}
     for group in groups:
-        why_not = _obstacle(epoch, group, awaited, for_all, copy_bytes)
+        why_not = _obstacle(epoch, group, awaited, for_all, copy_bytes, fragment_bytes)
         found |= dict.fromkeys(group, why_not)
         idle = frozenset(one.id for one in epoch.members if one.id in group and one.state != ACTIVE)
         if why_not and idle:
-            found |= dict.fromkeys(idle, _obstacle(epoch, idle, awaited, for_all, copy_bytes))
+            found |= dict.fromkeys(idle, _obstacle(epoch, idle, awaited, for_all, copy_bytes, fragment_bytes))
     return found
 
 
@@ -245,10 +252,15 @@ def _groups(epoch: Epoch, dead: Collection[str]) -> list[frozenset[str]]:
 
 
 def _obstacle(
-    epoch: Epoch, group: frozenset[str], awaited: Collection[str], for_all: str, copy_bytes: int
+    epoch: Epoch,
+    group: frozenset[str],
+    awaited: Collection[str],
+    for_all: str,
+    copy_bytes: int,
+    fragment_bytes: int,
 ) -> str:
     """What prevents the removal of these members; "" if nothing does. `awaited` is the result of `_awaited`. `for_all`
-    is the obstacle under EVICT-3, or ""."""
+    is the obstacle under EVICT-3 and EVICT-8, or ""."""
     before, anew = epoch, None
     if epoch.previous is not None:
         if group.isdisjoint(awaited):
@@ -265,8 +277,35 @@ def _obstacle(
         return why_not
     if (zones := zones_of(left)) < min(replicas, zones_of(before.members)):
         return f"{zones} machine{'s' * (zones != 1)} would be left for {replicas} replicas"
-    if full := sorted(one.name for one in overfull(left, replicas, copy_bytes, before.table)):
-        return f"{_some(full)} would be more than {int(100 * FULLEST)} % full"
+    if full := overfull(left, replicas, copy_bytes, before.table, before.seats, fragment_bytes):
+        return f"{_some(sorted(one.name for one in full))} would be more than {int(100 * FULLEST)} % full"
+    return ""
+
+
+def lost_fragments(epoch: Epoch, dead: Collection[str]) -> str:
+    """How many partitions have fewer than k living holders, as a sentence; "" if none has."""
+    if epoch.seats is None or not (lost := epoch.seats.lacking(dead)):
+        return ""
+    some = "1 partition has" if lost == 1 else f"{lost} partitions have"
+    return f"{some} fewer than the {epoch.seats.code.k} living holders that {epoch.code} needs"
+
+
+def _fragments(epoch: Epoch, dead: Collection[str], lacking: Collection[str]) -> str:
+    """Why chunks may need the fragments of the dead, as a sentence; "" if they do not (EVICT-8)."""
+    if not epoch.has_fragments:
+        return ""
+    if lost := lost_fragments(epoch, dead):
+        return lost
+    joining = epoch.joining
+    gone = [one for one in epoch.everybody if one.id in dead and one.id not in joining]
+    if (
+        epoch.unsettled
+        and len(gone) > 1
+        and (len({one.zone for one in gone}) > 1 or not survives(epoch).zones)
+    ):
+        return f"{len(gone)} peers are dead, and may have fragments that were still to be moved"
+    if names := sorted(one.name for one in epoch.members if one.id in lacking and one.id not in dead):
+        return f"chunks are missing on {_some(names)}, and may need its fragments"
     return ""
 
 

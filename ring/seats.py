@@ -7,7 +7,7 @@ SEAT-1  `place` chooses the holders among the active members, with k + m for its
 SEAT-2  A zone has at most max(m, c) seats of a partition, with c as in SHARE-2, and may have none. So the loss of a zone
     takes no more than m fragments wherever the zones allow that.
 
-SEAT-3 and SEAT-4 are in `changes`. Layout of `Seats.encode()`, big-endian:
+SEAT-3 to SEAT-5 are in `changes`. Layout of `Seats.encode()`, big-endian:
 
     partition power u8 | holder count u16 | their ids, 8 bytes each, ascending
     for each partition: k + m holders by index, u16 each; 0xFFFF is a vacant seat
@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import struct
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 
@@ -83,6 +83,11 @@ class Seats:
     def seats_of(self, member: str) -> int:
         """How many seats a member has."""
         return self._counts[member]
+
+    def lacking(self, dead: Collection[str]) -> int:
+        """How many partitions have fewer than k holders without these members."""
+        gone = {*dead, None}
+        return sum(len(set(row) - gone) < self.code.k for row in self.rows)
 
     def encode(self) -> bytes:
         """The rows as bytes; equal rows give equal bytes."""

@@ -84,6 +84,7 @@ def plan(disk: Path, lost: Sequence[str]) -> Override:
     new = replace(
         epoch, generation=epoch.generation + 1, number=epoch.number + 1, kind="final", members=members, table=table,
         replicas=replicas, previous=None, previous_members=(), seats=epoch.seats and reseated(epoch.seats, members, {}),
+        unsettled=epoch.has_fragments,
     )  # fmt: skip
     return Override(epoch, new, gone, 1 << epoch.partition_power, in_doubt, without_owner)
 

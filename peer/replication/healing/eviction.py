@@ -16,6 +16,7 @@ from typing import Any
 
 from peer.errors import AtollError
 from peer.replication.agreement.removal import remove_dead
+from peer.replication.agreement.sizes import Stored, stored
 from peer.replication.messages import EPOCH_GET
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
@@ -60,9 +61,9 @@ class Eviction(Worker):
         self._unchecked = "evict_unchecked" in unsafe
         self._sightings = Sightings(replica.me, self._unchecked)
         self._prospects: list[Prospect] = []
-        self._copy_bytes = 0
-        self._measure_s = 0.0  # when to ask for `_copy_bytes` next
-        self._judged: tuple[int, frozenset[str], int] = (-1, frozenset(), 0)
+        self._stored = Stored()
+        self._measure_s = 0.0  # when to ask for `_stored` next
+        self._judged: tuple[int, frozenset[str], Stored] = (-1, frozenset(), Stored())
         """The epoch's tag, the dead members and the size of the data for which `_obstacles` was computed."""
         self._obstacles: dict[str, str] = {}
         """Dead member -> why it cannot be removed."""
@@ -118,8 +119,8 @@ class Eviction(Worker):
         if dead_s and self._after_s and now >= self._measure_s:
             self._measure_s = now + MEASURE_S
             self.env.spawn(self._measure(), "eviction")
-        if (judged := (self._replica.tag, frozenset(dead_s), self._copy_bytes)) != self._judged:
-            self._judged, self._obstacles = judged, obstacles(epoch, dead_s.keys(), self._copy_bytes)
+        if (judged := (self._replica.tag, frozenset(dead_s), self._stored)) != self._judged:
+            self._judged, self._obstacles = judged, obstacles(epoch, dead_s.keys(), *self._stored)
         self._prospects = prospects(epoch, dead_s, self._after_s, self._obstacles)
         held_back = [one for one in self._prospects if one.why_not]
         self.detail |= {
@@ -134,7 +135,8 @@ class Eviction(Worker):
         return False
 
     async def _measure(self) -> None:
-        self._copy_bytes = await self._replica.copy_bytes()
+        replica = self._replica
+        self._stored = await stored(self.env, replica.send, replica.epoch, replica.may_be_alive)
 
     @property
     def _busy(self) -> bool:
@@ -168,7 +170,7 @@ class Eviction(Worker):
             self._put_off(doubt)
             return
         await self._measure()
-        if why_not := obstacles(epoch, dead, self._copy_bytes)[members[0]]:
+        if why_not := obstacles(epoch, dead, *self._stored)[members[0]]:
             self._put_off(f"{names} could not be removed: {why_not}")
             return
         for one in going:
@@ -178,7 +180,7 @@ class Eviction(Worker):
             )  # fmt: skip
         try:
             decided = await remove_dead(
-                self._replica.change_ring, epoch, *members, copy_bytes=self._copy_bytes
+                self._replica.change_ring, epoch, *members, copy_bytes=self._stored.copy_bytes
             )
         except AtollError as error:
             self._put_off(f"{names} could not be removed: {error}")

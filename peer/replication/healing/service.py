@@ -20,7 +20,7 @@ from peer.replication.healing.handoff import Handoff
 from peer.replication.healing.recovery import Recovery
 from peer.replication.healing.scrub import EVERY_S, Scrub
 from peer.replication.healing.storage import Storage
-from peer.replication.healing.transition import Transition
+from peer.replication.healing.transition import Holding, Transition
 from peer.replication.messages import CHUNKS
 from peer.replication.replica import Replica
 from peer.replication.workers import Workers
@@ -94,7 +94,7 @@ class Healing:
             every_s=options.scrub_every_s, bytes_per_s=options.scrub_bytes_per_s,
         )  # fmt: skip
 
-        self.transition = Transition(replica, rows, self.to_fetch)
+        self.transition = Transition(replica, rows, self.to_fetch, unsafe, self._holding)
         self.recovery = Recovery(replica)
         self.eviction = Eviction(replica, seen, options.evict_after_s)
 
@@ -193,6 +193,12 @@ class Healing:
         hints = self._chunks.hints.total if leaving else 0
         lacking = self._lacking if gone else 0
         return self.anti_entropy.to_fetch(gone) + hints + lacking + self.recovery.unfinished
+
+    def _holding(self) -> Holding:
+        report, some = self.info(), self._chunks.store.fragments.holds_any
+        coding = report.get("coding")
+        placed = coding is not None and coding["looked"] and not coding["misplaced"]
+        return Holding(some, report["behind"] or report["fetching"] > 0, some and not placed)
 
     @property
     def behind(self) -> bool:

@@ -9,7 +9,11 @@ In a final epoch this worker:
 - deletes the registers of partitions that this peer no longer owns, in small steps;
 - removes the leaving members, together, once all others have fetched the chunks that they had. If one has died, the
   others need only have everything that living members hold;
-- proposes the next step of a change that needs several.
+- proposes the next step of a change that needs several, once no holder is fetching fragments;
+- proposes that the epoch is settled, once no member has misplaced fragments either (SEAT-5).
+
+FRAG-7  A leaving member is removed only when it says that it holds no fragment. In an unsettled epoch a dead one waits
+    for automatic removal, or a mere restart would lose fragments.
 """
 
 from __future__ import annotations
@@ -18,6 +22,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from itertools import islice
+from typing import NamedTuple
 
 from peer.errors import AtollError, Unavailable
 from peer.replication import messages
@@ -32,7 +37,7 @@ from peer.replication.messages import MERGED, OK
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from peer.replication.workers import Worker
-from ring.changes import ChangeRefused, completed, differing, rebalanced, removed
+from ring.changes import ChangeRefused, completed, differing, rebalanced, removed, settled
 from ring.epoch import Epoch
 from ring.members import LEAVING
 
@@ -46,30 +51,40 @@ SHUN_S = 30.0  # how long an old owner that failed is asked last
 IDLE_S = 5.0  # rest while there is nothing to merge
 
 
+class Holding(NamedTuple):
+    """One peer's fragments under the epoch in force. What it does not know yet counts as true."""
+
+    some: bool = False
+    fetching: bool = False
+    misplaced: bool = False
+
+
 class Transition(Worker):
     """One peer's part in changes of the ring.
 
     `to_fetch(gone)` returns how much this peer still has to fetch, 0 if nothing, if it does not wait for the members
-    `gone` (`Healing.to_fetch`).
+    `gone` (`Healing.to_fetch`). `holding` is asked only in an unsettled epoch, or while this peer is leaving.
     """
 
     name = "transition"
 
     def __init__(
         self, replica: Replica, rows: RowStore, to_fetch: Callable[[Collection[str]], int],
-        unsafe: frozenset[str] = frozenset(),
+        unsafe: frozenset[str] = frozenset(), holding: Callable[[], Holding] = Holding,
     ) -> None:  # fmt: skip
         """Register the handlers of MERGED and FLOORS. `unsafe` names safeguards that a simulation switches off."""
         super().__init__(replica.env)
         self._replica = replica
         self._rows = rows
         self._to_fetch = to_fetch
+        self._holding = holding
         self._merging = Merging(replica, unsafe)
         self._tag = -1
         self._voters: tuple[str, ...] = ()
         self._todo: deque[int] = deque()
         self._others: list[str] = []  # new owners of changing partitions besides this peer
         self._unfinished: set[str] = set()  # members that had not finished at the last request
+        self._misplaced = False  # whether one of those asked last has misplaced fragments
         self._since_s = self.env.now()
         self._shunned: dict[str, float] = {}  # old owner that failed -> until when others are preferred
         self._unbalanced = False
@@ -78,6 +93,7 @@ class Transition(Worker):
         self._unmerged = "final_before_merged" in unsafe
         self._one_source = "merge_one_source" in unsafe
         self._keep_former = "keep_former_rows" in unsafe
+        self._leave_with_fragments = "leave_with_fragments" in unsafe
         self.detail = {"partitions": 0, "merged": 0, "settled": 0, "discarded": 0, "others": 0}
         replica.serve(messages.Merged, self._on_merged)
         replica.serve(messages.Floors, self._on_floors)
@@ -145,7 +161,7 @@ class Transition(Worker):
         self._tag = tag_of(epoch)
         self._voters = epoch.voters()
         self._since_s = self.env.now()
-        if epoch.kind == "joint":
+        if epoch.kind == "joint" or epoch.unsettled:
             self._unbalanced = True  # the change may need another step
         self._left_over = 0
         self._shunned.clear()
@@ -292,10 +308,23 @@ class Transition(Worker):
 
     def _on_merged(self, message: messages.Merged, reply: Reply) -> None:
         """(MERGED, tag, gone) -> OK, how many partitions this peer still has to merge in that epoch. If the epoch is
-        final, the number is `to_fetch(gone)`: 0 once it has nothing left to fetch."""
+        final, the number is `_left_here`; if it is also unsettled, whether this peer has misplaced fragments follows."""
         if not self._has_planned():
             self._plan(self._replica.epoch)
-        reply((OK, self._to_fetch(message.gone) if self._replica.epoch.kind == "final" else len(self._todo)))
+        epoch = self._replica.epoch
+        if epoch.kind == "joint":
+            reply((OK, len(self._todo)))
+        elif epoch.unsettled:
+            reply((OK, self._left_here(epoch, message.gone), self._holding().misplaced))
+        else:
+            reply((OK, self._left_here(epoch, message.gone)))
+
+    def _left_here(self, epoch: Epoch, gone: Collection[str]) -> int:
+        """`to_fetch(gone)`, plus 1 while this peer fetches fragments, or is leaving and holds some (FRAG-7)."""
+        me = epoch.member(self._replica.me)
+        if me is not None and me.state == LEAVING:
+            return self._to_fetch(gone) + (self._holding().some and not self._leave_with_fragments)
+        return self._to_fetch(gone) + (epoch.unsettled and self._holding().fetching)
 
     def _on_floors(self, message: messages.Floors, reply: Reply) -> None:
         """(FLOORS, tag, [partition]) -> OK, [[promised ballot, purge floor] for each of the first PARTITIONS_MOST]."""
@@ -328,30 +357,37 @@ class Transition(Worker):
 
     async def _continue_change(self, epoch: Epoch) -> None:
         """In a final epoch, propose to remove the leaving members once they are not needed. If none is leaving and this
-        worker has seen a joint epoch, propose the next step of that change. A failed proposal sets `last_error`.
+        worker has seen a joint or unsettled epoch, propose the next step of that change, or else that it is settled. A
+        failed proposal sets `last_error`.
 
         This peer proposes only in its turn, and when no member has anything left to fetch. Dead leaving members are not
         waited for if they are fewer than half of a partition's owners.
         """
         leaving = [member.id for member in epoch.members if member.state == LEAVING]
-        if not self._my_turn() or not (leaving or self._unbalanced):
+        if not self._my_turn() or not (leaving or self._unbalanced or epoch.unsettled):
             return
         gone = [member for member in leaving if not self._replica.may_be_alive(member)]
         if 2 * len(gone) >= epoch.table.width:
             gone = []  # with so many dead, they may hold the only copies of acknowledged data
+        if epoch.unsettled and not self._leave_with_fragments:
+            gone = []  # FRAG-7
         others = [member.id for member in epoch.members if member.id != self._replica.me]
-        if self._to_fetch(gone) or await self._left(others, gone):
-            return
         tag = tag_of(epoch)
+        if self._left_here(epoch, gone) or await self._left(others, gone) or not self._is_current(tag):
+            return
+        placed = epoch.unsettled and not self._misplaced and not self._holding().misplaced
 
         def change(base: Epoch) -> Epoch:
             if tag_of(base) != tag:
                 return base
-            return removed(base, *leaving) if leaving else rebalanced(base)
+            if leaving:
+                return removed(base, *leaving)
+            wanted = rebalanced(base) if self._unbalanced else base
+            self._unbalanced = wanted is not base
+            return settled(base) if placed and wanted is base else wanted
 
         try:
-            decided = await self._replica.proposals.propose(change)
-            self._unbalanced = self._unbalanced and decided is not epoch
+            await self._replica.proposals.propose(change)
         except (AtollError, ChangeRefused) as error:
             self.last_error = str(error)
 
@@ -369,12 +405,13 @@ class Transition(Worker):
 
     async def _ask_left(self, members: list[str], gone: Collection[str]) -> int:
         """Ask these members how much they still have to merge or to fetch, and return the sum (`_left`). Sets
-        `_unfinished` to those that have some left."""
+        `_unfinished` to those that have some left, and `_misplaced`."""
         poll = Poll(self.env, self._replica.send, (MERGED, self._tag, list(gone)), members, ASK_S)
         await poll.run()
         answered = {member: int(reply[1]) + (member in gone) for member, reply in poll.oks}
         left = {member: answered.get(member, int(member not in gone)) for member in members}
         self._unfinished = {member for member in members if left[member]}
+        self._misplaced = any(any(reply[2:]) for _, reply in poll.oks)
         return sum(left.values())
 
     async def _note_recovered(self, epoch: Epoch) -> bool:
