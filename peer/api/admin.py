@@ -25,7 +25,8 @@ Plan = Annotated[bool, about("Only say what would move.")]
 REFUSED = (
     409,
     "The ring does not allow it; nothing changed. ChangeUnderWay: another change is on its way. TooFewPeers: too few would"
-    " be left for the replicas, or too few live. MajorityLost: what the dead peer held cannot be copied. NoChangeUnderWay.",
+    " be left for the replicas, or too few live. MajorityLost: what the dead peer held cannot be copied. NoChangeUnderWay."
+    " NoRoom: the stored data would not fit under the code.",
 )
 MOVES = Answer(200, "What moves, and the epoch in force. The answer does not wait for data to move.")
 

@@ -1,21 +1,24 @@
-"""Plans and makes the changes of the ring that operators ask for: drain, remove, another capacity or number of replicas.
+"""Plans and makes the changes of the ring that operators ask for: drain, remove, another capacity, replicas or code.
 
-A plan says how many partitions would get new owners, and how many bytes would move. It changes nothing.
+A plan says how many partitions would get new owners or holders, and how many bytes would move. It changes nothing.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
+from typing import Final
 
+from peer.base.remedies import names
 from peer.errors import Invalid, NotFound
 from peer.replication.agreement.levels import READS
 from peer.replication.agreement.proposals import RingRefused
 from peer.replication.agreement.removal import remove_dead, without_dead
 from peer.replication.replica import Replica
-from peer.state.records import RingChange
-from peer.status import plans
+from peer.state.records import Node, RingChange
+from peer.status import forecast, plans
 from peer.status.cluster import ClusterView
+from peer.status.forecast import Stored
 from peer.status.ringview import epoch_of
 from ring.changes import (
     ChangeRefused,
@@ -29,10 +32,9 @@ from ring.changes import (
     with_replicas,
 )
 from ring.epoch import Epoch
-from ring.eviction import lost_majorities
+from ring.eviction import lost_fragments, lost_majorities
 from ring.members import ACTIVE, Member
-from ring.table import moves
-from ring.wishes import understood, with_wish
+from ring.wishes import AUTO, understood, with_wish
 
 Change = Callable[[Epoch], Epoch]
 
@@ -40,6 +42,7 @@ SUSPECT_S = 30.0
 """How long a removal waits until gossip decides whether a suspect is alive. Among ten peers, a suspect has less time than
 this to refute the suspicion (`gossip.config`)."""
 LOOK_S = 0.1
+_LOSSES: Final = ("survives_disks", "survives_machines")
 
 
 class RingAdmin:
@@ -106,12 +109,23 @@ class RingAdmin:
         return await self._run(f"{replicas} replicas", lambda base: self._with_replicas(base, replicas), plan)
 
     async def set_code(self, code: str, *, plan: bool) -> RingChange:
-        """`code` is what the operator has typed."""
+        """`code` is what the operator has typed. Refused if it does not suit the ring, or if the data would not fit."""
         try:
             wish = understood(code)
         except ValueError as error:
             raise Invalid(str(error), code="InvalidArgument") from None
-        return await self._run(f"code {wish}", lambda base: with_wish(base, wish), plan)
+
+        def change(base: Epoch) -> Epoch:
+            wanted = with_wish(base, wish)
+            if wanted is not base:
+                forecast.refuse_overfull(base, wanted, self._stored(base))
+            return wanted
+
+        answer = await self._run(f"code {wish}", change, plan, about_code=True)
+        if wish == AUTO and (outlook := answer["outlook"])["after"]["code"] is None:
+            why = "No code that `auto` takes gains a tenth of space on these disks."
+            outlook["afterwards"] = f"{why} {outlook['afterwards']}".strip()
+        return answer
 
     async def upgrade(self, *, plan: bool) -> RingChange:
         """Raise the ring's format level to the highest that this peer reads, if it is lower. That is refused unless
@@ -136,6 +150,7 @@ class RingAdmin:
         plan: bool,
         make: Callable[[Epoch], Awaitable[Epoch]] | None = None,
         leaving: Sequence[str] = (),
+        about_code: bool = False,
     ) -> RingChange:
         """Plan the change from the present epoch to `change(epoch)`, make it unless `plan`, and return the JSON answer.
 
@@ -151,11 +166,15 @@ class RingAdmin:
             if error.code == "NoSuchNode":
                 raise NotFound(str(error), code=error.code) from error
             raise RingRefused(str(error), code=error.code) from error
-        differs = (wanted.members, wanted.replicas) != (base.members, base.replicas)
-        afterwards = self._view.afterwards(wanted) if differs else ""
-        planned = plans.judged(
-            self._plan(word, base, wanted), nodes, wanted.replicas, leaving, afterwards=afterwards
-        )
+        before = _before(base)
+        data = self._stored(before)
+        planned = _plan(word, base, wanted, data)
+        if about_code or base.has_fragments:
+            planned = self._with_outlook(planned, nodes, before, wanted, data)
+        else:
+            differs = (wanted.members, wanted.replicas) != (base.members, base.replicas)
+            afterwards = self._view.afterwards(wanted) if differs else ""
+            planned = plans.judged(planned, nodes, wanted.replicas, leaving, afterwards=afterwards)
         if plan:
             return planned
         stands = await (make(base) if make is not None else self._replica.change_ring(change))
@@ -240,39 +259,57 @@ class RingAdmin:
             )
         return wanted
 
-    def _plan(self, word: str, present: Epoch, wanted: Epoch) -> RingChange:
-        """What has to be copied to get to `wanted`, in total and for each peer."""
-        base = _before(present)
-        names = {member.id: member.name for member in (*base.everybody, *wanted.members)}
-        gains: dict[str, int] = {}
-        touched: set[int] = set()
-        for move in moves(base.table, wanted.table):
-            touched.add(move.partition)
-            gains[move.target] = gains.get(move.target, 0) + 1
-        mean = self._bytes_a_replica(base)
-        return {
-            "change": word,
-            "applied": False,
-            "epoch": epoch_of(present),
-            "partitions": len(touched),
-            "copies": sum(gains.values()),
-            "bytes": round(sum(gains.values()) * mean),
-            "nodes": [
-                {"id": node, "name": names[node], "copies": count, "bytes": round(count * mean)}
-                for node, count in sorted(gains.items(), key=lambda item: names[item[0]])
-            ],
-        }
+    def _stored(self, base: Epoch) -> Stored:
+        """From the last poll, which `_run` has just made."""
+        snapshot = self._view.snapshot()
+        return forecast.stored(base, {one.id: snapshot.info(one.id) for one in snapshot.answering})
 
-    def _bytes_a_replica(self, base: Epoch) -> float:
-        """The mean size of a replica of a partition, computed from the used bytes that living peers report; 0 without
-        reports."""
-        used = held = 0
-        for member in base.members:
-            size = self._view.used_bytes(member.id)
-            if size is not None:
-                used += size
-                held += base.table.partitions_of(member.id)
-        return used / held if held else 0.0
+    def _with_outlook(
+        self, change: RingChange, nodes: Sequence[Node], base: Epoch, wanted: Epoch, data: Stored
+    ) -> RingChange:
+        """The plan with the outlook of a ring that has a code, or had one, or was asked for one."""
+        before, after = forecast.terms(base), forecast.terms(wanted)
+        differs = (wanted.members, wanted.replicas, wanted.code) != (base.members, base.replicas, base.code)
+        words = [self._view.afterwards(wanted)] if differs else []
+        if any(after[lost] < before[lost] for lost in _LOSSES):
+            words.append(
+                f"The bytes then survive the loss of only {after['survives']}; now of {before['survives']}."
+            )
+        words += self._warnings(base, wanted)
+        fills = forecast.fills(wanted, data)
+        change = plans.judged(change, nodes, None, afterwards=" ".join(filter(None, words)), fills=fills)
+        size = round(sum(data) * base.table.partitions)
+        change["outlook"].update({"before": before, "after": after, "stored_bytes": size})
+        return change
+
+    def _warnings(self, base: Epoch, wanted: Epoch) -> Iterator[str]:
+        """What the dead members mean for the fragments."""
+        dead = {one.id: one for one in base.members if not self._view.lives(one.id)}
+        gone = [one.name for one in dead.values() if wanted.member(one.id) is None]
+        risk = lost_fragments(base, dead)
+        if not risk and base.unsettled and len(dead) > 1:
+            risk = "Several peers are down while fragments are being moved or recoded"
+        if gone and risk:
+            yield f"{risk}: without {names(gone)}, large objects may be lost for good. Start what is down first, if you can."
+        if base.code != wanted.code and (down := [one.name for one in dead.values() if one.state == ACTIVE]):
+            yield f"Recoding cannot end without {names(down)}: start or remove what is down."
+
+
+def _plan(word: str, present: Epoch, wanted: Epoch, data: Stored) -> RingChange:
+    """What has to be written to get to `wanted`, in total and for each peer."""
+    partitions, gains = forecast.writes(_before(present), wanted, data)
+    change: RingChange = {
+        "change": word,
+        "applied": False,
+        "epoch": epoch_of(present),
+        "partitions": partitions,
+        "copies": sum(one["copies"] for one in gains),
+        "bytes": sum(one["bytes"] for one in gains),
+        "nodes": gains,
+    }
+    if wanted.seats is not None:
+        change["fragments"] = sum(one["fragments"] for one in gains)
+    return change
 
 
 def _before(base: Epoch) -> Epoch:

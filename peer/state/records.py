@@ -460,7 +460,24 @@ class Epochs(TypedDict):
 
 class Gain(Member):
     copies: Count
+    fragments: NotRequired[Count]
+    """Under a code: the seats that it gains."""
     bytes: Count
+
+
+class Terms(TypedDict):
+    """What a ring offers once it is whole."""
+
+    code: str | None
+    """Such as `4+2`; null for copies."""
+    replicas: Positive
+    usable_bytes: Count
+    """Large objects of this size in all would fill the first member."""
+    survives_disks: Count
+    """So many peers may be lost for good at once, and no byte is."""
+    survives_machines: Count
+    survives: str
+    """Both in words, such as `1 machine or 2 disks`."""
 
 
 class Outlook(TypedDict):
@@ -472,7 +489,12 @@ class Outlook(TypedDict):
     """A warning that names the peer that would be overfilled most; empty if all have room."""
     afterwards: str
     """How many machines and copies there will be, and what may fail then. In a cluster without `machines`: the same of
-    peers after a drain or removal, and otherwise empty."""
+    peers after a drain or removal, and otherwise empty. Then the warnings that concern a code."""
+    before: NotRequired[Terms]
+    """With `after` and `stored_bytes`: present if the ring has a code, or the change is about one."""
+    after: NotRequired[Terms]
+    stored_bytes: NotRequired[Count]
+    """About so much data is stored, each byte counted once."""
 
 
 class RingChange(TypedDict):
@@ -482,9 +504,11 @@ class RingChange(TypedDict):
     applied: bool
     """False for a plan."""
     partitions: Count
-    """That get a new owner."""
+    """That get a new owner or holder."""
     copies: Count
     """Replicas to make."""
+    fragments: NotRequired[Count]
+    """Under a code: seats to fill."""
     bytes: Count
     """About so many to move."""
     nodes: list[Gain]

@@ -38,8 +38,8 @@ def drain(name: str, plan: bool) -> None:
     NAME is a peer, or else a machine (zone) with all its peers; machine:NAME is always the machine.
 
     `atoll node list` shows "drained" when the peer is no longer needed. Then it can be stopped or removed. Draining is
-    refused during another change of the ring, or if fewer active peers than replicas would be left. The command shows
-    the plan and asks first.
+    refused during another change of the ring, or if fewer active peers would be left than there are replicas, or
+    fragments of a code. The command shows the plan and asks first.
     """
     _change(lambda client, only: client.change_node(name, "drain", plan=only), f"Drain {name}?", plan)
 
@@ -127,8 +127,15 @@ def set_code(code: tuple[str, ...], plan: bool) -> None:
     disks, once; `off` returns to copies. Stored data is recoded in the background while clients work. The command shows
     usable space and the losses survived, before and after, and asks first.
     """
-    ask: Ask = lambda client, only: client.set_code(" ".join(code), plan=only)  # noqa: E731
-    _change(ask, "Set this code?", plan)
+    wanted = " ".join(code)
+
+    def ask(client: Client, only: bool) -> Answer:
+        nonlocal wanted
+        answer = client.set_code(wanted, plan=only)
+        wanted = answer["outlook"]["after"]["code"] or "off"  # what `auto` has shown is what is confirmed
+        return answer
+
+    _change(ask, "Make this change?", plan)
 
 
 @click.command()
@@ -191,6 +198,8 @@ def _change(ask: Ask, question: str, plan: bool, agree: Callable[[], None] | Non
             _show(planned)
         else:
             note(_sentence(planned))
+        if _has_code(planned):
+            note("\n".join(_comparison(planned["outlook"])))
         for warning in filter(None, map(planned.get("outlook", {}).get, ("overfull", "afterwards"))):
             note(warning)
         if plan:
@@ -213,11 +222,28 @@ def _type(name: str, typed: str | None) -> None:
 def _sentence(answer: Answer) -> str:
     """What a change of the ring would move, in a sentence."""
     copies, size = answer.get("copies", 0), size_text(answer.get("bytes"))
-    if not copies:
+    if not (answer.get("bytes") if _has_code(answer) else copies):
         return f"{answer.get('change')}: nothing has to move"
+    if _has_code(answer):
+        return f"{answer.get('change')}: about {size} to write, in {answer.get('partitions')} partitions"
     return (
         f"{answer.get('change')}: {answer.get('partitions')} partitions get a new owner, about {size} to copy"
     )
+
+
+def _has_code(answer: Answer) -> bool:
+    return "after" in answer.get("outlook", {})
+
+
+def _comparison(outlook: Answer) -> list[str]:
+    """The lines of a table: the ring before and after a change."""
+    rows = [("", "stored as", "usable space", "bytes survive the loss of")]
+    for title, terms in (("now", outlook["before"]), ("afterwards", outlook["after"])):
+        form = terms["code"] or f"{terms['replicas']} cop{'y' if terms['replicas'] == 1 else 'ies'}"
+        rows.append((title, form, size_text(terms["usable_bytes"]), terms["survives"]))
+    lines = [clean(f"{title:<10}  {form:<9}  {size:>12}  {survives}") for title, form, size, survives in rows]
+    size = outlook["stored_bytes"]
+    return ["", *lines, "", f"About {size_text(size)} are stored." if size else "No chunks are stored yet."]
 
 
 def _show(answer: Answer) -> None:
@@ -226,6 +252,10 @@ def _show(answer: Answer) -> None:
     lines += [("partitions", str(answer.get("partitions"))), ("to copy", size_text(answer.get("bytes")))]
     emit_one(answer, str(answer.get("change")), lines)
     rows = answer.get("nodes") or ()
-    if current().output == "table" and rows:
+    if current().output == "table" and rows and (answer.get("bytes") or not _has_code(answer)):
         columns = [Column("TO", str), Column("COPIES", str, right=True), Column("BYTES", str, right=True)]
-        print_table(columns, [[str(r["name"]), str(r["copies"]), size_text(r["bytes"])] for r in rows])
+        cells = [[str(r["name"]), str(r["copies"]), size_text(r["bytes"])] for r in rows]
+        if "fragments" in answer:
+            columns.insert(2, Column("FRAGMENTS", str, right=True))
+            cells = [[*one[:2], str(r["fragments"]), one[2]] for one, r in zip(cells, rows, strict=True)]
+        print_table(columns, cells)

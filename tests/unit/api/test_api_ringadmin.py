@@ -16,7 +16,9 @@ from peer.errors import AtollError, Invalid, NotFound, Unavailable, UnknownOutco
 from peer.replication.agreement.proposals import RingRefused
 from peer.status.cluster import ClusterView
 from ring.changes import aborted, completed, joined, revised
+from ring.epoch import Epoch
 from ring.members import ACTIVE, DRAINING, LEAVING, Member
+from tests.support import replication_world
 from tests.support.replication_healed import Healed
 from tests.support.replication_world import Peer, World, error_of, member, simulate
 from tests.support.waiting import until
@@ -27,6 +29,7 @@ class Gossip:
 
     def __init__(self, peer: Peer) -> None:
         self.states: dict[str, str] = {}
+        self.used_bytes = 1000
         self._replica = peer.replica
 
     def state(self, who: str) -> str:
@@ -49,8 +52,8 @@ class Gossip:
     def afterwards(self, wanted: object) -> str:
         return ""
 
-    def used_bytes(self, who: str) -> int:
-        return 1000
+    def snapshot(self) -> Mock:
+        return Mock(answering=self._replica.epoch.members, info=lambda _: {"used_bytes": self.used_bytes})
 
     async def refresh(self) -> None:
         return
@@ -359,5 +362,58 @@ def test_a_name_of_a_peer_and_of_a_machine_means_the_peer_and_the_plan_says_so()
             "drain p1",
         ]
         assert isinstance(await error_of(admin.drain("zone-1", plan=True)), NotFound)
+
+    simulate(scenario, 5)
+
+
+@pytest.fixture
+def large_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The world's chunks are too small for a code."""
+    monkeypatch.setattr(
+        replication_world, "Epoch", lambda **fields: Epoch(**fields | {"chunk_bytes": 4 << 20})
+    )
+
+
+def test_a_code_is_planned_then_set_and_a_refused_one_changes_nothing(large_chunks: None) -> None:
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        admin, gossip = admin_of(a)
+        before = a.replica.epoch
+        gossip.states[c.id] = "dead"
+        outlook = (await admin.set_code("auto", plan=True))["outlook"]
+        assert (outlook["before"]["code"], outlook["after"]["code"], outlook["stored_bytes"]) == (
+            None,
+            "2+1",
+            1000,
+        )
+        assert outlook["after"]["usable_bytes"] == 2 * outlook["before"]["usable_bytes"]
+        assert "survive the loss of only 1 " in outlook["afterwards"]
+        assert "Recoding cannot end without p3" in outlook["afterwards"]
+        for code, refusal in (("4+2", "TooFewPeers"), ("EC:2", "InvalidArgument")):
+            assert (await error_of(admin.set_code(code, plan=False))).code == refusal
+        assert a.replica.epoch is before
+
+        assert (await admin.set_code("2 + 1", plan=False))["fragments"] == 3 * before.table.partitions
+        coded = a.replica.epoch
+        assert str(coded.code) == "2+1"
+        assert (await admin.set_code("auto", plan=False))["bytes"] == 0
+        gossip.used_bytes = coded.members[0].weight
+        assert (await error_of(admin.set_code("off", plan=False))).code == "NoRoom"
+        assert a.replica.epoch is coded
+
+    simulate(scenario, 3)
+
+
+def test_the_removal_of_a_dead_peer_warns_if_its_fragments_are_needed(large_chunks: None) -> None:
+    async def scenario(world: World, a: Peer, *others: Peer) -> None:
+        admin, gossip = admin_of(a)
+        await admin.set_code("4+1", plan=False)
+        gossip.states[others[0].id] = "dead"
+        assert "lost for good" not in (await admin.remove("p2", plan=True))["outlook"]["afterwards"]
+        gossip.states[others[1].id] = "dead"
+        admin._refuse_lost_majority = Mock()
+        assert (
+            "without p2, large objects may be lost"
+            in (await admin.remove("p2", plan=True))["outlook"]["afterwards"]
+        )
 
     simulate(scenario, 5)

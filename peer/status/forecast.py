@@ -1,0 +1,141 @@
+"""What a change of the ring writes, and how full it leaves the members, from what they report. Pure.
+
+Data is taken to lie evenly in the partitions. Only a ring with a code tells small chunks from large ones; without one all
+count as large, so a first code is planned with the most that it may have to write.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from peer.state.records import Gain, Terms
+from peer.state.report import Report
+from peer.status.reasons import counted
+from ring.changes import ChangeRefused, zones_of
+from ring.code import MAX_DATA
+from ring.epoch import Epoch
+from ring.members import ACTIVE
+from ring.space import survives, usable_bytes
+from ring.table import moves
+
+FULLEST = 0.95
+"""A code must leave this part of a member's capacity or less in use: the rest is for the disk's floor and the rows."""
+_DATA_MOST = MAX_DATA / (MAX_DATA + 1)
+"""The most data in a byte of fragments, for misplaced ones, whose code is not known."""
+
+
+class Stored(NamedTuple):
+    """The mean bytes of data in a partition, by the form that they have now."""
+
+    small: float
+    """Chunks that are copies under any code."""
+    copies: float
+    coded: float
+
+    def of(self, member: str, ring: Epoch) -> float:
+        """What a member holds once all data has the form that `ring` asks for."""
+        owned, large = ring.table.partitions_of(member), self.copies + self.coded
+        if ring.seats is None:
+            return owned * (self.small + large)
+        return owned * self.small + ring.seats.seats_of(member) * large / ring.seats.code.k
+
+
+class Writes(NamedTuple):
+    """What a change makes the members write."""
+
+    partitions: int
+    gains: list[Gain]
+    """By the members' names."""
+
+
+def stored(ring: Epoch, reports: Mapping[str, Report]) -> Stored:
+    """`reports`: of the members that answer, by id. What the others hold is inferred from their shares."""
+    told = {one.id: reports[one.id] for one in ring.members if "used_bytes" in reports.get(one.id, {})}
+    codings = [coding for one in told.values() if (coding := one.get("healing", {}).get("coding"))]
+    owned = max(1, sum(map(ring.table.partitions_of, told)))
+    fragments = sum(one["holds"] for one in codings)
+    plain = max(0, sum(one["used_bytes"] for one in told.values()) - fragments) / owned
+    if (seats := ring.seats) is None:
+        return Stored(0.0, plain, fragments * _DATA_MOST * ring.table.width / owned)
+    misplaced = min(fragments, sum(one["fragment_bytes"] for one in codings))
+    data = (fragments - misplaced) * seats.code.k + misplaced * _DATA_MOST * seats.code.width
+    copies = plain
+    if len(codings) == len(told) and all(one["looked"] for one in codings):
+        copies = min(plain, sum(one["copy_bytes"] for one in codings) / owned)
+    return Stored(plain - copies, copies, data / max(1, sum(map(seats.seats_of, told))))
+
+
+def writes(base: Epoch, wanted: Epoch, data: Stored) -> Writes:
+    """The copies and fragments that members gain between two final epochs."""
+    moved = list(moves(base.table, wanted.table))
+    touched, copies = {move.partition for move in moved}, Counter(move.target for move in moved)
+    fragments, large = Counter[str](), data.copies + data.coded
+    if wanted.seats is not None:
+        k = wanted.seats.code.k
+        for partition, row in enumerate(wanted.seats.rows):
+            for index, holder in enumerate(row):
+                if holder is not None and not base.is_seat(holder, partition, k, index):
+                    touched.add(partition)
+                    fragments[holder] += 1
+        sizes = {
+            one.id: copies[one.id] * data.small + fragments[one.id] * large / k for one in wanted.members
+        }
+    elif base.seats is not None:
+        touched = set(range(wanted.table.partitions))
+        copies = Counter({one: wanted.table.partitions_of(one) for one in wanted.table.member_ids})
+        sizes = {one: count * data.coded for one, count in copies.items()}
+    else:
+        sizes = {one: count * large for one, count in copies.items()}
+    gains: list[Gain] = []
+    for one in sorted(wanted.members, key=lambda one: one.name):
+        if copies[one.id] or fragments[one.id]:
+            gains.append(
+                {"id": one.id, "name": one.name, "copies": copies[one.id], "bytes": round(sizes[one.id])}
+            )
+            if wanted.seats is not None:
+                gains[-1]["fragments"] = fragments[one.id]
+    return Writes(len(touched), gains)
+
+
+def fills(wanted: Epoch, data: Stored) -> dict[str, float]:
+    """The part of its capacity that each active member uses in the end, by id."""
+    return {one.id: data.of(one.id, wanted) / one.weight for one in wanted.members if one.state == ACTIVE}
+
+
+def refuse_overfull(base: Epoch, wanted: Epoch, data: Stored) -> None:
+    """Raise ChangeRefused if the code of `wanted` fills a member beyond FULLEST, and more than that of `base` does. So a
+    full cluster may always take a code that needs less."""
+    before = fills(base, data)
+    over = [(part, one) for one, part in fills(wanted, data).items() if part > max(FULLEST, before[one])]
+    if over:
+        part, fullest = max(over)
+        name = next(one.name for one in wanted.members if one.id == fullest)
+        raise ChangeRefused(
+            "NoRoom",
+            f"the stored data would not fit {f'under {wanted.code}' if wanted.code else 'as copies'}: {name} would be"
+            f" {part * 100:.0f} % full, and {FULLEST * 100:.0f} % is the most; add disks or delete data first, or choose a"
+            " code that leaves more space",
+        )
+
+
+def terms(ring: Epoch) -> Terms:
+    """What a ring offers once it is whole."""
+    lost, zones = survives(ring), zones_of(ring.members)
+    if not lost.peers:
+        words = "no disk"
+    elif lost.zones >= lost.peers:
+        words = counted(lost.zones, "machine")
+    elif lost.zones:
+        words = f"{counted(lost.zones, 'machine')} or {counted(lost.peers, 'disk')}"
+    else:
+        words = counted(lost.peers, "disk") + (", but no machine" if zones > 1 else "")
+    return {
+        "code": None if ring.code is None else str(ring.code),
+        "replicas": ring.table.width,
+        "usable_bytes": usable_bytes(ring),
+        "survives_disks": lost.peers,
+        "survives_machines": lost.zones,
+        "survives": words,
+    }
