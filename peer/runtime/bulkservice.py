@@ -12,7 +12,6 @@ import logging
 import os
 from collections.abc import Callable, Iterator
 from concurrent.futures import CancelledError, Future
-from functools import partial
 from typing import Any, NamedTuple
 
 from peer.base.buffers import HEADER_BYTES, Buffer, BufferPool, Lease
@@ -40,7 +39,7 @@ Lent = tuple[tuple[Any, ...], tuple[int, int, int] | None]
 
 class Put(NamedTuple):
     """Store the payload. Answered with (OK,) when the row and the reference are durable. `instead_of` as in
-    `messages.AddRef`; `by_coder` (from format level 5 on) as in SEG-11."""
+    `messages.AddRef`; `by_coder` (from format level 5 on) as in `ChunkStore.put`."""
 
     tag: f.Tag
     name: f.ChunkName
@@ -156,9 +155,16 @@ class BulkService:
         if not self._replica.identity.confirmed:
             return (ABSTAIN, "its identity is not confirmed yet")
         stored: Future[AtollError | None] = Future()
-        append = partial(self._append, by_coder=put.by_coder)
         self._store.of(name).put(
-            payload, name, put.attempt, put.back, stored.set_result, tag=put.tag, append=append, **more
+            payload,
+            name,
+            put.attempt,
+            put.back,
+            stored.set_result,
+            tag=put.tag,
+            append=self._append,
+            by_coder=put.by_coder,
+            **more,
         )
         try:
             return answer_to(stored.result(COMMIT_S))
@@ -166,13 +172,13 @@ class BulkService:
             return (FAILED, "ServiceUnavailable", "the row of this chunk was not committed in time")
 
     def _append(
-        self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None], by_coder: bool
+        self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None], leeway: float = 0
     ) -> None:  # fmt: skip
         """Write and sync the payload in this thread, which waits for the answer anyway. `done` gets the extent or the
         error, on the loop."""
         result: Extent | AtollError
         try:
-            result = self._files.append(buffer, length, name, by_coder=by_coder)
+            result = self._files.append(buffer, length, name, leeway=leeway)
         except AtollError as error:
             result = error
         self._loop.call_soon_threadsafe(done, result)

@@ -142,7 +142,9 @@ class Census:
         if extent.segment > self._earlier:
             return  # it was counted when it was stored
         why = self._files.count(extent)
-        if why is not None:
+        if why is None:
+            store.held_bytes += extent.length
+        else:
             self._lost += 1
             if self._lost <= 10:
                 log.error("the bytes of %s are gone: %s", described(key[2:]), why)

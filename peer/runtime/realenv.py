@@ -121,14 +121,12 @@ class DiskThreads:
 
     def append(
         self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None], *,
-        by_coder: bool = False,
+        leeway: float = 0,
     ) -> None:  # fmt: skip
         """Write the payload to a segment. `done` gets its extent once it is synced, or else Full, ReadOnly or
         Unavailable. The caller must pass the extent to `named` or `abandon`. A failed sync ends the process."""
-        if length > SMALL_BYTES or by_coder:
-            self._run(
-                lambda: self._files.append(buffer, length, name, by_coder=by_coder), done, self._appending
-            )
+        if length > SMALL_BYTES or leeway:
+            self._run(lambda: self._files.append(buffer, length, name, leeway=leeway), done, self._appending)
             return
         self._small.append((buffer, length, name, done))
         if not self._small_running:

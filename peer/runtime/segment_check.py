@@ -48,6 +48,8 @@ async def open_segments(parts: Assembly, segments: Path, database: Path) -> Open
         report = await in_thread(partial(files.open, (), lambda *_: None, newest=newest))
         if kept is None or kept.segments is None or not files.counted(kept.segments):
             census.begin()
+        else:
+            parts.store.held_bytes, parts.store.fragments.held_bytes = kept.held
         log.info("segments: %d%s", report.segments, "; their chunks are being counted" * files.counting)
     if kept is not None:
         summary.resume(
@@ -79,11 +81,13 @@ async def _compare(parts: Assembly, adopting: bool) -> bool:
             ):
                 if name in before:
                     before[name] = extent
+                store.held_bytes += extent.length
                 yield name, extent
 
     def missing(name: bytes, extent: Extent, why: str) -> None:
         """Add a chunk whose bytes are gone to `lost`, and log the first ten. If it is marked as lost already, only drop
         it from `before`."""
+        parts.store.of(name).held_bytes -= extent.length
         if name in before:
             del before[name]
             return

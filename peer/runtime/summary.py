@@ -30,6 +30,8 @@ LEAST_BYTES = 1 << 20
 class Summary(NamedTuple):
     """Each field is what one part's `summary` returns, and its `resume` takes."""
 
+    held: tuple[int, int]
+    """`ChunkStore.held_bytes` of copies and of fragments."""
     segments: Any
     references: Any
     walk: Any
@@ -52,6 +54,7 @@ def write(parts: Assembly, database: Path) -> None:
     try:
         if database.stat().st_size >= LEAST_BYTES:
             summary = Summary(
+                (parts.store.held_bytes, parts.store.fragments.held_bytes),
                 parts.files.summary(), healing.chunk_dataset.digests.summary(mine), healing.garbage.summary(),
                 replica.register_dataset.digests.summary(mine), None if sums is None else sums.summary(),
                 healing.purge.summary(), parts.upkeep.summary(),
@@ -90,7 +93,7 @@ def resume(parts: Assembly, summary: Summary, *, chunks: bool) -> None:
 
 def _stamp(database: Path, sequence: int) -> tuple[object, ...]:
     status = database.stat()
-    return __version__, sequence, status.st_ino, status.st_size, status.st_ctime_ns
+    return __version__, Summary._fields, sequence, status.st_ino, status.st_size, status.st_ctime_ns
 
 
 def _crc(body: bytes) -> bytes:

@@ -26,7 +26,15 @@ from peer.base.buffers import HEADER_BYTES, Buffer
 from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, StartupError, Unavailable
 from peer.storage.durable import end_process
 from peer.storage.monitor import DiskMonitor
-from peer.storage.records import Extent, any_header, described, lay_out, verified_name
+from peer.storage.records import (
+    NAME_BYTES,
+    Extent,
+    any_header,
+    described,
+    lay_out,
+    pack_header,
+    verified_name,
+)
 from peer.storage.segmentdir import SegmentDir
 from peer.storage.segments import Create, Limits, Operation, Punch, Remove, Seal, Segments
 from peer.storage.syscalls import NO_ROOM_ERRNOS
@@ -209,11 +217,11 @@ class ChunkFiles:
 
     # --- appending ---
 
-    def append(self, buffer: Buffer, length: int, name: bytes, *, by_coder: bool = False) -> Extent:
+    def append(self, buffer: Buffer, length: int, name: bytes, *, leeway: float = 0) -> Extent:
         """Write the payload in `buffer` as a record, and return its extent once an fdatasync covers it.
 
         Overwrites the buffer's header and padding. `name` must be the payload's BLAKE3, for a fragment behind its name;
-        it is not checked here. Then the caller must commit a row and call `named`, or call `abandon`. `by_coder`: see
+        it is not checked here. Then the caller must commit a row and call `named`, or call `abandon`. `leeway`: see
         SEG-11.
 
         Raises Full if there is no room above the floor or within the capacity, or none for a new segment. Raises
@@ -221,7 +229,7 @@ class ChunkFiles:
         the store is closing. Raises OSError if the free space cannot be measured. Nothing is stored then. A failed sync
         ends the process (`fatal`).
         """
-        extent, fd = self._write(buffer, length, name, by_coder)
+        extent, fd = self._write(buffer, length, name, leeway)
         with self._lock:
             self._machine.written(extent)
         self._sync(extent, fd)
@@ -248,16 +256,18 @@ class ChunkFiles:
             self._sync(extent, fd)
         return results
 
-    def _write(self, buffer: Buffer, length: int, name: bytes, by_coder: bool = False) -> tuple[Extent, int]:
+    def _write(self, buffer: Buffer, length: int, name: bytes, leeway: float = 0) -> tuple[Extent, int]:
         """Write one record, unsynced. Returns its extent and the descriptor of the segment's file. Raises as `append`.
         If no extent can be allocated for lack of room, that is recorded for `full`."""
         record = lay_out(buffer.record, name, length)
         try:
-            extent = self._allocate(length, by_coder)
+            extent = self._allocate(length, leeway)
         except Full as error:
             with self._lock:
                 self._refusal = _Refusal(time.monotonic(), str(error), self._machine.stats.free_bytes)
             raise
+        if len(name) > NAME_BYTES:
+            record[:HEADER_BYTES] = pack_header(name, length, extent)
         try:
             fd = self._files.writable(extent.segment)
             with self._monitor.timed("write"):
@@ -268,7 +278,7 @@ class ChunkFiles:
             raise self._write_failed(extent, OSError(errno.ENOSPC, f"short write of {wrote} bytes"))
         return extent, fd
 
-    def _allocate(self, length: int, by_coder: bool) -> Extent:
+    def _allocate(self, length: int, leeway: float) -> Extent:
         """Reserve an extent for a payload of `length` bytes, and wait for a new segment if one is needed. Raises
         ReadOnly; Full if there is no room; Unavailable if creating the segment failed otherwise, or at shutdown;
         OSError if the free space cannot be measured."""
@@ -282,7 +292,7 @@ class ChunkFiles:
             while not self._closing:
                 if self._monitor.read_only:
                     raise self._read_only()
-                extent = machine.allocate(length, by_coder)
+                extent = machine.allocate(length, leeway)
                 if machine.has_urgent:
                     self._work.notify_all()
                 if extent is not None:

@@ -8,7 +8,7 @@ A record starts at a multiple of 4 KiB: a header of 64 bytes, the payload, zeros
         10      2  zero
         12      4  length of the payload
         16     32  BLAKE3 of the payload: the name of a chunk, the sum of a fragment
-        48      8  zero
+        48      8  format 1: zero. Format 2: where the record lies, as segment u32 and page u32
         56      8  BLAKE3 of the 56 bytes before, cut to 8
 
 The payload of format 2 is the fragment and a trailer: chunk name 32 | k u8 | index u8 | chunk length u32.
@@ -16,7 +16,8 @@ The payload of format 2 is the fragment and a trailer: chunk name 32 | k u8 | in
 All integers are little-endian. The headers make a segment readable without rows.
 
 A record's **name** is that of its chunk (32 bytes), or of its fragment (k | index | chunk name, 34 bytes). Only the header's
-format marks a fragment: a client may upload a chunk whose bytes are the payload of one.
+format marks a fragment: a client may upload a chunk whose bytes are the payload of one. And as anybody can compute
+a sum, a scan believes a fragment only where its header says that it lies, and so not within a client's damaged chunk.
 """
 
 from __future__ import annotations
@@ -35,7 +36,8 @@ FRAGMENT_FORMAT = 2
 NAME_BYTES = 32
 FRAGMENT_NAME_BYTES = 34
 
-_HEADER = struct.Struct("<8sHHI32s8x")
+_HEADER = struct.Struct("<8sHHI32s8s")
+_PLACE = struct.Struct("<II")
 _EXTENT = struct.Struct("<IQI")
 EXTENT_BYTES = _EXTENT.size
 _TRAILER = struct.Struct("<32sBBI")
@@ -90,11 +92,13 @@ def record_bytes(length: int) -> int:
     return -(-(HEADER_BYTES + length) // PAGE_BYTES) * PAGE_BYTES
 
 
-def pack_header(name: bytes, length: int) -> bytes:
-    """The 64 bytes in front of a payload. `name` is that of a chunk, or that of a fragment followed by its sum."""
+def pack_header(name: bytes, length: int, at: Extent | None = None) -> bytes:
+    """The 64 bytes in front of a payload. `name` is that of a chunk, or that of a fragment followed by its sum.
+    A scan finds a fragment only `at` its extent."""
     assert len(name) in (NAME_BYTES, FRAGMENT_NAME_BYTES + NAME_BYTES)
     fmt = FORMAT if len(name) == NAME_BYTES else FRAGMENT_FORMAT
-    head = _HEADER.pack(MAGIC, fmt, 0, length, name[-NAME_BYTES:])
+    place = b"" if fmt == FORMAT or at is None else _place(at)
+    head = _HEADER.pack(MAGIC, fmt, 0, length, name[-NAME_BYTES:], place)
     return head + blake3(head).digest(8)
 
 
@@ -109,7 +113,7 @@ def any_header(data: bytes | memoryview) -> tuple[int, bytes, int] | None:
     head = bytes(data[: _HEADER.size])
     if head[:8] != MAGIC or bytes(data[_HEADER.size : HEADER_BYTES]) != blake3(head).digest(8):
         return None
-    _, fmt, _, length, name = _HEADER.unpack(head)
+    _, fmt, _, length, name, _ = _HEADER.unpack(head)
     known = fmt == FORMAT or (fmt == FRAGMENT_FORMAT and length >= TRAILER_BYTES)
     return (fmt, name, length) if known else None
 
@@ -123,6 +127,16 @@ def verified_name(record: memoryview, length: int) -> bytes | None:
         return header[1]
     name, k, index, _ = unpack_trailer(payload)
     return bytes((k, index)) + name
+
+
+def found_name(record: memoryview, at: Extent) -> bytes | None:
+    """As `verified_name`, for a record that a scan has met, and for which no row vouches."""
+    name = verified_name(record, at.length)
+    return name if name is None or len(name) == NAME_BYTES or record[48:56] == _place(at) else None
+
+
+def _place(at: Extent) -> bytes:
+    return _PLACE.pack(at.segment, at.offset // PAGE_BYTES)
 
 
 def sum_in(buffer: Buffer) -> bytes:

@@ -21,7 +21,7 @@ from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.system import exists
 from peer.errors import StartupError
 from peer.storage.durable import sync_directory
-from peer.storage.records import Extent, any_header, record_bytes, verified_name
+from peer.storage.records import Extent, any_header, found_name, record_bytes
 from peer.storage.syscalls import (
     NO_ROOM_ERRNOS,
     UNSUPPORTED_ERRNOS,
@@ -362,8 +362,9 @@ def _record_at(fd: int, segment: int, offset: int, size: int, buffer: Buffer) ->
     rest = HEADER_BYTES + length - PAGE_BYTES
     if rest > 0 and os.preadv(fd, [record[PAGE_BYTES:total]], offset + PAGE_BYTES) < rest:
         return None
-    name = verified_name(record, length)
-    return None if name is None else (name, Extent(segment, offset, length))
+    extent = Extent(segment, offset, length)
+    name = found_name(record, extent)
+    return None if name is None else (name, extent)
 
 
 class _Descriptor:

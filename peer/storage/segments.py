@@ -27,8 +27,8 @@ Invariants, checked where they are cited:
  SEG-8  A segment is removed when nothing in it is named, pinned or in flight; and not while it is the newest.
  SEG-9  Ids are never reissued; the newest segment's file stays, so that the next start knows its id.
 SEG-10  What no row names is punched only in segments of an earlier start whose adoption is complete.
-SEG-11  Nothing is allocated or created below the free-space floor or beyond the peer's capacity. Only the coder may
-    pass both, by half the floor, so that a full cluster can begin to shrink. The other half is the ballast's room.
+SEG-11  Nothing is allocated or created below the free-space floor or beyond the peer's capacity. An append with
+    `leeway` may pass both by that share of the floor, so that the coder can shrink a full cluster.
 """
 
 from __future__ import annotations
@@ -57,11 +57,11 @@ class Limits:
     punch_bytes: int = 32 * MIB  # extents are punched once so many bytes wait ...
     punch_count: int = 256  # ... or so many extents, or when asked to flush
 
-    def for_coder(self) -> Limits:
-        """The limits for what the coder writes (SEG-11)."""
-        half = self.floor // 2
-        capacity = None if self.capacity is None else self.capacity + half
-        return replace(self, floor=self.floor - half, capacity=capacity)
+    def passed_by(self, leeway: float) -> Limits:
+        """These limits, moved by a share of the floor (SEG-11)."""
+        more = int(self.floor * leeway)
+        capacity = None if self.capacity is None else self.capacity + more
+        return replace(self, floor=self.floor - more, capacity=capacity)
 
 
 @dataclass(frozen=True, slots=True)
@@ -276,13 +276,13 @@ class Segments:
 
     # --- appending ---
 
-    def allocate(self, length: int, by_coder: bool = False) -> Extent | None:
+    def allocate(self, length: int, leeway: float = 0) -> Extent | None:
         """Allocate an extent for a payload of `length` bytes. Return None if a `Create` must end first; then call
         again. Raises Full if SEG-11 forbids it or no segment can be created; nothing has changed then. May queue a
         `Create` or a `Seal`: check `has_urgent` afterwards."""
         need = record_bytes(length)
         _require(need <= self.limits.least, "SEG-1: a record larger than the smallest segment")
-        limits = self.limits.for_coder() if by_coder else self.limits
+        limits = self.limits.passed_by(leeway) if leeway else self.limits
         if why := self.no_room(need, 0, limits):
             raise Full(why)
         if self._open is None or self._open.end + need > self._open.size:

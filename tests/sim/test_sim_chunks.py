@@ -20,8 +20,9 @@ def test_chunks_survive_crashes() -> None:
         result = run_chunk_seed(seed)
         assert not result.problems, f"seed {seed}: {result.problems[:3]}"
         counts.update(result.counts)
-    for name in ("stored", "deleted", "read", "read after a crash", "crash", "adopted"):
+    for name in ("stored", "deleted", "read", "read after a crash", "crash", "adopted", "fragments"):
         assert counts[name] > SEEDS, counts
+    assert counts["strays"], counts
 
 
 @pytest.mark.parametrize("name", CONTROLS)

@@ -18,8 +18,10 @@ from pathlib import Path
 from blake3 import blake3
 
 from peer.base.buffers import Buffer
+from peer.replication.chunks.rows import BOTH, tables_of
+from peer.replication.fragments.names import fragment_name
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
-from peer.storage.records import Extent
+from peer.storage.records import Extent, pack_trailer
 from peer.storage.segments import Limits
 from peer.storage.sqlite import SqliteRows
 from peer.storage.sqlite_connections import SqliteOptions
@@ -30,13 +32,14 @@ LIMITS = Limits(floor=0, smallest=512 * KIB, largest=512 * KIB, least=256 * KIB)
 
 
 def payload_of(n: int) -> bytes:
-    """The bytes of chunk number n: 20 to 50 KB."""
-    return blake3(n.to_bytes(8, "big")).digest(20_000 + n * 7919 % 30_000)
+    """The bytes of chunk number n: 20 to 50 KB. Those with odd numbers are fragments."""
+    data = blake3(n.to_bytes(8, "big")).digest(20_000 + n * 7919 % 30_000)
+    return data + pack_trailer(data[:32], 2, 1, 2 * len(data)) * (n % 2)
 
 
 def chunk_rows(rows: SqliteRows) -> list[tuple[bytes, Extent]]:
-    """The name and extent in every row of a chunk."""
-    found = rows.scan("chunks", b"", b"\xff" * 33, 1 << 30)
+    """The name and extent in every row of a chunk or a fragment."""
+    found = [row for kind in BOTH for row in rows.scan(kind.chunks, b"", b"\xff" * 35, 1 << 30)]
     return [(bytes(key), Extent.decode(value)) for key, value in found]  # type: ignore[arg-type]
 
 
@@ -51,9 +54,10 @@ def work(rows: SqliteRows, files: ChunkFiles, start: int, step: int, count: int)
     while not count or n < count:
         data = payload_of(n)
         buffer.payload(len(data))[:] = data
-        name = blake3(data).digest()
-        extent = files.append(buffer, len(data), name)
-        commit_wait(rows, [("chunks", name, extent.encode()), ("side", n + 1, data[:4096])])
+        hashed, fragment = blake3(data).digest(), fragment_name(2, 1, data[:32]) * (n % 2)
+        name = fragment or hashed
+        extent = files.append(buffer, len(data), fragment + hashed)
+        commit_wait(rows, [(tables_of(name).chunks, name, extent.encode()), ("side", n + 1, data[:4096])])
         files.named(extent)
         acknowledge(f"chunk {n} {name.hex()} {extent.segment} {extent.offset} {extent.length}")
         commit_wait(rows, [("rows", b"%08d" % n, name)])

@@ -1,7 +1,7 @@
 """One seeded run of one peer's chunk store: clients store, read and delete while the power fails.
 
-Checked: an acknowledged chunk that no client deleted reads back whole after any number of crashes (P2). No read ever
-returns wrong bytes (P5). The segments' state machine never breaks one of its invariants.
+Checked: an acknowledged chunk or fragment that no client deleted reads back whole after any number of crashes (P2). No read
+ever returns wrong bytes (P5). The segments' state machine never breaks one of its invariants.
 """
 
 from __future__ import annotations
@@ -15,7 +15,18 @@ from typing import Any
 from blake3 import blake3
 
 from peer.errors import Corrupt, NotFound
-from peer.storage.records import Extent
+from peer.replication.chunks.rows import (
+    BOTH,
+    COPIES,
+    LIVE,
+    chunk_key,
+    decode_chunk_row,
+    encode_chunk_row,
+    named_extents,
+    tables_of,
+)
+from peer.replication.fragments.names import fragment_name
+from peer.storage.records import Extent, pack_trailer
 from peer.storage.segments import InvariantError
 from tools.sim.chunkfiles import SimChunkFiles, file_name
 from tools.sim.disk import SimDisk, SimRows
@@ -30,8 +41,10 @@ CONTROLS = {
     "punch_before_removal": "an extent is punched before the removal of its row is durable",
     "punch_under_reader": "a reader does not pin the extent",
     "scrub_before_adoption": "after the rows were lost, bytes without a row are punched before adoption has read them",
+    "scrub_chunks_only": "scrub punches the records that no row of a copy names",
 }
 SEEDS_A_CONTROL = 8
+POWER = 8
 ROWS_LOST = 0.15
 """The share of crashes in which the rows are lost as well."""
 
@@ -83,11 +96,9 @@ class ChunkWorld:
         self.env = SimEnv(self.loop, "peer", f"{self.seed} {self.counts['crash']}")
         self.env.on_task_failure = lambda _, error: self.problems.append(f"{type(error).__name__}: {error}")
         self.rows = SimRows(self.disk, self.env, self.rng, self.story)
-        named = [
-            (name, Extent.decode(value)) for name, value in self.rows.scan("chunks", b"", b"\xff" * 33, 10**6)
-        ]
+        named = named_extents(self.rows)
         adopting = self.adopting and "scrub_before_adoption" not in self.unsafe
-        self.chunks = SimChunkFiles(self.files, named, adopting=adopting, unsafe=self.unsafe)  # type: ignore[arg-type]
+        self.chunks = SimChunkFiles(self.files, named, adopting=adopting, unsafe=self.unsafe)
         for name, extent, reason in self.chunks.lost:
             self.problems.append(f"lost after a crash: {name.hex()[:8]} at {extent}: {reason}")
 
@@ -104,22 +115,31 @@ class ChunkWorld:
         await self.env.sleep(0.2)
         for segment in (one for one in segments if file_name(one) in self.files.names()):
             for name, extent in self.chunks.scan(segment):
-                if self.rows.get("chunks", name) is None:
-                    await self._commit(("chunks", name, extent.encode()))
+                if self._find(name) is None:
+                    await self._commit(name, extent)
                     machine.adopt(extent)
                     self.counts["adopted"] += 1
             machine.adopted(segment)
         self.adopting = False
 
+    def _scrub(self) -> None:
+        """Have the records of earlier starts punched that no row names (FRAG-8)."""
+        named = set(named_extents(self.rows, kinds=[COPIES] if "scrub_chunks_only" in self.unsafe else BOTH))
+        machine = self.chunks.machine
+        for segment in sorted(segment.id for segment in machine.all.values() if segment.earlier):
+            if file_name(segment) in self.files.names():
+                strays = [extent for name, extent in self.chunks.scan(segment) if (name, extent) not in named]
+                self.counts["strays"] += sum(machine.stray(extent) for extent in strays)
+
     def _check_everything(self) -> None:
         """Add a problem for each acknowledged chunk without a row, and for each row whose bytes cannot be read."""
-        rows = {bytes(name): row for name, row in self.rows.scan("chunks", b"", b"\xff" * 33, 10**6)}
+        rows = dict(named_extents(self.rows))
         for name in sorted(self.acknowledged):
             if name not in rows:
                 self.problems.append(f"acknowledged chunk {name.hex()[:8]} has no row")
-        for name, row in rows.items():
+        for name, extent in rows.items():
             try:
-                self.chunks.read(Extent.decode(row), name)
+                self.chunks.read(extent, name)
                 self.counts["read after a crash"] += 1
             except (Corrupt, NotFound) as error:
                 self.problems.append(f"row without its bytes: {error}")
@@ -132,6 +152,8 @@ class ChunkWorld:
             if self.adopting:
                 await self._adopt()
             self._check_everything()
+            if self.rng.random() < 0.3:
+                self._scrub()
             clients = [self.env.spawn(self._client(), "client") for _ in range(6)]
             await asyncio.sleep(0.05 + 0.4 * self.rng.random() ** 2)
             for client in clients:
@@ -148,7 +170,8 @@ class ChunkWorld:
         self.rows.crash()
         self.files = self.files.crash(self.rng, self._later)
         if self.rng.random() < ROWS_LOST:
-            self.disk.tables["chunks"].clear()
+            for kind in BOTH:
+                self.disk.tables[kind.chunks].clear()
             self.adopting = True
         self._start()
 
@@ -167,15 +190,25 @@ class ChunkWorld:
                 self.chunks.pump(flush=True)
 
     async def _store(self) -> None:
-        """Store a random chunk: first its bytes, then its row. Only then it counts as acknowledged."""
+        """Store a random chunk, a fragment, or a fragment and a chunk with the very same payload."""
         payload = self.rng.randbytes(self.rng.choice([10, 4000, 5000, 20_000, 60_000]))
-        name = blake3(payload).digest()
+        draw, chunk, index = self.rng.random(), self.rng.randbytes(32), self.rng.randrange(6)
+        if draw < 0.5:
+            payload += pack_trailer(chunk, 4, index, 4 * len(payload))
+            await self._put(payload, fragment_name(4, index, chunk))
+            self.counts["fragments"] += 1
+        if draw > 0.4:
+            await self._put(payload, b"")
+
+    async def _put(self, payload: bytes, fragment: bytes) -> None:
+        """Store the bytes, then the row. Only then it counts as acknowledged."""
+        name = fragment or blake3(payload).digest()
         future = self.env.future()
         chunks = self.chunks
-        chunks.append(payload, lambda got: None if future.done() else future.set_result(got))
+        chunks.append(payload, lambda got: None if future.done() else future.set_result(got), fragment)
         extent = await future
         assert isinstance(extent, Extent)
-        await self._commit(("chunks", name, extent.encode()))
+        await self._commit(name, extent)
         chunks.machine.named(extent)
         self.acknowledged[name] = payload
         self.counts["stored"] += 1
@@ -185,10 +218,9 @@ class ChunkWorld:
         """Read a random acknowledged chunk while other clients may delete it. Skips a chunk that has no row or cannot
         be pinned. Adds a problem if its bytes are overwritten or removed during the read."""
         name = self.rng.choice(sorted(self.acknowledged))
-        payload, row = self.acknowledged[name], self.rows.get("chunks", name)
-        if row is None:
+        payload, extent, machine = self.acknowledged[name], self._find(name), self.chunks.machine
+        if extent is None:
             return
-        extent, machine = Extent.decode(row), self.chunks.machine
         pinned = "punch_under_reader" not in self.unsafe
         if pinned and not machine.pin(extent):
             self.counts["gone before it was pinned"] += 1
@@ -209,24 +241,29 @@ class ChunkWorld:
         """Delete a random acknowledged chunk, if it has a row: first remove the row, then queue its bytes to be
         punched. A negative control does it the other way round."""
         name = self.rng.choice(sorted(self.acknowledged))
-        row = self.rows.get("chunks", name)
-        if row is None or self.acknowledged.pop(name, None) is None:
+        extent, chunks = self._find(name), self.chunks
+        if extent is None or self.acknowledged.pop(name, None) is None:
             return
-        extent, chunks = Extent.decode(row), self.chunks
         if "punch_before_removal" in self.unsafe:
             chunks.machine.unnamed(extent)
             chunks.pump(flush=True)
             await self.env.sleep(0.005)
-        await self._commit(("chunks", name, None))
+        await self._commit(name, None)
         if "punch_before_removal" not in self.unsafe:
             chunks.machine.unnamed(extent)
         chunks.pump()
         self.counts["deleted"] += 1
         self.story.bytes(name)
 
-    async def _commit(self, write: Any) -> None:
-        """Commit one write, and wait until it is durable. Raises AssertionError if the commit fails."""
-        future = self.env.future()
+    def _find(self, name: bytes) -> Extent | None:
+        key = chunk_key(name, POWER)
+        row = self.rows.get(tables_of(name).chunks, key)
+        return None if row is None else decode_chunk_row(key, row)[1]
+
+    async def _commit(self, name: bytes, extent: Extent | None) -> None:
+        """Write or delete a row, and wait until that is durable. Raises AssertionError if the commit fails."""
+        future, key = self.env.future(), chunk_key(name, POWER)
+        write = tables_of(name).chunks, key, None if extent is None else encode_chunk_row(key, LIVE, extent)
         self.rows.commit([write], lambda error: None if future.done() else future.set_result(error))
         assert await future is None
 

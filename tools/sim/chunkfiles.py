@@ -10,11 +10,17 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from blake3 import blake3
-
 from peer.base.buffers import HEADER_BYTES, PAGE_BYTES
 from peer.errors import Corrupt, Full, NotFound
-from peer.storage.records import Extent, pack_header, record_bytes, unpack_header
+from peer.storage.records import (
+    Extent,
+    any_header,
+    found_name,
+    pack_header,
+    payload_name,
+    record_bytes,
+    verified_name,
+)
 from peer.storage.segments import Create, Limits, Operation, Punch, Remove, Seal, Segments, Sync
 from tools.sim.files import SimFiles
 
@@ -52,7 +58,7 @@ class SimChunkFiles:
         self.machine.space(FREE_BYTES)
         self.lost: list[tuple[bytes, Extent, str]] = []
         self.running = 0  # operations under way
-        self._waiting: deque[tuple[bytes, Named]] = deque()  # appends that wait for a new segment
+        self._waiting: deque[tuple[bytes, Named, bytes]] = deque()  # appends that wait for a new segment
         self._written: dict[Extent, Named] = {}
         for name in files.names():
             segment, end = int(name), self._data_end(name)
@@ -65,18 +71,18 @@ class SimChunkFiles:
 
     # --- what a peer calls ---
 
-    def append(self, payload: bytes, done: Named) -> None:
+    def append(self, payload: bytes, done: Named, fragment: bytes = b"") -> None:
         """Store a record. Calls `done` with its extent once a sync covers it, or with Full, perhaps before this
-        returns."""
+        returns. `fragment`: the name of the fragment whose payload this is."""
         try:
             extent = self.machine.allocate(len(payload))
         except Full as error:
             done(error)
             return
         if extent is None:
-            self._waiting.append((payload, done))
+            self._waiting.append((payload, done, fragment))
         else:
-            self._write(extent, payload, done)
+            self._write(extent, payload, done, fragment)
         self.pump()
 
     def read(self, extent: Extent, name: bytes) -> bytes:
@@ -93,27 +99,24 @@ class SimChunkFiles:
         """The payload of a record whose extent the caller has pinned. Raises Corrupt if the extent does not hold that
         chunk, FileNotFoundError if its segment was removed."""
         record = self.files.read(file_name(extent.segment), extent.offset, extent.record_bytes)
-        found = unpack_header(record[:HEADER_BYTES]) if len(record) >= HEADER_BYTES else None
-        payload = record[HEADER_BYTES : HEADER_BYTES + extent.length]
-        if found != (name, extent.length) or blake3(payload).digest() != name:
+        if verified_name(memoryview(record), extent.length) != name:
             raise Corrupt(f"{extent} does not hold chunk {name.hex()[:8]}")
-        return payload
+        return record[HEADER_BYTES : HEADER_BYTES + extent.length]
 
     def scan(self, segment: int) -> list[tuple[bytes, Extent]]:
         """The name and extent of every intact record of a segment, found without the rows, in the order of the file."""
         name, found, offset = file_name(segment), [], 0
         length = self.files.length(name)
         while offset < length:
-            header = unpack_header(self.files.read(name, offset, HEADER_BYTES))
+            header = any_header(self.files.read(name, offset, HEADER_BYTES))
             step = PAGE_BYTES
-            if header is not None and offset + record_bytes(header[1]) <= length:
-                extent = Extent(segment, offset, header[1])
-                try:
-                    self.read_pinned(extent, header[0])
-                    found.append((header[0], extent))
+            if header is not None and offset + record_bytes(header[2]) <= length:
+                extent = Extent(segment, offset, header[2])
+                if named := found_name(
+                    memoryview(self.files.read(name, offset, extent.record_bytes)), extent
+                ):
+                    found.append((named, extent))
                     step = extent.record_bytes
-                except Corrupt:
-                    pass
             offset += step
         return found
 
@@ -126,11 +129,10 @@ class SimChunkFiles:
 
     # --- appending ---
 
-    def _write(self, extent: Extent, payload: bytes, done: Named) -> None:
+    def _write(self, extent: Extent, payload: bytes, done: Named, fragment: bytes) -> None:
         """Begin to write and then sync the record; `done` gets the extent afterwards. Negative controls sync too early
         or not at all."""
-        name = blake3(payload).digest()
-        record = pack_header(name, len(payload)) + payload
+        record = pack_header(fragment + payload_name(memoryview(payload)), len(payload), extent) + payload
         record += bytes(extent.record_bytes - len(record))
         file = file_name(extent.segment)
         if "sync_before_write_returned" in self.unsafe:
@@ -225,8 +227,8 @@ class SimChunkFiles:
         """A new segment is ready: append the chunks that waited for it."""
         self.machine.created(segment)
         waiting, self._waiting = self._waiting, deque()
-        for payload, done in waiting:
-            self.append(payload, done)
+        for append in waiting:
+            self.append(*append)
 
     def _data_end(self, name: str) -> int:
         """The offset in bytes at which the file's last block that is not all zeros ends; 0 if there is none."""

@@ -42,14 +42,14 @@ class SimExtents:
 
     def append(
         self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None], *,
-        by_coder: bool = False,
+        leeway: float = 0,
     ) -> None:  # fmt: skip
         """Store the chunk after a delay; `done` gets its extent, or Full. Leave `buffer` unchanged until then. `name`
         must be the chunk's hash, or a fragment's name and sum."""
 
         def act() -> None:
             """Store the buffer's bytes in a new extent and pass that to `done`; pass Full if the disk is full."""
-            if self._disk.full or (self._disk.at_floor and not by_coder):
+            if self._disk.full or (self._disk.at_floor and not leeway):
                 return done(Full("the simulated disk is full"))
             data = bytes(buffer.payload(length))
             assert blake3(data).digest() == name[-NAME_BYTES:], (

@@ -61,12 +61,17 @@ more."""
 FULL_MESSAGE = "its disk is full, except for space reserved for deletions"
 _LAST = b"\xff" * 32
 """Greater than every attempt, so that chunk key + _LAST ends a scan of the chunk's references."""
+LEEWAY, LEEWAY_TO_SHRINK = 0.5, 0.75
+"""By what share of the floor the coder may pass it (SEG-11); further with a record that will replace a larger one here. With
+one limit, a peer could fill up with fragments that free space only elsewhere, and then never shrink. The last quarter is the
+ballast's."""
 _CURE = {COPIES: "another owner's copy is fetched", FRAGMENTS: "it is rebuilt from the others"}
 _COUNTS = ("stored", "referenced", "quarantined", "duplicates", "lost", "dropped", "removed", "removed_bytes")
 
 Ended = Callable[[AtollError | None], None]
 """Called when a change has ended: with None if it is durable, else with the error; then nothing has changed."""
-Append = Callable[[Buffer, int, bytes, Callable[[Extent | AtollError], None]], None]
+Append = Callable[..., None]
+"""As `Disk.append`."""
 
 
 class Disk(Protocol):
@@ -78,10 +83,10 @@ class Disk(Protocol):
 
     def append(
         self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None], *,
-        by_coder: bool = False,
+        leeway: float = 0,
     ) -> None:  # fmt: skip
         """Write the payload; `done` gets its extent once it is synced, or an error. `named` or `abandon` must follow
-        for the extent. A fragment's `name` is followed by its sum. `by_coder`: see SEG-11."""
+        for the extent. A fragment's `name` is followed by its sum. `leeway`: see SEG-11."""
 
     def read(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
@@ -157,6 +162,8 @@ class ChunkStore:
         """Whether an extent's bytes cannot be there, so that its chunk is lost. None: the rows say that themselves."""
         self.damaged = 0
         """The number of chunks whose bytes are lost or quarantined on this peer and have not been stored again."""
+        self.held_bytes = 0
+        """The payloads of the extents that this store's rows name; too few while a start still counts them."""
         self.counts = dict.fromkeys(_COUNTS, 0)
         self.changes = 0
         """Grows with each commit that adds or deletes references, or adds a chunk."""
@@ -212,10 +219,12 @@ class ChunkStore:
         refuse the chunk if the epoch with this tag is no longer in force when the bytes are synced. `append` replaces
         `Disk.append`, for a thread that writes the bytes itself.
 
-        A fragment's data ends with its trailer, and `sum` is its BLAKE3. `by_coder`: see SEG-11.
+        A fragment's data ends with its trailer, and `sum` is its BLAKE3. `by_coder`: it may pass the floor (LEEWAY).
         """
         assert len(name) + 2 == self.name_end and bool(sum) == (self.tables is FRAGMENTS), "the other store's"
-        append = append or (partial(self._disk.append, by_coder=True) if by_coder else self._disk.append)
+        append = append or self._disk.append
+        if by_coder:
+            append = partial(append, leeway=LEEWAY_TO_SHRINK if self._holds_larger(name) else LEEWAY)
 
         def appended(_: Lease, result: Extent | AtollError) -> None:
             if isinstance(result, AtollError):
@@ -228,6 +237,15 @@ class ChunkStore:
             written()
 
         append(lease.buffer, lease.length, name + sum, lease.until(appended))
+
+    def _holds_larger(self, name: bytes) -> bool:
+        """Whether `name` is that of a fragment, and this peer has its chunk as a copy, or a fragment of a lower k."""
+        if self.tables is FRAGMENTS:
+            chunk = name[-NAME_BYTES:]
+            with contextlib.suppress(Corrupt, Unavailable):  # the commit reports it
+                copy = self._rows.get(COPIES.chunks, self.key_of(chunk))
+                return copy is not None or any(k < name[0] for k, _ in self.fragments_of(chunk))
+        return False
 
     def commit(
         self, name: bytes, extent: Extent, attempt: bytes, back: bytes, done: Ended, instead_of: str = ""
@@ -260,11 +278,12 @@ class ChunkStore:
             if not duplicate:
                 if error is None:
                     self._disk.named(extent)
+                    self.held_bytes += extent.length
                     if state:
                         self.damaged -= 1
                         self.on_change(key)
                     if state == QUARANTINED and old is not None:
-                        self._disk.unnamed(old)  # CHUNK-5
+                        self._release(old)
                 else:
                     self._disk.abandon(extent)
                 for resume in self._committing.pop(name):
@@ -676,13 +695,17 @@ class ChunkStore:
                 self.counts["removed"] += 1
                 self.counts["removed_bytes"] += gone
                 if extent is not None and gone:
-                    self._disk.unnamed(extent)  # CHUNK-5
+                    self._release(extent)
                 self.on_change(chunk)
             for resume in self._committing.pop(name, []):
                 resume()
             done(gone if error is None else None)
 
         self._rows.commit(writes, committed)
+
+    def _release(self, extent: Extent) -> None:
+        self._disk.unnamed(extent)  # CHUNK-5
+        self.held_bytes -= extent.length
 
     # --- damage, and what a start finds
 
@@ -727,6 +750,7 @@ class ChunkStore:
             """If a lost chunk is live again, update `damaged` and call `on_change`. Then call `done` and the waiting
             calls."""
             self.changes += 1
+            self.held_bytes += extent.length if error is None else 0
             if error is None and state == LOST:
                 self.damaged -= 1
                 self.on_change(key)
