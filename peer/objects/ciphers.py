@@ -20,8 +20,7 @@ CRYPT-3  The salt authenticates the text: `open` computes it again, and refuses 
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Final, Protocol, TypeVar
+from typing import Final
 
 from blake3 import blake3
 from cryptography.hazmat.primitives.ciphers import Cipher, CipherContext
@@ -29,6 +28,8 @@ from cryptography.hazmat.primitives.ciphers.algorithms import AES256
 from cryptography.hazmat.primitives.ciphers.modes import CTR
 
 from peer.errors import Corrupt
+from peer.replication.env import Work as Work
+from peer.replication.env import here as here
 
 KEY_BYTES: Final = 32
 SALT_BYTES: Final = 16
@@ -37,21 +38,6 @@ SLICE_BYTES: Final = 64 * 1024
 _SALTS: Final = "atoll encryption at rest 1: salts"
 _TEXTS: Final = "atoll encryption at rest 1: keys of chunks"
 _FIRST: Final = CTR(bytes(16))
-
-T = TypeVar("T")
-
-
-class Work(Protocol):
-    """Runs a computation on `size` bytes, a long one in a thread. The computation has ended when the call ends, even if the
-    call is cancelled."""
-
-    async def __call__(self, size: int, work: Callable[[], T]) -> T:
-        """Return the result of `work`. `size`: how many bytes it processes, which decides whether it gets a thread."""
-
-
-async def here(size: int, work: Callable[[], T]) -> T:
-    """The `Work` that uses no thread: call `work` on the event loop, whatever `size` is, and return its result."""
-    return work()
 
 
 class BucketCipher:

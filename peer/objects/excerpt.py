@@ -99,7 +99,7 @@ class Excerpt:
             if len(self._names) >= REFERRED_AT_ONCE:
                 await self._refer()
             return StoredChunk(piece.name, piece.name, piece.salt)
-        data = await self._chunks.load(piece.name)
+        data = await self._chunks.load(piece.name, piece.length)
         if self._opens is not None:
             data = await self._uploads.work(len(data), partial(self._opens.opened, data, piece.salt))
         return await self._store_text(data[start - piece.start : stop - piece.start])

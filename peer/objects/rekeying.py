@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from peer.errors import Corrupt
 from peer.objects.bucketkeys import BucketKeys, KeyId
 from peer.objects.ciphers import BucketCipher
 from peer.objects.heads import INLINE, PIECE_MANIFESTS, PIECES, Head
@@ -91,9 +90,7 @@ class Rekeying:
     ) -> StoredChunk:  # fmt: skip
         """Store a chunk again, decrypted by `opens` and encrypted by `seals`; None: plain. Raises as `Chunks.get` and
         `Chunks.put`, and Corrupt if it has the wrong length or cannot be decrypted."""
-        with await self._chunks.get(piece.name) as lease:
-            if lease.length != piece.length:
-                raise Corrupt("a chunk of this object has another length than its head says")
+        with await self._chunks.get(piece.name, piece.length) as lease:
             if opens is not None:
                 await self._uploads.work(lease.length, partial(opens.open, lease.data, piece.salt))
             return await self._uploads.put(lease, seals, attempt, back)

@@ -23,7 +23,7 @@ from peer.objects import callers
 from peer.objects.allowance import Quotas, metered
 from peer.objects.bucketkeys import BucketKeys, KeyId
 from peer.objects.buckets import Buckets
-from peer.objects.ciphers import BucketCipher, Work, here
+from peer.objects.ciphers import BucketCipher
 from peer.objects.commit import HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Copies
@@ -54,6 +54,7 @@ from peer.objects.upload import (
 from peer.objects.versionlist import VersionLister, VersionsPage
 from peer.objects.writes import Writes
 from peer.replication.chunks.coordinator import Chunks
+from peer.replication.env import Work, here
 from peer.replication.replica import Replica
 
 INLINE_MAX = 24 * 1024
@@ -416,13 +417,12 @@ class Objects:
         piece = await pieces.next()
         if piece is None:
             raise Corrupt("an object's head names fewer chunks than its size needs")
-        with await self.chunks.get(piece.name) as lease:
-            if lease.length != piece.length:
-                raise Corrupt("a chunk of this object has another length than its head says")
-            if cipher is not None:
-                await self.uploads.work(lease.length, partial(cipher.open, lease.data, piece.salt))
-            if at > piece.start or stop < piece.stop:
-                lease.select(min(stop, piece.stop) - piece.start, start=at - piece.start)
+        wanted = range(at - piece.start, min(stop, piece.stop) - piece.start)
+        if cipher is None:
+            return await self.chunks.get(piece.name, piece.length, wanted)
+        with await self.chunks.get(piece.name, piece.length) as lease:  # CRYPT-3 needs all of it
+            await self.uploads.work(lease.length, partial(cipher.open, lease.data, piece.salt))
+            lease.select(wanted.stop, start=wanted.start)
             return lease.hand_on()
 
     async def _why_gone(self, found: Found, error: Corrupt) -> AtollError:

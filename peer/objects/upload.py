@@ -23,11 +23,11 @@ from blake3 import blake3
 from peer.base.buffers import BufferPool, Lease
 from peer.base.etag import etag_of, etag_of_digests
 from peer.errors import Invalid, Unavailable
-from peer.objects.ciphers import BucketCipher, Work, here
+from peer.objects.ciphers import BucketCipher
 from peer.objects.heads import INLINE
 from peer.objects.layout import NO_SALT, Lists, largest
 from peer.replication.chunks.coordinator import Chunks
-from peer.replication.env import Env, Ring
+from peer.replication.env import Env, Ring, Work, here
 
 GATHER_BYTES = 256 * 1024
 IN_FLIGHT = 3

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable, Sequence
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 from peer.errors import AtollError
 from ring.epoch import Epoch
+
+T = TypeVar("T")
 
 Reply = Callable[[tuple[Any, ...] | AtollError], None]
 """Answers a message; call it once. An answer is a status with its fields. An error instead leaves open whether anything
@@ -29,6 +31,26 @@ class Awaited(asyncio.Future[Any]):
         """Set the result, or drop it if the future was cancelled."""
         if not self.cancelled():
             super().set_result(result)
+
+
+class Signal:
+    """Wakes the one task that waits for callbacks to change something. The task checks its condition before it waits."""
+
+    __slots__ = ("_env", "_waiting")
+
+    def __init__(self, env: Env) -> None:
+        self._env = env
+        self._waiting: Awaited | None = None
+
+    def wait(self) -> Awaited:
+        """A future that the next `set` ends."""
+        self._waiting = self._env.future()
+        return self._waiting
+
+    def set(self) -> None:
+        waiting, self._waiting = self._waiting, None
+        if waiting is not None:
+            waiting.set_result(None)
 
 
 class Cancellable(Protocol):
@@ -102,6 +124,19 @@ class Env(Protocol):
 
     def failed(self, what: str, error: Exception) -> AtollError:
         """Report an unexpected exception that was caught during `what`. Returns the error to answer with."""
+
+
+class Work(Protocol):
+    """Runs a computation on `size` bytes, a long one in a thread. The computation has ended when the call ends, even if the
+    call is cancelled."""
+
+    async def __call__(self, size: int, work: Callable[[], T]) -> T:
+        """Return the result of `work`. `size`: how many bytes it processes, which decides whether it gets a thread."""
+
+
+async def here(size: int, work: Callable[[], T]) -> T:
+    """The `Work` that uses no thread: call `work` on the event loop, whatever `size` is, and return its result."""
+    return work()
 
 
 class Network(Protocol):

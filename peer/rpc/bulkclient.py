@@ -39,6 +39,7 @@ from peer.rpc.sockets import hung_up, run_steps_blocking, tune, unreachable
 from peer.rpc.stats import Stats
 
 THREADS: Final = 12
+FRAGMENT_THREADS: Final = 32  # from the first transfer of a fragment on, as a chunk then needs up to twelve
 PER_MEMBER: Final = 4
 SEALS: Final = 6  # sealed payloads being sent at once
 OPENED: Final = 2  # payloads being decrypted at once
@@ -65,7 +66,7 @@ class Job:
     )  # fmt: skip
 
     def __init__(
-        self, route: Route, header: tuple[Any, ...], payload: memoryview | None, into: Buffer | None,
+        self, route: Route, header: tuple[Any, ...], payload: memoryview | None, into: Buffer | memoryview | None,
         now: float, silence_s: float, done: Done | None, request_id: str = "",
     ) -> None:  # fmt: skip
         """`payload` is sent, and `into` receives the reply's payload. Both deadlines count from `now`, in loop time
@@ -85,6 +86,10 @@ class Job:
         self.started = False  # set under the lock: the worker uses `payload` and `into`
         self.expired = False  # set under the lock: the loop has given the transfer up
         self.cancelled = False  # by the caller, which says nothing about the peer
+
+    @property
+    def is_fragment(self) -> bool:
+        return isinstance(self.into, memoryview) or self.header[:1] == ("put-fragment",)
 
     def extend(self, now: float) -> None:
         """Put the deadline off to `silence_s` after `now` (loop time), but not beyond LONGEST_S after the job was made
@@ -143,6 +148,8 @@ class BulkClient:
         self.stats = stats or Stats()
         self.seals = BufferPool(SEALS, name="seal", chunk_bytes=chunk_bytes)
         self._opened = BufferPool(OPENED, name="opened", chunk_bytes=chunk_bytes)
+        self.fragments = BufferPool(FRAGMENT_THREADS, name="sealed fragment", chunk_bytes=chunk_bytes)
+        """One for each thread, so that a peer that hangs keeps none from the others."""
         self._hello = hello
         self._key = key
         self._address_of = address_of
@@ -168,7 +175,7 @@ class BulkClient:
         member_id: str,
         header: tuple[Any, ...],
         payload: memoryview | None,
-        into: Buffer | None,
+        into: Buffer | memoryview | None,
         silence_s: float,
         done: Done,
     ) -> Transfer:
@@ -184,6 +191,8 @@ class BulkClient:
         now = self._loop.time()
         job = Job(route, header, payload, into, now, silence_s, done, CURRENT.get())
         self.stats.bulk_calls += 1
+        if job.is_fragment:
+            self._most_threads = max(self._most_threads, FRAGMENT_THREADS)
         if self._closing:
             self._fail(job, Unavailable("this peer is shutting down"))
         elif route.error is not None and now < route.retry_at and not route.idle:
@@ -338,6 +347,7 @@ class BulkClient:
             self._trimmed = now
             self.seals.trim()
             self._opened.trim()
+            self.fragments.trim()
 
     def _check_progress(self, now: float) -> None:
         """Extend the deadlines of transfers that have moved bytes, and of those that wait for the same members
@@ -496,7 +506,9 @@ class BulkClient:
         # thread waits. So the socket's own timeout is only that of the whole transfer.
         left_s = max(1.0, job.until - self._loop.time())
         connection.limit(left_s, left_s)
-        connection.send(job.header, job.payload, self.seals, job.request_id)
+        connection.send(
+            job.header, job.payload, self.fragments if job.is_fragment else self.seals, job.request_id
+        )
         received = connection.receive(plain=job.header[:1] == (LEND,))
         if received is None:
             raise EOFError
@@ -507,6 +519,8 @@ class BulkClient:
             return frames.restore(reply[1])
         if type(reply[1]) is not list or (size and job.into is None):
             raise ProtocolError("a bulk reply has no header, or a payload that was not requested")
-        if size and job.into is not None:
+        if size and isinstance(job.into, memoryview):
+            connection.receive_view(job.into, size, self.fragments)
+        elif size and isinstance(job.into, Buffer):
             connection.receive_payload(job.into, size, self._opened)
         return reply[1], size

@@ -232,6 +232,19 @@ class BulkSocket:
                 into.swap(plain.buffer)
         self.received += size + TAG_BYTES
 
+    def receive_view(self, into: memoryview, size: int, sealed: BufferPool) -> None:
+        """As `receive_payload`, into the start of a view. `sealed` lends a buffer for as long as the bytes arrive."""
+        if size > min(len(into), sealed.chunk_bytes):
+            raise ProtocolError(f"a payload of {size} bytes; there is room for {len(into)}")
+        if self._is_plain:
+            self._fill(into[:size])
+            self.received += size
+            return
+        with sealed.take_blocking(OPEN_WAIT_S) as lease:
+            self._fill(lease.select(size + TAG_BYTES))
+            self._session.receive.open_into(lease.data, into)
+        self.received += size + TAG_BYTES
+
     def _fill(self, view: memoryview) -> None:
         """Fill the view with received bytes, normally in one system call. Raises EOFError if the connection ends first,
         BlockingIOError if a timeout of `limit` passes."""

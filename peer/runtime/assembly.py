@@ -17,7 +17,7 @@ from peer.accounts.usage import lacks_of
 from peer.api.context import OPERATIONS, ApiContext
 from peer.api.ringadmin import RingAdmin
 from peer.api.server import ApiServer
-from peer.base import logs
+from peer.base import erasure, logs
 from peer.base.buffers import BufferPool
 from peer.base.machine import API, S3, Fitness, Shared
 from peer.console.lab import Lab
@@ -169,6 +169,8 @@ class Assembly:
         self.network.connect(self.replica, self.peers)
         self.replica.serve(messages.Join, self._on_join, votes=False)
         epoch = self.replica.epochs.current
+        if epoch is not None and epoch.has_fragments:
+            erasure.load()
         # A joining peer learns the cluster's chunk size only when it is admitted. Untouched pages take no memory.
         first_size = config.chunk_bytes if config.found else MAX_CHUNK_BYTES
         size = epoch.chunk_bytes if epoch is not None else first_size
@@ -179,7 +181,14 @@ class Assembly:
         self.store = ChunkStore(self.env, self.rows, self.disk, self.replica, self.replica_pool, hints)
         siblings = tuple if self._shared is None else self._shared.board.members
         self.chunks = Chunks(
-            self.env, self.replica, self.store, self.bulk, self.client_pool, self.replica_pool, siblings
+            self.env,
+            self.replica,
+            self.store,
+            self.bulk,
+            self.client_pool,
+            self.replica_pool,
+            siblings,
+            work=self.disk.work,
         )
         self.census = Census(self.env, self.rows, self.files, self.store, self.replica.identity.boot)
         storage = Storage(
@@ -229,7 +238,8 @@ class Assembly:
         self.sources = Sources(
             name=config.name, zone=config.zone, capacity_bytes=config.capacity_bytes or self._directory.total_bytes,
             directory=self._directory, rows=self.rows, files=self.files, vitals=self.vitals,
-            pools=(self.client_pool, self.replica_pool, self.serve_pool), replica=self.replica, chunks=self.chunks,
+            pools=(self.client_pool, self.replica_pool, self.serve_pool, *self.chunks.fragments.pools),
+            replica=self.replica, chunks=self.chunks,
             healing=self.healing, address_of=self.network.address_of, journal=self.journal,
             requests=AllPorts((self.requests, self.s3_requests)), running=self.running,
             board=None if self._shared is None else self._shared.board,

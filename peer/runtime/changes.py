@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from peer.base import erasure
 from peer.membership.addressbook import AddressBook
 from peer.membership.service import MemberView
 from peer.rpc.peers import Peers
@@ -43,6 +44,8 @@ class Changes:
     def epoch(self, epoch: Epoch) -> None:
         """Pass the epoch that is now in force to the address book, healing, status and gossip. Members that it no
         longer lists are dropped from `Running.forgetful`."""
+        if epoch.has_fragments:
+            erasure.load()
         self._book.ring(joined_at(epoch, self._replica.me))
         self._running.forgetful.intersection_update(member.id for member in epoch.everybody)
         self._healing.ring_changed(epoch)

@@ -98,7 +98,7 @@ class DiskThreads:
         self.adopt, self.adopted = files.adopt, files.adopted
 
     async def work(self, size: int, work: Callable[[], T]) -> T:
-        """Return the result of `work`, a computation on `size` bytes (`peer.objects.ciphers.Work`). It runs on the loop
+        """Return the result of `work`, a computation on `size` bytes (`replication.env.Work`). It runs on the loop
         up to SMALL_BYTES, otherwise in a thread. If cancelled, still wait for the thread."""
         if size <= SMALL_BYTES:
             return work()

@@ -6,6 +6,8 @@ which names the attempt at a put that stored the chunk. The message ADD_REF adds
 if the peer holds them durably. So equal chunks are stored, and sent, once. A get compares the bytes with the name
 before a caller sees them (P5).
 
+While the epoch has a code, large chunks are stored as fragments instead, if enough holders take them (`fragments`).
+
 Other rooms use `Chunks`. It makes puts with `put` and gets with `get`; each owner stores and reads chunks with its `store`.
 """
 
@@ -16,7 +18,7 @@ import contextlib
 from collections.abc import Callable, Collection, Iterable, Sequence
 
 from peer.base.buffers import BufferPool, Lease
-from peer.errors import AtollError, Unavailable
+from peer.errors import AtollError, Corrupt, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.get import HEDGE_READ_S, Get
 from peer.replication.chunks.put import Put
@@ -24,9 +26,13 @@ from peer.replication.chunks.refer import NAMES_MOST, Refer
 from peer.replication.chunks.rows import NAME_END
 from peer.replication.chunks.shared import Bulk, ChunkRing, Shared, has_none
 from peer.replication.chunks.store import ChunkStore
-from peer.replication.env import Env, Reply
+from peer.replication.env import Env, Reply, Work, here
+from peer.replication.fragments.coordinator import Fragments
 from peer.replication.fragments.holder import Holder
+from peer.replication.fragments.search import part_of
+from peer.replication.fragments.seating import Seating
 from peer.replication.messages import OK, REPAIR
+from ring.code import CODES_LEVEL, LEAST_BYTES
 
 HASH_S = 60.0
 REPAIR_S = 10.0
@@ -38,10 +44,11 @@ class Chunks:
 
     def __init__(
         self, env: Env, ring: ChunkRing, store: ChunkStore, bulk: Bulk, pool: BufferPool, replica_pool: BufferPool,
-        siblings: Callable[[], Collection[str]] = tuple,
+        siblings: Callable[[], Collection[str]] = tuple, *, work: Work = here,
     ) -> None:  # fmt: skip
-        """`pool`: the buffers for clients' requests. `replica_pool`: the buffers that receive replicas."""
-        self._shared = Shared(env, ring, store, bulk)
+        """`pool`: the buffers for clients' requests. `replica_pool`: the buffers that receive replicas. `work`
+        computes fragments."""
+        self._shared = Shared(env, ring, store, bulk, pool.chunk_bytes, work)
         self._shared.siblings = siblings
         self._env = env
         self._me = ring.me
@@ -56,6 +63,10 @@ class Chunks:
         self.owners_of, self.fallbacks_of = self._shared.owners_of, self._shared.fallbacks_of
         self.on_bad_copy: Callable[[bytes, str], None] = lambda name, source: None
         """Called with (chunk name, member that has it) when this peer's own copy proves to be missing or damaged."""
+        self.on_bad_fragment: Callable[[bytes, str], None] = lambda name, source: None
+        """As `on_bad_copy`, for the fragment of this peer's seat. The member is a holder that has its own."""
+        self.bulk = bulk
+        self.fragments = Fragments(self._shared, pool.chunk_bytes, self._repair)
         self._repairing: set[tuple[str, bytes]] = set()
         ring.serve(messages.AddRef, store.on_add_ref)
         ring.serve(messages.AddRefs, store.on_add_refs)
@@ -66,7 +77,8 @@ class Chunks:
 
     async def put(self, lease: Lease, attempt: bytes, back: bytes) -> bytes:
         """Take over `lease`, store its data, and return the chunk's name once a majority of the copies is durable, each
-        on a different peer: an owner, or a fallback that has a durable hint for the owner for which it stands in.
+        on a different peer: an owner, or a fallback that has a durable hint for the owner for which it stands in. With
+        a code: or once enough fragments are (FRAG-2).
 
         `attempt` identifies the put of an object for which the chunk is stored. `back` is the row key of the head that
         will name the attempt. Both are stored in the chunk's reference.
@@ -86,55 +98,79 @@ class Chunks:
                 name: bytes = await named
         except TimeoutError:
             raise Unavailable(f"this peer did not hash a chunk within {HASH_S:g} s; try again") from None
-        await Put(self._shared, name, attempt, back).run(lease)
+        await self._store(lease, name, attempt, back)
         return name
 
+    async def _store(self, lease: Lease, name: bytes, attempt: bytes, back: bytes) -> None:
+        """Take over `lease`, and store a chunk as fragments, or else as copies."""
+        ring = self._ring
+        if ring.epoch.seats is None:
+            return await Put(self._shared, name, attempt, back).run(lease)
+        with lease:
+            for last in (False, True):
+                enough, fragments = await self.fragments.put(lease, name, attempt, back)
+                if enough:
+                    break
+                put, tag = Put(self._shared, name, attempt, back, fragments), ring.tag
+                try:
+                    return await put.run(lease.hand_on() if last else lease.share())
+                except Unavailable:
+                    await ring.catch_up(put.newest)
+                    if last or ring.tag == tag:
+                        raise
+        return None
+
     async def refer(self, name: bytes, attempt: bytes, back: bytes) -> None:
-        """Add a reference to a stored chunk, and return once it is durable on a majority of the chunk's owners. The
-        reference says that the put `attempt` needs the chunk; `back` is the row key of the head that will name the attempt.
+        """Add a reference to a stored chunk, and return once it is durable on enough holders or a majority of the
+        owners. It says that the put `attempt` needs the chunk; `back` is the row key of the head that will name the attempt.
 
         If that fails, as when too few owners hold the bytes, the chunk is read and put again; then fallbacks count
         towards the majority. For each owner that lacks the chunk a hint is kept, within the limits of HINT-3. Raises
         Corrupt if no member holds the chunk, Unavailable or Full.
         """
+        for fragments in (await self.fragments.refer([name], attempt, back)).values():
+            await self._refer_to_copies(name, attempt, back, fragments)
+
+    async def _refer_to_copies(self, name: bytes, attempt: bytes, back: bytes, fragments: int = 0) -> None:
         try:
-            await Put(self._shared, name, attempt, back).run()
+            await Put(self._shared, name, attempt, back, fragments).run()
         except AtollError:
             with await self.get(name) as lease:
-                await Put(self._shared, name, attempt, back).run(lease)
+                await self._store(lease, name, attempt, back)
 
     async def refer_all(self, names: Sequence[bytes], attempt: bytes, back: bytes) -> None:
-        """Add a reference of `attempt` to each of these stored chunks, and return once each is durable on a majority.
-        From format level 2 on, owners commit up to NAMES_MOST at once; chunks that get no majority that way go through
-        `refer` one by one. Raises as `refer`; references already added stay."""
+        """As `refer`, for many chunks. From format level 2 on, holders and then owners commit up to NAMES_MOST at once,
+        and only the remaining chunks are taken one by one. After an error, references already added stay."""
         if self._ring.epoch.format_level < 2:
             return await self._refer_each(names, attempt, back)
         for at in range(0, len(names), NAMES_MOST):
-            left = await Refer(self._shared, names[at : at + NAMES_MOST], attempt, back).run()
-            await self._refer_each(left, attempt, back)
+            if copies := await self.fragments.refer(names[at : at + NAMES_MOST], attempt, back):
+                left = await Refer(self._shared, list(copies), attempt, back, copies).run()
+                await self._refer_each(left, attempt, back)
         return None
 
     async def _refer_each(self, names: Iterable[bytes], attempt: bytes, back: bytes) -> None:
-        """Call `refer` for one chunk after the other. The first error is raised; references already added stay."""
+        """Refer to the copies of one chunk after the other. The first error is raised; references already added stay."""
         for name in names:
-            await self.refer(name, attempt, back)
+            await self._refer_to_copies(name, attempt, back)
 
-    async def get(self, name: bytes) -> Lease:
-        """Return a lease on the verified chunk.
+    async def get(self, name: bytes, length: int = 0, wanted: range | None = None) -> Lease:
+        """Return a lease on the verified chunk, or on its `wanted` bytes. With its `length`, which these need, fragments
+        are read without a search; if the chunk has another, that raises Corrupt.
 
-        The owners are asked one after the other, in the order of `Cluster.prefer`, then former owners and fallbacks. If
-        all prove to lack a good copy, all other members follow (CHUNK-4). If one is late, the next is asked as well (a
-        hedge). Raises Corrupt if all members say that they do not hold the chunk, and Unavailable for other failures.
-        After a success, owners that proved to lack a good copy are told to fetch one (read repair).
+        For a copy, the owners are asked in the order of `Cluster.prefer`, then former owners and fallbacks, then all other
+        members (CHUNK-4). If one is late, the next is asked as well (a hedge). Raises Corrupt if the chunk is lost, else
+        Unavailable. After a success, owners and holders that lack their bytes are told to fetch them (read repair).
         """
         self.counts["gets"] += 1
-        return await Get(self._shared, name, self._places(name), self._pool, HEDGE_READ_S).run(
-            self._repair_after
-        )
+        if self._may_be_fragments(length):
+            return await self.fragments.read(name, self._pool, HEDGE_READ_S).run(length, wanted)
+        with await self._copy(name, self._places(name), self._pool, HEDGE_READ_S) as lease:
+            return part_of(lease, length, wanted)
 
-    async def load(self, name: bytes) -> bytes:
+    async def load(self, name: bytes, length: int = 0) -> bytes:
         """Return a copy of a chunk's verified bytes, for manifests."""
-        with await self.get(name) as lease:
+        with await self.get(name, length) as lease:
             return bytes(lease.data)
 
     async def pull(self, name: bytes, also: Sequence[str] = ()) -> Lease:
@@ -144,8 +180,29 @@ class Chunks:
         store is tried only in the final search of all members (CHUNK-4). Errors and read repair are those of `get`.
         Repairs do not hedge: no client is waiting, and a second request would add load.
         """
+        if self._may_be_fragments(0):
+            return await self.fragments.read(name, self._replica_pool, None, also).run()
         places = [member for member in self._places(name, also) if member != self._me]
-        return await Get(self._shared, name, places, self._replica_pool, None).run(self._repair_after)
+        return await self._copy(name, places, self._replica_pool, None)
+
+    def _may_be_fragments(self, length: int) -> bool:
+        """Whether a chunk of this length, 0 if it is unknown, is likely enough to be fragments to look for them first."""
+        epoch = self._ring.epoch
+        if epoch.seats is not None:
+            return not length or epoch.coded(length)
+        return epoch.has_fragments and (not length or length > LEAST_BYTES)
+
+    async def _copy(self, name: bytes, places: list[str], pool: BufferPool, hedge_s: float | None) -> Lease:
+        """Read a copy. If members say that they have none, search: this peer's epoch may be outdated."""
+        get = Get(self._shared, name, places, pool, hedge_s)
+        try:
+            return await get.run(self._repair_after)
+        except (Corrupt, Unavailable):
+            if self._ring.epoch.format_level < CODES_LEVEL or not any(
+                has_none(why) for _, why in get.failures
+            ):
+                raise
+        return await self.fragments.read(name, pool, hedge_s).after(get).run()
 
     def _places(self, name: bytes, also: Sequence[str] = ()) -> list[str]:
         """The members to ask for a chunk, each once, in this order: owners, former owners, fallbacks, `also`."""
@@ -163,10 +220,10 @@ class Chunks:
                 self._repair(owner, get.name, get.source)
 
     def _repair(self, owner: str, name: bytes, source: str) -> None:
-        """Ask one owner to fetch a chunk from `source`; for this peer itself, call `on_bad_copy`. Another peer is not
+        """Ask one owner to fetch a chunk from `source`; for this peer itself, call `_lacks`. Another peer is not
         asked while the same request is open, or REPAIRS_MOST requests are: anti-entropy finds the chunk later."""
         if owner == self._me:
-            return self.store.settled(name, lambda: self.on_bad_copy(name, source))
+            return self.store.settled(name, lambda: self._lacks(name, source))
         one = (owner, name)
         if one in self._repairing or len(self._repairing) >= REPAIRS_MOST:
             return None
@@ -179,8 +236,16 @@ class Chunks:
         """Handle another peer's notice that this peer lacks a good copy of a chunk, and answer OK at once. After any
         running commit of the chunk's row, call `on_bad_copy`, which has the chunk's partition compared with
         `message.source` soon."""
-        self.store.settled(message.name, lambda: self.on_bad_copy(message.name, message.source))
+        self.store.settled(message.name, lambda: self._lacks(message.name, message.source))
         reply((OK,))
+
+    def _lacks(self, name: bytes, source: str) -> None:
+        """Have this peer's fragment of a chunk repaired, or its copy, or both."""
+        seating = None if self._ring.epoch.seats is None else Seating(self._shared, name)
+        if seating is not None and seating.lacks_own() and source in seating.row.values():
+            self.on_bad_fragment(name, source)
+        if seating is None or self._me in self.owners_of(name):
+            self.on_bad_copy(name, source)
 
     def _drop_delivered(self, reference: bytes) -> None:
         """Delete a reference that was kept here for an owner which now has it, and the chunk if it has no other

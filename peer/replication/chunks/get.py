@@ -37,10 +37,17 @@ class Get:
     that provided it."""
 
     def __init__(
-        self, shared: Shared, name: bytes, places: list[str], pool: BufferPool, hedge_s: float | None
+        self,
+        shared: Shared,
+        name: bytes,
+        places: list[str],
+        pool: BufferPool,
+        hedge_s: float | None,
+        *,
+        only: bool = False,
     ) -> None:
         """`places`: the members to ask, in this order; without any, `run` raises Corrupt after `selection.SILENT_S`.
-        `hedge_s`: how long one may take before the next is asked as well; None: do not hedge."""
+        `hedge_s`: how long one may take before the next is asked as well; None: do not hedge. `only`: ask no others."""
         self.name = name
         self.failures: list[tuple[str, AtollError]] = []
         self.source = ""
@@ -53,7 +60,7 @@ class Get:
         self._pending: set[str] = set()  # those that were asked, and have not answered
         self._running: list[Cancellable] = []
         self._timer: Cancellable | None = None
-        self._asked_all = False
+        self._asked_all = only
         self._found: Lease | None = None  # held from the first success until `run` returns it
 
     async def run(self, repair: Callable[[Get], None]) -> Lease:

@@ -16,9 +16,9 @@ from contextlib import nullcontext
 from typing import Any
 
 from peer.base.buffers import Lease
-from peer.errors import AtollError, Corrupt, Full, NotFound, Unavailable
+from peer.errors import AtollError, Full, NotFound, Unavailable
 from peer.replication.chunks.shared import Shared, error_of, silent_ones, summary_of
-from peer.replication.chunks.store import SMALL_BYTES
+from peer.replication.chunks.store import SMALL_BYTES, OtherEpoch
 from peer.replication.env import Cancellable
 from peer.replication.messages import ADD_REF, MISSING, STORE_CHUNK
 from peer.replication.selection import Watchdog
@@ -42,8 +42,8 @@ class Put:
     """Stores one chunk on its owners. Without a lease it only adds references: then a majority of the owners must hold
     the bytes already, and no fallback stands in for an owner."""
 
-    def __init__(self, shared: Shared, name: bytes, attempt: bytes, back: bytes) -> None:
-        """`attempt` and `back` are the chunk's reference (`Chunks.put`)."""
+    def __init__(self, shared: Shared, name: bytes, attempt: bytes, back: bytes, fragments: int = 0) -> None:
+        """`attempt` and `back` are the chunk's reference (`Chunks.put`). `fragments`: how many have it."""
         self._shared = shared
         self._ring = shared.ring
         self._name = name
@@ -57,7 +57,7 @@ class Put:
         self._copy = b""  # a copy of the bytes, if they are sent in messages
         self._owners = shared.owners_of(name)
         self._fallbacks: list[str] = []  # not asked yet
-        self._need = len(self._owners) // 2 + 1
+        self._need = shared.majority(name, fragments)
         self._filled: set[str] = set()  # slots
         self._failed: set[str] = set()  # slots whose owner did not take the chunk
         self._pending: dict[str, str] = {}  # member that has not answered yet -> slot
@@ -110,6 +110,11 @@ class Put:
         why = summary_of(self._failures)
         raise Unavailable(f"no majority of the owners stored the bytes ({why}); try again")
 
+    @property
+    def newest(self) -> int:
+        """The tag of the newest epoch that a member named when it refused; 0 if none did."""
+        return max((error.tag for _, error in self._failures if isinstance(error, OtherEpoch)), default=0)
+
     # --- to the owners
 
     def _begin(self) -> None:
@@ -118,7 +123,9 @@ class Put:
         back if the peer is degraded and the other owners suffice (`_can_be_spared`)."""
         shared, ring = self._shared, self._ring
         self._silent = {o for o in self._owners if o != shared.me and shared.stragglers.avoided(o)}
-        ask_first = self._lease is None or shared.me not in self._owners or self._is_here()
+        ask_first = (
+            self._lease is None or shared.me not in self._owners or shared.holds(shared.store, self._name)
+        )
         can_pass = bool(self._fallbacks) or self._lease is None
         self._users += 1  # until all owners are asked: one that fails at once must not release the buffer
         for owner in self._owners:
@@ -134,14 +141,6 @@ class Put:
             else:
                 self._send_bytes(owner)
         self._end_use()
-
-    def _is_here(self) -> bool:
-        """Whether this peer holds the bytes. True also if its rows cannot be read: the request to add a reference will
-        then fail."""
-        try:
-            return self._shared.store.find(self._name) is not None
-        except (Corrupt, Unavailable):
-            return True
 
     def _add_ref(self, member: str) -> None:
         """Ask a member to add a reference to the bytes that it holds. If it lacks them, go on with `_send_bytes`,

@@ -5,13 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, Protocol
 
-from peer.base.buffers import Buffer
+from peer.base.buffers import Buffer, BufferPool
+from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused, Unavailable
-from peer.replication.chunks.store import ChunkStore
-from peer.replication.env import Cancellable, Cluster, Done, Env, Reply
-from peer.replication.messages import BUSY, FAILED, IS_FULL, MISSING, OK, READ_ONLY
+from peer.replication.chunks.store import ChunkStore, OtherEpoch
+from peer.replication.env import Cancellable, Cluster, Done, Env, Reply, Work, here
+from peer.replication.fragments.places import parity_buffer_bytes
+from peer.replication.messages import BUSY, FAILED, IS_FULL, MISSING, OK, READ_ONLY, STALE
 from peer.replication.selection import SILENT_S, LastHeard, Lateness
 from ring.hashing import partition_of
+
+PARITY_BUFFERS = 16
 
 
 class ChunkRing(Cluster, Protocol):
@@ -30,6 +34,9 @@ class ChunkRing(Cluster, Protocol):
     def was_late(self, member: str) -> None:
         """Note that a hedge was sent because this member had not answered. For a while others are asked first."""
 
+    async def catch_up(self, tag: int) -> None:
+        """Try to install the epoch `tag`, unless the one in force is as new."""
+
     def serve(self, kind: type[Any], handler: Callable[[Any, Reply], None]) -> None:
         """Set the handler for messages of this kind."""
 
@@ -41,10 +48,11 @@ class Bulk(Protocol):
     """Called with a member's id some times a second while bytes move to or from it. `Shared` sets it."""
 
     def call(
-        self, member_id: str, header: tuple[Any, ...], payload: memoryview | None, into: Buffer | None,
-        silence_s: float, done: Done,
+        self, member_id: str, header: tuple[Any, ...], payload: memoryview | None,
+        into: Buffer | memoryview | None, silence_s: float, done: Done,
     ) -> Cancellable:  # fmt: skip
-        """Send `header` and `payload`. The payload of the answer is received into the buffer `into`.
+        """Send `header` and `payload`. The payload of the answer is received into `into`: a buffer, or the start
+        of a view.
 
         `done` gets (reply, bytes received) or an AtollError. From then on neither payload nor buffer is used. The
         transfer fails when none of its bytes has moved for `silence_s`, and after some minutes in any case. The
@@ -55,7 +63,15 @@ class Bulk(Protocol):
 class Shared:
     """A peer has one. `Chunks` creates it and passes it to each `Put`, `Get` and `Refer`."""
 
-    def __init__(self, env: Env, ring: ChunkRing, store: ChunkStore, bulk: Bulk) -> None:
+    def __init__(
+        self,
+        env: Env,
+        ring: ChunkRing,
+        store: ChunkStore,
+        bulk: Bulk,
+        chunk_bytes: int = DEFAULT_CHUNK_BYTES,
+        work: Work = here,
+    ) -> None:
         """Also sets `bulk.on_progress`, so that moving bytes count as a member's progress."""
         self.env = env
         self.me = ring.me
@@ -68,17 +84,43 @@ class Shared:
         self.stragglers = Lateness(env)
         """Owners that were silent until their put was over. For a while later puts use fallbacks instead, or cut their
         transfers sooner."""
+        self.unfit = Lateness(env)
+        """Holders that had no room, or were so far behind that a put gave up its fragments. For a while they get none."""
+        self.late_holders = Lateness(env)
+        """Holders for which a get needed a hedge. For a while ranges are decoded without them."""
+        self.work = work
+        self.parity_pool = BufferPool(
+            PARITY_BUFFERS, name="parity", chunk_bytes=parity_buffer_bytes(chunk_bytes)
+        )
         self.siblings: Callable[[], Collection[str]] = tuple
         """The ids of the peers that run under the same `atoll serve`."""
         self.counts = {
             "puts": 0, "gets": 0, "hedges": 0, "corrupt": 0, "missed": 0, "remote_gets": 0, "fallbacks": 0,
-            "read_repairs": 0, "sibling_gets": 0,
+            "read_repairs": 0, "sibling_gets": 0, "coded_puts": 0, "puts_as_copies": 0, "remote_fragments": 0,
+            "sibling_fragments": 0, "decoded": 0, "searches": 0,
         }  # fmt: skip
+
+    def avoided(self, member: str) -> bool:
+        """Whether a put should spare this holder its fragment. Call it once for each put (`Lateness.avoided`)."""
+        return self.stragglers.avoided(member) or self.unfit.avoided(member)
+
+    @staticmethod
+    def holds(store: ChunkStore, name: bytes) -> bool:
+        """Whether this peer holds the bytes. True also if its rows cannot be read: a request for them will then fail."""
+        try:
+            return store.find(name) is not None
+        except (Corrupt, Unavailable):
+            return True
 
     def owners_of(self, name: bytes) -> tuple[str, ...]:
         """The owners of a chunk in the ring in force; in a joint epoch only the new ones."""
         epoch = self.ring.epoch
         return epoch.table.owners(partition_of(name, epoch.partition_power))
+
+    def majority(self, name: bytes, fragments: int = 0) -> int:
+        """How many copies of a chunk must have a reference. The `fragments` that have it do not count (FRAG-2)."""
+        need = len(self.owners_of(name)) // 2 + 1
+        return max(1, need - fragments) if "fragments_add_up" in self.store.unsafe else need
 
     def fallbacks_of(self, name: bytes) -> tuple[str, ...]:
         """The members that may keep a chunk for owners out of reach, in the order in which to ask them."""
@@ -109,6 +151,8 @@ def error_of(reply: Any) -> AtollError | None:
         return ReadOnly("its disk is read-only")
     if reply[0] == MISSING:
         return NotFound("it does not hold the chunk")
+    if reply[0] == STALE:
+        return OtherEpoch(reply[1])
     if reply[0] == FAILED:
         return Refused(str(reply[2]), code=str(reply[1]))
     return Refused(f"it refused with status {reply[0]}")

@@ -1,7 +1,13 @@
 """Fragments: a large chunk as k data and m parity parts on k + m peers, of which any k restore it.
 
-    names     what a fragment is called
-    holder    what a peer answers about the fragments that it holds
+    names         what a fragment is called
+    holder        what a peer answers about the fragments that it holds
+    seating       the holders of one chunk, and which of them are enough
+    places        where fragments lie in memory
+    put, get      the fragments of one chunk on their way to their holders, and from them
+    refer         references to fragments that are stored already
+    search        finds a chunk in whatever form it has
+    coordinator   what `Chunks`, the coder and repair use: `Fragments`
 
 May import the base of `peer.replication`, and `chunks`, whose second `ChunkStore` keeps the fragments.
 """

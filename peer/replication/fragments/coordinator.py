@@ -1,0 +1,234 @@
+"""The operations on fragments, for `Chunks`, the coder and repair.
+
+Buffers are taken in one order: that for a chunk, then that for its parity. None that is sent on comes from the pool that
+receives replicas. So neither the requests of one peer nor peers that send to each other can deadlock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import partial
+
+from peer.base.buffers import BufferPool, Lease
+from peer.errors import AtollError, Unavailable
+from peer.replication.chunks.get import HEDGE_READ_S, TAKE_S
+from peer.replication.chunks.shared import Shared, silent_ones, summary_of
+from peer.replication.chunks.store import Ended
+from peer.replication.env import durable
+from peer.replication.fragments import holder
+from peer.replication.fragments.get import Received, Source, fetch
+from peer.replication.fragments.names import split_fragment
+from peer.replication.fragments.put import Encoded, FragmentPut, send
+from peer.replication.fragments.refer import Confirm, Confirmed, Reference
+from peer.replication.fragments.search import Read, Survey
+from peer.replication.fragments.seating import Seating
+from peer.storage.records import TRAILER_BYTES, pack_trailer, payload_name
+
+CODER_BUFFERS = 6
+EPOCHS_MOST = 3
+"""Under how many epochs in a row a client's chunk is offered to its holders."""
+
+Failures = dict[str, AtollError]
+
+
+class Fragments:
+    """A peer has one: `Chunks.fragments`. The optional `failures` get the errors of the members that took nothing."""
+
+    def __init__(self, shared: Shared, chunk_bytes: int, repair: Callable[[str, bytes, str], None]) -> None:
+        """`repair(member, name, source)` tells a member that it lacks its copy or fragment."""
+        self._shared = shared
+        self._store = shared.store.fragments
+        self._repair = repair
+        self._pool = BufferPool(CODER_BUFFERS, name="coder", chunk_bytes=chunk_bytes)
+        self.pools = (shared.parity_pool, self._pool)
+        """They make no buffer before it is needed."""
+
+    # --- for clients
+
+    async def put(self, lease: Lease, name: bytes, attempt: bytes, back: bytes) -> tuple[bool, int]:
+        """Store the lease's data as fragments, if the epoch asks for that. Return whether enough are durable, and how
+        many. Raises Unavailable if it is plain by then that copies would not reach a majority either."""
+        shared, ring, stored = self._shared, self._shared.ring, 0
+        for _ in range(EPOCHS_MOST):
+            if not ring.epoch.coded(lease.length):
+                break
+            put, tag = FragmentPut(shared, name, attempt, back), ring.tag
+            if await put.run(lease):
+                shared.counts["coded_puts"] += 1
+                return True, len(put.durable)
+            owners, stored = shared.owners_of(name), len(put.durable)
+            if put.silent and 2 * len({*owners, *shared.fallbacks_of(name)} - put.silent) <= len(owners):
+                why = summary_of(silent_ones(put.silent))
+                raise Unavailable(f"too few peers stored the bytes ({why}); try again")
+            await ring.catch_up(put.newest)
+            if ring.tag == tag:
+                shared.counts["puts_as_copies"] += 1
+                break
+        return False, stored
+
+    async def refer(self, names: Sequence[bytes], attempt: bytes, back: bytes) -> dict[bytes, int]:
+        """Add a reference to each chunk that enough holders have. Return the others, each with the number of holders
+        that have it."""
+        ring, left = self._shared.ring, dict.fromkeys(names, 0)
+        for _ in range(EPOCHS_MOST):
+            if not left or ring.epoch.seats is None:
+                break
+            confirm = Confirm(self._shared, [(name, attempt, back) for name in left])
+            answers = zip(left, await confirm.by_enough(), confirm.said.indexes, strict=True)
+            left = {name: len(indexes) for name, enough, indexes in answers if not enough}
+            await ring.catch_up(confirm.newest)
+            if ring.tag == confirm.said.tag:
+                break
+        return left
+
+    def read(self, name: bytes, pool: BufferPool, hedge_s: float | None, also: Sequence[str] = ()) -> Read:
+        return Read(self._shared, name, pool, hedge_s, self._repair, also)
+
+    # --- for the coder and repair
+
+    async def confirm(self, references: Sequence[Reference]) -> Confirmed:
+        """Send references to all their holders under the epoch in force, and wait for all that are not believed dead.
+        Without a code nothing is confirmed."""
+        ring = self._shared.ring
+        if ring.epoch.seats is None:
+            return Confirmed.nothing(ring.tag, len(references))
+        confirm = Confirm(self._shared, references)
+        said = await confirm.by_all()
+        await ring.catch_up(confirm.newest)
+        return said
+
+    async def whole(self, name: bytes, also: Sequence[str] = ()) -> tuple[Lease, list[str]]:
+        """The verified chunk, in a buffer that may be sent on, and the members that served it. Raises as `Read.run`."""
+        read = self.read(name, self._pool, None, also)
+        return await read.run(), list(dict.fromkeys(source.member for source in read.used))
+
+    async def spread(
+        self, lease: Lease, name: bytes, attempt: bytes, back: bytes, indexes: Collection[int], *,
+        by_coder: bool = False, failures: Failures | None = None,
+    ) -> set[int]:  # fmt: skip
+        """Encode the lease's data, and store these fragments on their present holders. Return those that are durable.
+        The lease stays the caller's."""
+        if self._shared.ring.epoch.seats is None:
+            return set()
+        seating = Seating(self._shared, name)
+        seats = {seating.holders[index]: index for index in sorted(indexes) if index in seating.holders}
+        if not seats:
+            return set()
+        with Encoded(self._shared, name, seating.k, attempt, back, by_coder=by_coder) as encoded:
+            await encoded.compute(lease, list(seats.values()), seating.own)
+            took = await self._each(
+                seats, lambda one, done: encoded.store(seats[one], one, seating.tag, done), failures
+            )
+        return {seats[member] for member in took}
+
+    async def copy_to(
+        self, lease: Lease, name: bytes, attempt: bytes, back: bytes, members: Iterable[str], *,
+        by_coder: bool = False, failures: Failures | None = None,
+    ) -> set[str]:  # fmt: skip
+        """As `spread`, but store whole copies, on these members."""
+        shared, tag = self._shared, self._shared.ring.tag
+
+        def store(member: str, done: Ended) -> None:
+            with lease.share() as its:
+                if member == shared.me:
+                    shared.store.put(its, name, attempt, back, done, tag=tag, by_coder=by_coder)
+                else:
+                    send(shared, member, ("put", tag, name, attempt, back, "", by_coder), its.data, its, done)
+
+        return await self._each(members, store, failures)
+
+    async def forward(
+        self, fragment: bytes, attempt: bytes, back: bytes, *, by_coder: bool = False,
+        failures: Failures | None = None,
+    ) -> bool:  # fmt: skip
+        """Send one of this peer's fragments to the holder of its seat, if that is another. Return whether it is durable
+        there. If it cannot be read, `failures` gets the error under this peer's id."""
+        shared, (k, index, name) = self._shared, split_fragment(fragment)
+        with await self._pool.take(TAKE_S) as lease:
+            read = shared.env.future()
+            with lease.share() as its:
+                self._store.read(fragment, its, lambda _, result: read.set_result(result))
+            size = await read
+            if isinstance(size, AtollError):
+                if failures is not None:
+                    failures[shared.me] = size
+                return False
+            seating = None if shared.ring.epoch.seats is None else Seating(shared, name)
+            if seating is None or seating.k != k or seating.holders.get(index, shared.me) == shared.me:
+                return False
+            _, length, total = holder.strip(lease, size)
+            header = (
+                holder.PUT_FRAGMENT,
+                seating.tag,
+                k,
+                index,
+                name,
+                length,
+                total,
+                attempt,
+                back,
+                by_coder,
+            )
+            took = await self._each(
+                [seating.holders[index]], lambda one, done: send(shared, one, header, lease.data, lease, done), failures
+            )  # fmt: skip
+        return bool(took)
+
+    async def rebuild(self, fragment: bytes, attempt: bytes, back: bytes, also: Sequence[str] = ()) -> int:
+        """Store a fragment here, with this reference: copied if a member has it, else computed. Return the bytes that
+        were read. Raises Corrupt if the chunk is lost, Unavailable, Full or ReadOnly."""
+        shared, (k, index, name) = self._shared, split_fragment(fragment)
+        survey = Survey(shared, name)
+        survey.ask(filter(shared.ring.may_be_alive, survey.everybody()))
+        await survey.until(lambda: any((k, index) in held for held in survey.held.values()), HEDGE_READ_S * 4)
+        for source in survey.sources():
+            is_it = source[1:] == (k, index) and source.member != shared.me
+            if is_it and (size := await self._copy_here(fragment, source, attempt, back)):
+                return size
+        with (
+            await self.read(name, self._pool, None, also).run(survey=survey) as lease,
+            Encoded(shared, name, k, attempt, back) as encoded,
+        ):
+            await encoded.compute(lease, [index], index)
+            await durable(shared.env, partial(encoded.store, index, shared.me, None))
+            return lease.length
+
+    async def _copy_here(self, fragment: bytes, source: Source, attempt: bytes, back: bytes) -> int:
+        """Store a fragment that another member has, and return its size; 0 if it did not arrive intact."""
+        shared, name = self._shared, split_fragment(fragment)[2]
+        with await self._pool.take(TAKE_S) as lease:
+            fetched = shared.env.future()
+            with lease.share() as its:
+                fetch(
+                    shared, name, source, lease.buffer.payload(lease.buffer.capacity), its, fetched.set_result
+                )
+            result: Received | AtollError = await fetched
+            if isinstance(result, AtollError):
+                return 0
+            size, length, total = result
+            payload = lease.select(size + TRAILER_BYTES)
+            payload[size:] = pack_trailer(name, source.k, source.number, length)
+            if await shared.work(size, partial(payload_name, payload)) != total:
+                return 0
+            await durable(shared.env, partial(self._store.put, lease, fragment, attempt, back, sum=total))
+        return size
+
+    async def locate(self, name: bytes, everybody: bool = False) -> dict[str, list[tuple[int, int]]]:
+        """The (k, index) of what each owner and holder has of a chunk, or each member. Those that do not answer, or are
+        believed dead, are left out."""
+        survey = Survey(self._shared, name)
+        survey.ask(filter(self._shared.ring.may_be_alive, survey.everybody() if everybody else survey.near()))
+        await survey.until(lambda: False)
+        return survey.held
+
+    async def _each(
+        self, members: Iterable[str], store: Callable[[str, Ended], object], failures: Failures | None
+    ) -> set[str]:  # fmt: skip
+        """Have all members store something at once, and return those that did."""
+        ends = {member: self._shared.env.future() for member in members}
+        for member, end in ends.items():
+            store(member, end.set_result)
+        errors = {member: error for member, end in ends.items() if (error := await end) is not None}
+        if failures is not None:
+            failures |= errors
+        return ends.keys() - errors.keys()

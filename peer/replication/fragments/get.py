@@ -1,0 +1,347 @@
+"""One get of fragments: fetches them at once, each to its place in one buffer, decodes if need be, and verifies.
+
+A range within fewer than k data fragments needs only these, and is checked against their sums. Anything else takes the k
+nearest fragments, and is checked against the chunk's name: decoding costs a tenth of a transfer. If a source fails or is
+late, further ones are asked until any k are there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+from blake3 import blake3
+
+from peer.base.buffers import PAGE_BYTES, Lease
+from peer.base.erasure import combine, fragment_bytes
+from peer.errors import AtollError, Corrupt, Refused
+from peer.replication.chunks.get import READ_S, TAKE_S
+from peer.replication.chunks.shared import Shared, error_of, silent_ones
+from peer.replication.env import Cancellable, Signal
+from peer.replication.fragments.holder import GET_FRAGMENT
+from peer.replication.fragments.names import fragment_name
+from peer.replication.fragments.places import data_place, parity_place, sum_of
+from peer.replication.messages import OK
+from peer.replication.selection import SILENT_S, Watchdog
+from peer.storage.records import TRAILER_BYTES, unpack_trailer
+
+
+class Source(NamedTuple):
+    """A fragment on a member."""
+
+    member: str
+    k: int
+    number: int
+    """The fragment's index."""
+
+
+class Received(NamedTuple):
+    """What came with a fragment of `size` bytes: the `length` of its chunk, and its `sum`, which is not checked yet."""
+
+    size: int
+    length: int
+    sum: bytes
+
+
+class _Fetched(NamedTuple):
+    source: Source
+    view: memoryview
+    length: int  # of the chunk, as its trailer says
+    sum: bytes | None  # None if it was verified when it was read here
+
+
+def fetch(
+    shared: Shared, name: bytes, source: Source, place: memoryview, lease: Lease,
+    done: Callable[[Received | AtollError], None], *, lend: bool = False,
+) -> Cancellable:  # fmt: skip
+    """Take over `lease`, and receive a fragment into the start of `place`, which lies in its buffer. With `lend`
+    the member sends it unverified."""
+
+    def received(_: Lease, result: Any) -> None:
+        if isinstance(result, AtollError):
+            return done(result)
+        reply, size = result
+        if reply[0] != OK:
+            return done(error_of(reply) or Refused("refused"))
+        match list(reply):
+            case [_, int(length), bytes(total)] if length > 0 and size == fragment_bytes(length, source.k):
+                return done(Received(size, length, total))
+        return done(Corrupt(f"{source.member} sent bytes that are not the fragment"))
+
+    header = ("lend" if lend else GET_FRAGMENT, shared.ring.tag, source.k, source.number, name)  # FRAG-3
+    return shared.bulk.call(source.member, header, None, place, READ_S, lease.until(received))
+
+
+class Gather:
+    """Tries once to read a chunk, or a range of it, from fragments of one k."""
+
+    def __init__(
+        self, shared: Shared, name: bytes, k: int, sources: Callable[[], Sequence[Source]], hedge_s: float | None,
+        length: int = 0, wanted: range | None = None, lenders: Collection[str] = (),
+    ) -> None:  # fmt: skip
+        """`sources()` returns the fragments known so far, the preferred first. `length`: 0 if it is not known; `wanted`
+        needs it. `lenders` are asked to send their fragments unverified."""
+        self.failures: dict[Source, AtollError] = {}
+        self.doubted: set[str] = set()
+        """Lenders whose answer was of no use. Asked in the usual way, they tell why, and notice their damage."""
+        self.silent: list[str] = []
+        self.used: list[Source] = []
+        """What the chunk was made of. After a failure: fragments with good sums that do not make the chunk."""
+        self._shared, self._name, self._k, self._sources = shared, name, k, sources
+        self._hedge_s, self._length, self._lenders = hedge_s, length, lenders
+        self._wanted = wanted
+        self._stride = fragment_bytes(length or max(shared.ring.epoch.chunk_bytes, PAGE_BYTES), k)
+        self._covering: set[int] | None = None  # the data fragments that suffice, if they are fewer than k
+        if wanted:
+            covering = range(wanted.start // self._stride, (wanted.stop - 1) // self._stride + 1)
+            self._covering = set(covering) if len(covering) < k and len(wanted) < length else None
+        self._any_k = self._covering is None
+        self._have: dict[int, _Fetched] = {}
+        self._running: dict[int, Source] = {}
+        self._transfers: dict[int, Cancellable] = {}
+        self._late: set[int] = set()
+        self._over = False
+        self._parity: Lease | None = None
+        self._timer: Cancellable | None = None
+        self._changed = Signal(shared.env)
+        self._began_s = shared.env.now()
+
+    async def run(self, chunk: Lease) -> bool:
+        """Return whether it succeeded. Then the lease's data is the verified chunk, or the wanted range of it."""
+        self._stride = min(self._stride, fragment_bytes(chunk.buffer.capacity, self._k))
+        try:
+            try:
+                complete = await self._collect(chunk)
+            finally:
+                self._stop()
+            if not complete:
+                return False
+            while any(index < self._k for index in self._transfers):  # BULK-1: they write where decoding will
+                await self._changed.wait()
+            return await self._assemble(chunk)
+        finally:
+            if self._parity is not None:
+                self._parity.release()
+
+    # --- fetching
+
+    async def _collect(self, chunk: Lease) -> bool:
+        shared, watch = self._shared, None
+        try:
+            while not self._is_complete():
+                source = self._next()
+                if self._over or not self._is_possible():
+                    return False
+                if source is None:
+                    watch = watch or Watchdog(shared.heard, self._waited_for, self._needed, self._give_up)
+                    await self._changed.wait()
+                elif self._parity is None and (source.number >= self._k or source.member == shared.me):
+                    self._parity = await shared.parity_pool.take(TAKE_S)
+                else:
+                    self._start(source, chunk)
+            return True
+        finally:
+            if watch is not None:
+                watch.end()
+
+    def _is_complete(self) -> bool:
+        return len(self._have) >= self._k or self._is_covered_by(self._have.keys())
+
+    def _is_covered_by(self, indexes: Collection[int]) -> bool:
+        return self._covering is not None and self._covering.issubset(indexes)
+
+    def _is_possible(self) -> bool:
+        indexes = {*self._have, *self._running, *(source.number for source in self._untried())}
+        return len(indexes) >= self._k or self._is_covered_by(indexes)
+
+    def _untried(self) -> list[Source]:
+        have, running = self._have, self._running
+        return [
+            one
+            for one in self._sources()
+            if one.number not in have and one.number not in running and one not in self.failures
+        ]
+
+    def _next(self) -> Source | None:
+        """The source to ask now, if any."""
+        untried, me = self._untried(), self._shared.me
+        if me in self._waited_for():  # the parity buffer has room for one record
+            untried = [one for one in untried if one.member != me]
+        if not self._any_k and self._covering is not None:
+            missing = self._covering.difference(self._have, self._running)
+            if not missing:
+                return None
+            source = next((one for one in untried if one.number in missing), None)
+            if source is not None and self._is_prompt(source.member):
+                return source
+            self._any_k = True
+        expected = len(self._have) + len(self._running.keys() - self._late)
+        return untried[0] if untried and expected < self._k else None
+
+    def _is_prompt(self, member: str) -> bool:
+        return self._shared.ring.may_be_alive(member) and not self._shared.late_holders.avoided(member)
+
+    def _place(self, chunk: Lease, index: int) -> tuple[Lease, memoryview]:
+        """Where a fragment belongs, and the lease on that buffer."""
+        if index < self._k:
+            return chunk, data_place(chunk.buffer, self._stride, index)
+        assert self._parity is not None
+        return self._parity, parity_place(self._parity.buffer, self._stride, index - self._k)
+
+    def _start(self, source: Source, chunk: Lease) -> None:
+        shared, index = self._shared, source.number
+        self._running[index] = source
+        if source.member == shared.me:
+            self._read_here(source, chunk)
+        else:
+            lend = source.member in self._lenders
+            shared.counts["sibling_fragments" if lend else "remote_fragments"] += 1
+            buffer, place = self._place(chunk, index)
+            with buffer.share() as lease:
+                done = partial(self._received, source, place)
+                transfer = fetch(shared, self._name, source, place, lease, done, lend=lend)
+            if index in self._running:
+                self._transfers[index] = transfer
+        if self._timer is None and self._hedge_s is not None:
+            self._timer = shared.env.call_later(self._hedge_s, self._hedge)
+
+    def _read_here(self, source: Source, chunk: Lease) -> None:
+        assert self._parity is not None
+        for index, earlier in self._have.items():
+            if earlier.source.member == source.member:  # after a change of seats; it must leave the record
+                place = self._place(chunk, index)[1][: len(earlier.view)]
+                place[:] = earlier.view
+                self._have[index] = earlier._replace(view=place)
+
+        def read(lease: Lease, result: int | AtollError) -> None:
+            if isinstance(result, AtollError):
+                return self._ended(source, result)
+            payload = lease.select(result)
+            length = unpack_trailer(payload).length
+            return self._ended(source, _Fetched(source, payload[:-TRAILER_BYTES], length, None))
+
+        with self._parity.share() as lease:
+            self._shared.store.fragments.read(fragment_name(source.k, source.number, self._name), lease, read)
+
+    def _received(self, source: Source, place: memoryview, result: Received | AtollError) -> None:
+        if isinstance(result, AtollError):
+            return self._ended(source, result)
+        return self._ended(source, _Fetched(source, place[: result.size], result.length, result.sum))
+
+    def _ended(self, source: Source, result: _Fetched | AtollError) -> None:
+        index = source.number
+        del self._running[index]
+        self._transfers.pop(index, None)
+        self._late.discard(index)
+        self._changed.set()
+        if isinstance(result, _Fetched):
+            self._shared.heard.note(source.member)
+            if self._length not in (0, result.length) or len(result.view) > self._stride:
+                result = Corrupt("its fragment is of a chunk with another length")
+        if self._over:
+            return
+        if isinstance(result, _Fetched):
+            self._have[index] = result
+        else:
+            self._fail(source, result)
+
+    def _fail(self, source: Source, error: AtollError) -> None:
+        self.failures[source] = error
+        if source.member in self._lenders:
+            self.doubted.add(source.member)
+        elif isinstance(error, Corrupt):
+            self._shared.counts["corrupt"] += 1
+
+    # --- sources that do not answer
+
+    def _waited_for(self) -> list[str]:
+        return [source.member for source in self._running.values()]
+
+    def _hedge(self) -> None:
+        shared = self._shared
+        assert self._hedge_s is not None
+        self._timer = shared.env.call_later(self._hedge_s, self._hedge)
+        if self._untried():
+            for index in sorted(self._running.keys() - self._late):
+                self._late.add(index)
+                shared.counts["hedges"] += 1
+                shared.ring.was_late(self._running[index].member)
+                shared.late_holders.late(self._running[index].member)
+            self._any_k = True
+            self._changed.set()
+
+    def _needed(self) -> int:
+        return min(len(set(self._waited_for())), self._k - len(self._have))
+
+    def _give_up(self) -> None:
+        silent_s = self._shared.heard.silent_s
+        self.silent = [one for one in self._waited_for() if silent_s(one, self._began_s) >= SILENT_S - 0.01]
+        errors = dict(silent_ones(self.silent))
+        self.failures |= {one: errors[one.member] for one in self._running.values() if one.member in errors}
+        self._over = True
+        self._changed.set()
+
+    def _stop(self) -> None:
+        self._over = True
+        if self._timer is not None:
+            self._timer.cancel()
+        for transfer in list(self._transfers.values()):
+            transfer.cancel()
+
+    # --- decoding and verifying
+
+    async def _assemble(self, chunk: Lease) -> bool:
+        wanted, have = self._wanted, self._have
+        if self._covering is not None and self._is_covered_by(have.keys()):
+            used = [have[index] for index in sorted(self._covering)]
+            size = sum(len(one.view) for one in used if one.sum) + len(wanted or ())
+            damaged = await self._shared.work(size, partial(self._check_range, chunk, used))
+            good = not damaged
+        else:
+            used = [have[index] for index in sorted(have)[: self._k]]
+            self._shared.counts["decoded"] += used[-1].source.number >= self._k
+            good, damaged = await self._shared.work(used[0].length, partial(self._check_whole, chunk, used))
+        for source in damaged:
+            self._fail(source, Corrupt(f"{source.member} sent bytes that are not the fragment"))
+        if not damaged:
+            self.used = [one.source for one in used]
+        if good and wanted is not None:
+            chunk.select(wanted.stop, start=wanted.start)
+        elif good:
+            chunk.select(used[0].length)
+        return good
+
+    def _damaged(self, used: list[_Fetched]) -> list[Source]:
+        return [
+            source
+            for source, view, length, total in used
+            if total is not None and total != sum_of(view, self._name, self._k, source.number, length)
+        ]
+
+    def _check_range(self, chunk: Lease, used: list[_Fetched]) -> list[Source]:
+        """In a thread: put the wanted bytes of this peer's own fragment in place, and return the damaged others."""
+        assert self._wanted is not None
+        for source, view, _, total in used:
+            if total is None:
+                at = source.number * self._stride
+                start, stop = max(self._wanted.start, at), min(self._wanted.stop, at + self._stride)
+                chunk.buffer.payload()[start:stop] = view[start - at : stop - at]
+        return self._damaged(used)
+
+    def _check_whole(self, chunk: Lease, used: list[_Fetched]) -> tuple[bool, list[Source]]:
+        """In a thread: make the chunk, and return whether it has its name. If not, also the damaged fragments."""
+        k, length, size, buffer = self._k, used[0].length, len(used[0].view), chunk.buffer
+        if any(one.length != length for one in used):
+            return False, self._damaged(used)
+        for at, one in enumerate(used):  # ascending, as the places of a shorter chunk than expected move down
+            if one.source.number < k and (one.sum is None or size != self._stride):
+                place = data_place(buffer, size, one.source.number)
+                place[:] = one.view
+                used[at] = one._replace(view=place)
+        have = {one.source.number: one.view for one in used}
+        if missing := {index: data_place(buffer, size, index) for index in range(k) if index not in have}:
+            combine(k, have, missing)
+        if blake3(buffer.payload(length)).digest() == self._name:
+            return True, []
+        return False, self._damaged(used)

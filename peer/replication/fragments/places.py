@@ -1,0 +1,37 @@
+"""Where the fragments of one chunk lie in memory while it is encoded or decoded.
+
+    chunk's buffer    header | fragment 0 | ... | fragment k - 1        so the chunk itself, and its padding
+    parity buffer     header | this peer's own fragment | trailer, to the next page | fragment k | fragment k + 1 ...
+
+Transfers use these places directly. Only the own fragment needs a record around it, for the disk.
+"""
+
+from __future__ import annotations
+
+from peer.base.buffers import HEADER_BYTES, PAGE_BYTES, Buffer
+from peer.storage.records import TRAILER_BYTES, fragment_sum, pack_trailer
+
+
+def _pages(size: int) -> int:
+    return -(-size // PAGE_BYTES) * PAGE_BYTES
+
+
+def parity_buffer_bytes(chunk_bytes: int) -> int:
+    """The size of a parity buffer. The widest need is that of 2+2: three halves of a chunk."""
+    return _pages(3 * chunk_bytes // 2) + PAGE_BYTES
+
+
+def data_place(chunk: Buffer, size: int, index: int) -> memoryview:
+    """The place of a data fragment, if each has `size` bytes."""
+    return chunk.payload()[index * size : (index + 1) * size]
+
+
+def parity_place(parity: Buffer, size: int, number: int) -> memoryview:
+    """The place of fragment k + `number`."""
+    start = _pages(HEADER_BYTES + size + TRAILER_BYTES) + number * size
+    return parity.record[start : start + size]
+
+
+def sum_of(fragment: memoryview, name: bytes, k: int, index: int, length: int) -> bytes:
+    """The sum of a fragment, which also covers its trailer. Releases the interpreter lock."""
+    return fragment_sum(fragment, pack_trailer(name, k, index, length))

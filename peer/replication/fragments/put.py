@@ -1,0 +1,284 @@
+"""One put of fragments: encodes a chunk, and stores each fragment on its holder.
+
+The put succeeds when enough fragments are durable (FRAG-2); the other holders get a moment more, then a hint. Fragments
+have no fallbacks: a put that cannot get enough gives up early, and its caller stores copies. What it has stored stays.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from functools import partial
+from typing import Any
+
+from peer.base.buffers import Lease
+from peer.base.erasure import combine, fragment_bytes
+from peer.errors import AtollError, Full, ReadOnly, Unavailable
+from peer.replication.chunks.get import TAKE_S
+from peer.replication.chunks.put import CALL_S, FALLBACK_S, SEND_S, STRAGGLE_S
+from peer.replication.chunks.shared import Shared, error_of
+from peer.replication.chunks.store import Ended, OtherEpoch
+from peer.replication.env import Cancellable, Signal
+from peer.replication.fragments.holder import PUT_FRAGMENT
+from peer.replication.fragments.names import fragment_name
+from peer.replication.fragments.places import data_place, parity_place, sum_of
+from peer.replication.fragments.seating import Seating
+from peer.replication.messages import ADD_FRAGMENT_REFS, OK
+from peer.replication.selection import SILENT_S, Watchdog
+from peer.storage.records import TRAILER_BYTES, pack_trailer
+
+BEHIND_S = FALLBACK_S
+"""How long a needed holder may be behind the k-th. The delay is relative, or general load would turn puts into copies."""
+
+
+class Encoded:
+    """Some fragments of a chunk, ready to be stored with one reference. Transfers outlive its `with` block."""
+
+    def __init__(
+        self, shared: Shared, name: bytes, k: int, attempt: bytes, back: bytes, *, by_coder: bool = False
+    ) -> None:  # fmt: skip
+        self._shared = shared
+        self._name, self._k, self._attempt, self._back, self._by_coder = name, k, attempt, back, by_coder
+        self._leases: list[Lease] = []  # of the chunk, and of the parity
+        self._length = 0
+        self._fragments: dict[int, tuple[memoryview, bytes]] = {}
+        self._running: list[Cancellable] = []
+
+    def __enter__(self) -> Encoded:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._fragments = {}
+        while self._leases:
+            self._leases.pop().release()
+
+    @property
+    def ready(self) -> bool:
+        return bool(self._fragments)
+
+    async def compute(self, chunk: Lease, indexes: Collection[int], own: int | None) -> None:
+        """Compute these fragments and their sums, in one turn of a thread. `own` is the one for this peer's disk."""
+        self._length = chunk.length
+        self._leases.append(chunk.share())
+        self._leases.append(await self._shared.parity_pool.take(TAKE_S))
+        self._fragments = await self._shared.work(self._length, partial(self._compute, tuple(indexes), own))
+
+    def _compute(self, indexes: tuple[int, ...], own: int | None) -> dict[int, tuple[memoryview, bytes]]:
+        name, k, length, size = self._name, self._k, self._length, fragment_bytes(self._length, self._k)
+        chunk, parity = (lease.buffer for lease in self._leases)
+        chunk.payload()[length : k * size] = bytes(k * size - length)
+        data = {index: data_place(chunk, size, index) for index in range(k)}
+        want = {
+            index: parity.payload(size) if index == own else parity_place(parity, size, index - k)
+            for index in indexes
+            if index >= k
+        }
+        combine(k, data, want)
+        views = data | want
+        if own in indexes and own is not None:
+            if own < k:
+                parity.payload(size)[:] = data[own]
+            parity.payload(size + TRAILER_BYTES)[size:] = pack_trailer(name, k, own, length)
+        return {index: (views[index], sum_of(views[index], name, k, index, length)) for index in indexes}
+
+    def store(self, index: int, member: str, tag: int | None, done: Ended) -> None:
+        """Store a fragment on a member, unless that has left the epoch `tag`, which only this peer does not need."""
+        shared, k, (view, total) = self._shared, self._k, self._fragments[index]
+        with self._leases[index >= k or member == shared.me].share() as lease:
+            if member == shared.me:
+                lease.select(len(view) + TRAILER_BYTES)
+                shared.store.fragments.put(
+                    lease, fragment_name(k, index, self._name), self._attempt, self._back, done, tag=tag, sum=total,
+                    by_coder=self._by_coder,
+                )  # fmt: skip
+                return
+            fields = (
+                tag,
+                k,
+                index,
+                self._name,
+                self._length,
+                total,
+                self._attempt,
+                self._back,
+                self._by_coder,
+            )
+            self._running.append(send(shared, member, (PUT_FRAGMENT, *fields), view, lease, done))
+
+    def cancel(self) -> None:
+        """End the transfers that still run."""
+        for one in self._running:
+            one.cancel()
+
+
+def send(
+    shared: Shared, member: str, header: tuple[Any, ...], payload: memoryview, lease: Lease, done: Ended
+) -> Cancellable:  # fmt: skip
+    """Take over `lease`, and send `payload`, which lies in its buffer, to be stored."""
+
+    def sent(_: Lease, result: Any) -> None:
+        done(error_of(result if isinstance(result, AtollError) else result[0]))
+
+    return shared.bulk.call(member, header, payload, None, SEND_S, lease.until(sent))
+
+
+class FragmentPut:
+    """Stores one chunk as fragments, under the epoch in force when it is made."""
+
+    def __init__(self, shared: Shared, name: bytes, attempt: bytes, back: bytes) -> None:
+        self._shared = shared
+        self._seating = seating = Seating(shared, name)
+        self._attempt, self._back = attempt, back
+        self._encoded = Encoded(shared, name, seating.k, attempt, back)
+        self.durable: set[int] = set()
+        self.newest = seating.tag
+        """The tag of the newest epoch that a holder named."""
+        self.silent: set[str] = set()
+        """The holders for which the put has waited SILENT_S in vain."""
+        self._pending: set[int] = set()
+        self._lacking: list[int] = []  # pending, and not sent yet
+        self._outcome: bool | None = None
+        self._changed = Signal(shared.env)
+        self._behind: Cancellable | None = None
+        self._began_s = shared.env.now()
+
+    async def run(self, lease: Lease) -> bool:
+        """Return whether enough fragments are durable. The lease stays the caller's; transfers share it."""
+        self._pending = self._able()
+        if not self._seating.enough(self._pending):
+            return False
+        try:
+            with self._encoded:
+                self._begin()
+                await self._send_until_decided(lease)
+        finally:
+            self._end()
+        return bool(self._outcome)
+
+    def _able(self) -> set[int]:
+        """The seats whose holders are worth asking."""
+        shared, seating = self._shared, self._seating
+        able = {index for index, one in seating.holders.items() if shared.ring.may_be_alive(one)}
+        if seating.enough(able):  # or the trials of avoided members would be used up
+            able = {index for index in able if not shared.avoided(seating.holders[index])}
+        if shared.me in shared.ring.degraded and seating.own in able and seating.enough(able - {seating.own}):
+            able.remove(seating.own)  # its slow write would hold a buffer
+        return able
+
+    def _begin(self) -> None:
+        seating = self._seating
+        if seating.lacks_own():
+            self._lacking = sorted(self._pending)
+            return
+        for index in sorted(self._pending):
+            references = [(seating.k, index, seating.name, self._attempt, self._back)]
+            message = (ADD_FRAGMENT_REFS, seating.tag, references)
+            self._shared.ring.send(seating.holders[index], message, CALL_S, partial(self._asked, index))
+
+    async def _send_until_decided(self, lease: Lease) -> None:
+        await self._until(lambda: bool(self._lacking))
+        if self._outcome is None:  # else the holders had an equal chunk, or failed
+            await self._encoded.compute(lease, sorted(self._pending), self._seating.own)
+            self._send()
+            await self._until(lambda: False)
+
+    async def _until(self, reached: Callable[[], bool]) -> None:
+        """Wait until the put is decided, or `reached`. Only this time counts as the holders' silence."""
+        if self._outcome is not None or reached():
+            return
+        watch = Watchdog(self._shared.heard, self._pending_members, self._needed, self._give_up)
+        try:
+            while self._outcome is None and not reached():
+                await self._changed.wait()
+        finally:
+            watch.end()
+
+    def _send(self) -> None:
+        seating = self._seating
+        while self._lacking and self._encoded.ready and self._outcome is not False:
+            index = self._lacking.pop(0)
+            self._encoded.store(index, seating.holders[index], seating.tag, partial(self._answered, index))
+
+    # --- the holders' answers
+
+    def _asked(self, index: int, reply: Any) -> None:
+        if isinstance(reply, AtollError) or reply[0] != OK or list(reply[1]) == [True]:
+            self._answered(index, error_of(reply))
+        elif self._outcome is None:
+            self._lacking.append(index)
+            self._send()
+            self._changed.set()
+        else:
+            self._answered(index, Unavailable("it answered too late"))
+
+    def _answered(self, index: int, error: AtollError | None) -> None:
+        shared, seating, member = self._shared, self._seating, self._seating.holders[index]
+        self._pending.discard(index)
+        if error is None:
+            self.durable.add(index)
+            shared.heard.note(member)
+            shared.stragglers.prompt(member)
+        elif isinstance(error, OtherEpoch):
+            self.newest = max(self.newest, error.tag)
+        elif isinstance(error, Full | ReadOnly):
+            shared.unfit.late(member)
+        if self._outcome is not None:
+            if self._outcome and error is not None:
+                self._miss(index)
+        elif seating.enough(self.durable):
+            self._decide(True)
+        elif error is not None and not seating.enough(self.durable | self._pending):
+            self._decide(False)
+        elif len(self.durable) >= seating.k and self._behind is None:
+            self._behind = shared.env.call_later(BEHIND_S, self._too_far_behind)
+
+    def _decide(self, outcome: bool) -> None:
+        if self._outcome is None:
+            self._outcome = outcome
+            self._changed.set()
+            if outcome:
+                for index in sorted(self._seating.row.keys() - self.durable - self._pending):
+                    self._miss(index)
+
+    def _miss(self, index: int) -> None:
+        self._shared.counts["missed"] += 1
+        self._seating.hint(index, self._attempt, self._back)
+
+    # --- holders that do not answer
+
+    def _pending_members(self) -> list[str]:
+        return [self._seating.holders[index] for index in sorted(self._pending)]
+
+    def _needed(self) -> int:
+        """How many of the pending holders must make progress: at least one, and with the durable ones k."""
+        return max(1, self._seating.k - len(self.durable))
+
+    def _silent_for(self, seconds: float) -> list[str]:
+        silent_s = self._shared.heard.silent_s
+        return [one for one in self._pending_members() if silent_s(one, self._began_s) >= seconds]
+
+    def _give_up(self) -> None:
+        self.silent = set(self._silent_for(SILENT_S - 0.01))
+        self._decide(False)
+
+    def _too_far_behind(self) -> None:
+        if self._outcome is None:
+            for member in self._pending_members():
+                self._shared.unfit.late(member)
+            self._decide(False)
+
+    def _end(self) -> None:
+        self._decide(False)
+        if self._behind is not None:
+            self._behind.cancel()
+        while self._lacking:
+            self._answered(self._lacking.pop(), Unavailable("the put has ended"))
+        if self._pending and self._outcome:
+            self._shared.env.call_later(STRAGGLE_S, self._cut)
+        elif self._pending:
+            self._cut()
+
+    def _cut(self) -> None:
+        for member in self._silent_for(STRAGGLE_S / 2):
+            if member != self._shared.me:
+                self._shared.stragglers.late(member)
+        self._encoded.cancel()

@@ -1,0 +1,316 @@
+"""Finds a chunk in whatever form it has: as fragments in their seats, as copies, or as fragments of an earlier code.
+
+A search asks owners and holders what they have (LOCATE), then all other members, and fetches as soon as the answers allow.
+
+FRAG-6  A chunk counts as lost only after SEARCHES searches in a row, under one epoch, that every member answered. One
+    search can miss bytes that move: it asks the receiver too early, and the sender too late. The first search installs
+    the epoch everywhere; under it bytes move at most twice, from a fallback to the owners and on to the holders.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import partial
+from typing import Any
+
+from peer.base.buffers import BufferPool, Lease
+from peer.errors import AtollError, Corrupt, NotFound, Refused, Unavailable
+from peer.replication.chunks.get import HEDGE_READ_S, TAKE_S, Get
+from peer.replication.chunks.shared import Shared, error_of, has_none, summary_of
+from peer.replication.chunks.store import OtherEpoch
+from peer.replication.env import Signal
+from peer.replication.fragments.get import Gather, Source
+from peer.replication.fragments.names import COPY
+from peer.replication.fragments.seating import Seating
+from peer.replication.messages import LOCATE, OK
+from ring.code import MAX_DATA, MAX_PARITY
+
+log = logging.getLogger(__name__)
+
+SEARCHES = 4
+SEARCHES_MOST = 3 * SEARCHES
+"""A search does not count if the epoch changed, or if what it found had gone when it was fetched."""
+LOCATE_S = 4.0
+_PLACES = {COPY} | {(k, index) for k in range(2, MAX_DATA + 1) for index in range(k + min(k, MAX_PARITY))}
+
+
+class Survey:
+    """Asks members what they hold of a chunk, under the epoch in force when it is made."""
+
+    def __init__(self, shared: Shared, name: bytes) -> None:
+        self._shared = shared
+        self._name = name
+        self.tag = shared.ring.tag
+        self.held: dict[str, list[tuple[int, int]]] = {}
+        """The (k, index) of what each member that answered has."""
+        self.failures: dict[str, AtollError] = {}
+        self.pending: set[str] = set()
+        self.changed = Signal(shared.env)
+
+    def near(self) -> list[str]:
+        """This peer, and the members that the epoch or earlier ones gave the chunk to."""
+        shared, ring = self._shared, self._shared.ring
+        holders = () if ring.epoch.seats is None else Seating(shared, self._name).row.values()
+        return [shared.me, *ring.places_of(self._name), *holders]
+
+    def everybody(self) -> list[str]:
+        return [member.id for member in self._shared.ring.epoch.everybody]
+
+    def ask(self, members: Iterable[str]) -> None:
+        """Ask those of these members that were not asked yet."""
+        for member in members:
+            if member not in self.held and member not in self.failures and member not in self.pending:
+                self.pending.add(member)
+                message = (LOCATE, self.tag, self._name)
+                self._shared.ring.send(member, message, LOCATE_S, partial(self._answered, member))
+
+    def _answered(self, member: str, reply: Any) -> None:
+        self.pending.discard(member)
+        if isinstance(reply, AtollError) or reply[0] != OK:
+            self.failures[member] = error_of(reply) or Refused("refused")
+        else:
+            self.held[member] = [(k, index) for k, index in reply[1] if (k, index) in _PLACES]
+        self.changed.set()
+
+    async def until(self, reached: Callable[[], bool], most_s: float | None = None) -> None:
+        """Wait until all have answered or failed, or `reached()`, for `most_s` at most."""
+        over = self._shared.env.future()
+
+        def end() -> None:
+            over.set_result(None)
+            self.changed.set()
+
+        timer = None if most_s is None else self._shared.env.call_later(most_s, end)
+        try:
+            while self.pending and not reached() and not over.done():
+                await self.changed.wait()
+        finally:
+            if timer is not None:
+                timer.cancel()
+
+    def sources(self) -> list[Source]:
+        """All that was found so far, the nearest first."""
+        members = self._shared.ring.prefer(
+            sorted(filter(self.held.get, self.held), key=self.held.__getitem__)
+        )
+        return [Source(member, k, index) for member in members for k, index in self.held[member]]
+
+
+class Read:
+    """Reads one chunk into a buffer of `pool`. Afterwards `used` says where it came from."""
+
+    def __init__(
+        self, shared: Shared, name: bytes, pool: BufferPool, hedge_s: float | None,
+        repair: Callable[[str, bytes, str], None], also: Sequence[str] = (),
+    ) -> None:  # fmt: skip
+        """`repair(member, name, source)` is called for owners and holders that lack what they should have."""
+        self.used: list[Source] = []
+        self._shared, self._name, self._pool, self._hedge_s = shared, name, pool, hedge_s
+        self._repair, self._also = repair, also
+        self._failures: dict[Source, AtollError] = {}
+        self._silent: dict[str, AtollError] = {}  # members that are not waited for again
+        self._lenders = set(shared.siblings())
+        self._survey: Survey | None = None
+
+    def after(self, get: Get) -> Read:
+        """Do not wait again for the members that did not answer this get."""
+        self._silent |= {member: why for member, why in get.failures if not has_none(why)}
+        return self
+
+    async def run(self, length: int = 0, wanted: range | None = None, survey: Survey | None = None) -> Lease:
+        """Return a lease on the verified chunk, or on its `wanted` bytes, which need the `length`. Raises Corrupt if
+        the chunk is lost (FRAG-6) or has another length, else Unavailable. `survey`: one that has begun."""
+        shared, lease = self._shared, None
+        if shared.holds(shared.store, self._name):
+            lease = await self._copy([shared.me])
+        elif length and shared.ring.epoch.coded(length):
+            lease = await self._from_seats(length, wanted)
+            if lease is not None:
+                with lease:
+                    self._repair_holders()
+                    return lease.hand_on()
+        with lease or await self._search(survey) as whole:
+            if self.used[0].k > 1:
+                self._repair_holders()
+            elif not shared.ring.epoch.coded(whole.length):
+                self._repair_among({owner: Source(owner, *COPY) for owner in shared.owners_of(self._name)})
+            return part_of(whole, length, wanted)
+
+    async def _from_seats(self, length: int, wanted: range | None) -> Lease | None:
+        seating = Seating(self._shared, self._name)
+        if seating.lacks_own():
+            return None
+        seat_of = {member: index for index, member in seating.row.items()}
+        sources = [Source(one, seating.k, seat_of[one]) for one in self._shared.ring.prefer(seat_of)]
+        return await self._fragments(seating.k, lambda: sources, length, wanted)
+
+    # --- searching
+
+    async def _search(self, begun: Survey | None) -> Lease:
+        ring, searches = self._shared.ring, 1 if "search_once" in self._shared.store.unsafe else SEARCHES
+        self._shared.counts["searches"] += 1
+        in_a_row = 0
+        for _ in range(SEARCHES_MOST):
+            self._failures = {
+                one: why for one, why in self._failures.items() if not isinstance(why, NotFound)
+            }
+            known = len(self._failures)
+            self._survey = survey = begun or Survey(self._shared, self._name)
+            begun = None
+            if (lease := await self._search_once(survey)) is not None:
+                return lease
+            newest = max(
+                (why.tag for why in survey.failures.values() if isinstance(why, OtherEpoch)), default=0
+            )
+            self._silent |= {
+                one: why for one, why in survey.failures.items() if not isinstance(why, OtherEpoch)
+            }
+            if newest > ring.tag:
+                await ring.catch_up(newest)
+            counts = searches == 1 or (ring.tag == survey.tag and len(self._failures) == known)
+            in_a_row = in_a_row + 1 if counts else 0
+            if in_a_row >= searches:
+                break
+        raise self._error(survey, sure=in_a_row >= searches)
+
+    async def _search_once(self, survey: Survey) -> Lease | None:
+        survey.failures |= self._silent
+        survey.ask([*survey.near(), *self._also])
+        wide = False
+
+        def widen() -> None:
+            nonlocal wide
+            wide = True
+            survey.ask(survey.everybody())
+
+        timer = self._shared.env.call_later(HEDGE_READ_S, widen)
+        try:
+            while True:
+                if k := self._readable(survey):
+                    sources = partial(self._untried, survey, k)
+                    members = [source.member for source in sources()]
+                    lease = await (self._copy(members) if k == 1 else self._fragments(k, sources))
+                    if lease is not None:
+                        return lease
+                elif survey.pending:
+                    await survey.changed.wait()
+                elif wide:
+                    return None
+                else:
+                    widen()
+        finally:
+            timer.cancel()
+
+    def _untried(self, survey: Survey, k: int = 0) -> list[Source]:
+        return [one for one in survey.sources() if k in (0, one.k) and one not in self._failures]
+
+    def _readable(self, survey: Survey) -> int:
+        """The least k of which k fragments were found; 0 if there is none."""
+        found: dict[int, set[int]] = {}
+        for source in self._untried(survey):
+            found.setdefault(source.k, set()).add(source.number)
+        return min((k for k, indexes in found.items() if len(indexes) >= k), default=0)
+
+    def _error(self, survey: Survey, *, sure: bool) -> AtollError:
+        failures = [*survey.failures.items(), *((one.member, why) for one, why in self._failures.items())]
+        if sure and not survey.failures and all(has_none(why) for _, why in failures):
+            too = ", and has too few fragments" if self._shared.ring.epoch.has_fragments else ""
+            return Corrupt(
+                f"chunk {self._name.hex()} is on none of its owners{too}: data is lost unless a peer returns"
+            )
+        why = summary_of(failures) or "it is being moved"
+        return Unavailable(f"too few peers could serve a chunk of this object ({why}); try again")
+
+    # --- fetching
+
+    async def _copy(self, members: list[str]) -> Lease | None:
+        get = Get(self._shared, self._name, list(members), self._pool, self._hedge_s, only=True)
+        try:
+            lease = await get.run(lambda _: None)
+        except (Corrupt, Unavailable):
+            lease = None
+        self._failures |= {Source(member, *COPY): error for member, error in get.failures}
+        self.used = [Source(get.source, *COPY)]
+        return lease
+
+    async def _fragments(
+        self, k: int, sources: Callable[[], Sequence[Source]], length: int = 0, wanted: range | None = None
+    ) -> Lease | None:  # fmt: skip
+        """Read from these sources, around those that fail. After None at least one more has failed, or too few are
+        left."""
+        gather = partial(self._gather, k, sources, length, wanted)
+        lease = await gather(())
+        if lease is not None or not self.used:
+            return lease
+        suspects = self.used  # their sums are right, and the name is not
+        for suspect in suspects:
+            if (lease := await gather([suspect])) is not None:
+                suspects = [suspect]
+                break
+        for suspect in suspects:
+            log.error(
+                "fragment %d of chunk %s on %s does not fit the others",
+                suspect.number,
+                self._name.hex(),
+                suspect.member,
+            )
+            self._failures[suspect] = Corrupt("its fragment does not fit the others")
+        self._shared.counts["corrupt"] += 1
+        return lease
+
+    async def _gather(
+        self, k: int, sources: Callable[[], Sequence[Source]], length: int, wanted: range | None,
+        without: Collection[Source],
+    ) -> Lease | None:  # fmt: skip
+        def left() -> list[Source]:
+            return [one for one in sources() if one not in self._failures and one not in without]
+
+        while True:
+            gather = Gather(self._shared, self._name, k, left, self._hedge_s, length, wanted, self._lenders)
+            with await self._pool.take(TAKE_S) as lease:
+                good = await gather.run(lease)
+                self.used = gather.used
+                self._note(gather)
+                if good:
+                    return lease.hand_on()
+            if gather.silent or gather.used or not gather.failures:
+                return None
+
+    def _note(self, gather: Gather) -> None:
+        self._lenders = self._lenders - gather.doubted
+        for source, error in gather.failures.items():
+            if source.member in gather.silent:
+                self._silent[source.member] = error
+            if (
+                source.member in gather.silent
+                or source.member not in gather.doubted
+                or isinstance(error, NotFound)
+            ):
+                self._failures[source] = error
+
+    # --- read repair
+
+    def _repair_holders(self) -> None:
+        if (self._failures or self._survey) and self._shared.ring.epoch.seats is not None:
+            seating = Seating(self._shared, self._name)
+            self._repair_among({one: Source(one, seating.k, index) for index, one in seating.row.items()})
+
+    def _repair_among(self, due: dict[str, Source]) -> None:
+        """If one of these members has served what is `due` from it, tell those that lack theirs."""
+        source = next((one.member for one in self.used if one.k == 1 or due.get(one.member) == one), None)
+        held = {} if self._survey is None else self._survey.held
+        for member, one in due.items() if source is not None else ():
+            failure = self._failures.get(one)
+            if has_none(failure) if failure else member in held and one[1:] not in held[member]:
+                assert source is not None
+                self._repair(member, self._name, source)
+
+
+def part_of(whole: Lease, length: int, wanted: range | None) -> Lease:
+    """Hand on a lease on a chunk, narrowed to the `wanted` bytes. Raises Corrupt unless `length` is 0 or the chunk's."""
+    if length not in (0, whole.length):
+        raise Corrupt("a chunk of this object has another length than its head says")
+    if wanted is not None:
+        whole.select(wanted.stop, start=wanted.start)
+    return whole.hand_on()

@@ -1,0 +1,59 @@
+"""The holders of one chunk's fragments under one epoch, and which of them suffice.
+
+FRAG-1  Every fragment has references of its own, and the rules of `ChunkStore` hold for it. The bytes that have an
+    acknowledged reference beside them always suffice for P2, so no remote answer is needed to keep a fragment.
+FRAG-2  A reference, with or without bytes, is acknowledged on a majority of copies, or on enough fragments of one k
+    (`Epoch.enough`) that were confirmed under one epoch. Copies and fragments never add up.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from peer.replication.chunks.shared import Shared
+from peer.replication.fragments.names import fragment_name
+from ring.code import tolerated
+from ring.hashing import partition_of
+
+
+class Seating:
+    """The seats of a chunk in the epoch that is in force now, which must have a code. It does not follow later epochs."""
+
+    __slots__ = ("_epoch", "_partition", "_shared", "holders", "k", "name", "own", "row", "tag")
+
+    def __init__(self, shared: Shared, name: bytes) -> None:
+        self._shared = shared
+        self._epoch = epoch = shared.ring.epoch
+        assert epoch.seats is not None
+        self._partition = partition_of(name, epoch.partition_power)
+        self.name, self.tag, self.k = name, shared.ring.tag, epoch.seats.code.k
+        self.row = {i: one for i, one in enumerate(epoch.seats.holders(self._partition)) if one is not None}
+        """The holder of each seat that is not vacant."""
+        self.holders = self.row
+        """Those that may be given bytes and references: not the members that this epoch removes."""
+        if epoch.previous is not None:
+            staying = {member.id for member in epoch.members}
+            self.holders = {index: one for index, one in self.row.items() if one in staying}
+        self.own = epoch.seats.seat_of(shared.me, self._partition)
+        """The index of this peer's seat."""
+
+    def enough(self, indexes: Collection[int]) -> bool:
+        """Whether the fragments of these `holders` suffice to acknowledge a reference (FRAG-2)."""
+        unsafe = self._shared.store.unsafe
+        if "fragments_k_only" in unsafe:
+            return len(indexes) >= self.k
+        if "fragments_no_zones" in unsafe:
+            return len(indexes) >= self.k + tolerated(self._epoch.replicas)
+        return self._epoch.enough(self._partition, indexes)
+
+    def lacks_own(self) -> bool:
+        """Whether this peer has a seat and not its fragment, so that the other holders probably lack theirs."""
+        return self.own is not None and not self._shared.holds(
+            self._shared.store.fragments, fragment_name(self.k, self.own, self.name)
+        )
+
+    def hint(self, index: int, attempt: bytes, back: bytes) -> None:
+        """Keep a hint that the holder of this seat lacks its fragment or this reference."""
+        store = self._shared.store
+        key = store.fragments.key_of(fragment_name(self.k, index, self.name))
+        store.hints.missed_fragment(self.row[index], key + attempt, back)
