@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -12,18 +11,11 @@ from typing import Any
 import pytest
 
 from peer.base.buffers import BufferPool, Lease
-from peer.replication.chunks.store import ChunkStore
-from peer.replication.hints import Hints
 from peer.replication.messages import ABSTAIN, FAILED, MISSING, OK, STALE
 from peer.runtime.bulkservice import BulkService
-from peer.runtime.realenv import DiskThreads, LoopEnv
-from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.records import payload_name
-from peer.storage.segments import Limits
-from peer.storage.sqlite import SqliteRows
+from tests.support.real_store import TAG, Owner, owner_in
 from tests.support.replication_world import member, ring_of
-
-TAG = 1
 
 
 @pytest.fixture
@@ -51,62 +43,6 @@ def test_members_and_senders_with_a_newer_epoch_are_served(service: BulkService)
     """Goal: members are served, and so is an unknown sender with a newer epoch, which may just have joined."""
     for sender, tag in ((member(2).id, TAG), ("f" * 16, TAG + 1)):
         assert service.handle(sender, ["get", tag, b"n" * 32], None)[0] == (MISSING,)
-
-
-class Owner:
-    """A peer with a real chunk store, whose epoch the test sets."""
-
-    def __init__(self, directory: Path) -> None:
-        loop = asyncio.get_running_loop()
-        epoch = ring_of(member(1), member(2))
-        epochs = SimpleNamespace(current=epoch, catch_up=self._catch_up)
-        identity = SimpleNamespace(confirmed=True)
-        self.replica: Any = SimpleNamespace(epochs=epochs, epoch=epoch, tag=TAG, identity=identity)
-        self.learns = True
-        self.env = LoopEnv(loop)
-        self.rows = SqliteRows(directory / "atoll.db", loop)
-        self.files = ChunkFiles(directory / "segments", options=ChunkOptions(limits=Limits(floor=0)))
-        self.files.open([], lambda *_: None)
-        self.disk = DiskThreads(self.files, loop)
-        self.pool = BufferPool(2, chunk_bytes=1 << 20)
-        hints = Hints(self.env, self.rows, 1 << 30)
-        self.store = ChunkStore(self.env, self.rows, self.disk, self.replica, self.pool, hints)
-        self.service = BulkService(loop, self.replica, self.store, self.files, self.pool)
-        self.abandoned = 0
-        abandon = self.disk.abandon
-
-        def counted(extent: Any) -> None:
-            self.abandoned += 1
-            abandon(extent)
-
-        self.disk.abandon = counted  # type: ignore[method-assign]
-
-    async def _catch_up(self, tag: int, sender: str) -> None:
-        """Learn the sender's epoch, unless the test has turned that off."""
-        if self.learns:
-            self.replica.tag = tag
-
-    async def receive(self, data: bytes, tag: int = TAG, name: bytes = b"") -> tuple[Any, ...]:
-        """Receive a chunk as from `BulkServer`. Return the answer."""
-        header = ["put", tag, name or payload_name(memoryview(data)), b"a" * 20, b"\0" * 20]
-        with await self.pool.take(5) as lease:
-            lease.fill(data)
-            return (await asyncio.to_thread(self.service.handle, member(2).id, header, lease))[0]
-
-    def holds(self, data: bytes) -> bool:
-        return self.store.find(payload_name(memoryview(data))) is not None
-
-
-@asynccontextmanager
-async def owner_in(directory: Path) -> AsyncIterator[Owner]:
-    owner = Owner(directory)
-    try:
-        yield owner
-    finally:
-        await owner.env.close()
-        await asyncio.to_thread(owner.disk.close)
-        await asyncio.to_thread(owner.files.close)
-        owner.rows.close()
 
 
 DATA = b"chunk" * 100_000

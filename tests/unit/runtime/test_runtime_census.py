@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from peer.replication.chunks.rows import NAME_END
+from peer.replication.chunks.rows import LIVE, NAME_END, encode_chunk_row
 from peer.runtime import census
 from peer.storage.chunkfiles import ChunkFiles
+from peer.storage.records import Extent
 from tests.support.replication_chunks import Store, simulate_stores
 from tests.support.replication_world import World
 
@@ -41,6 +42,40 @@ def test_each_row_is_counted_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         assert files.counting
         await counting.run(a.peer.replica.throttle)
         assert (files.counting, files.stats["live_count"], store.damaged) == (False, 17, 1)
+
+    try:
+        simulate_stores(scenario)
+    finally:
+        files.close()
+
+
+def test_fragments_are_counted_once_beside_the_copies(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal (CENSUS-1, CENSUS-2, FRAG-8): of ten fragments one is lost, and two are deleted during the count."""
+    monkeypatch.setattr(census, "ROWS_A_STEP", 4)
+    with (tmp_path / "00000001.seg").open("wb") as segment:
+        segment.truncate(1 << 20)
+    files = ChunkFiles(tmp_path)
+    files.open((), print, newest=2)
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        store, names = a.chunks.store, [bytes([n]) * size for size in (32, 34) for n in range(10)]
+        for at, name in enumerate(names):
+            key, extent = store.key_of(name), Extent(2 if at == 19 else 1, at << 12, len(name))
+            a.peer.disk.tables[store.of(name).tables.chunks][key] = encode_chunk_row(key, LIVE, extent)
+        monkeypatch.setattr(a.files, "unnamed", files.unnamed)
+        counting = census.Census(a.peer.env, a.rows, files, store, 1)
+        counting.begin()
+        assert store.fragments.find(names[19]) is None
+        for name in names[10:12]:
+            store.fragments.remove(store.key_of(name), print)
+            for _ in range(2):
+                counting.step()
+        await asyncio.sleep(1)
+        await counting.run(a.peer.replica.throttle)
+        assert (files.stats["live_count"], store.held_bytes, store.fragments.held_bytes) == (17, 320, 7 * 34)
+        assert (store.damaged, store.fragments.damaged) == (0, 1)
 
     try:
         simulate_stores(scenario)
