@@ -34,6 +34,7 @@ class Summary(NamedTuple):
     """`ChunkStore.held_bytes` of copies and of fragments."""
     segments: Any
     references: Any
+    fragments: Any
     walk: Any
     registers: Any
     sums: Any
@@ -51,11 +52,13 @@ def write(parts: Assembly, database: Path) -> None:
     if parts.rows.dead or parts.running.damage or damaged or healing.scrub.knows_damage:
         return
     mine = [at for at, owners in enumerate(epoch.table.all_owners) if parts.me in owners]
+    seated = [at for at in range(1 << epoch.partition_power) if healing.fragment_dataset.seat(at)]
     try:
         if database.stat().st_size >= LEAST_BYTES:
             summary = Summary(
                 (parts.store.held_bytes, parts.store.fragments.held_bytes),
-                parts.files.summary(), healing.chunk_dataset.digests.summary(mine), healing.garbage.summary(),
+                parts.files.summary(), healing.chunk_dataset.digests.summary(mine),
+                healing.fragment_dataset.digests.summary(seated), healing.garbage.summary(),
                 replica.register_dataset.digests.summary(mine), None if sums is None else sums.summary(),
                 healing.purge.summary(), parts.upkeep.summary(),
             )  # fmt: skip
@@ -88,6 +91,7 @@ def resume(parts: Assembly, summary: Summary, *, chunks: bool) -> None:
     parts.upkeep.resume(summary.upkeep)
     if chunks:
         parts.healing.chunk_dataset.digests.resume(summary.references)
+        parts.healing.fragment_dataset.digests.resume(summary.fragments)
         parts.healing.garbage.resume(summary.walk)
 
 

@@ -53,6 +53,11 @@ def chunk_key(name: bytes, partition_power: int) -> bytes:
     return partition_of(name[-NAME_BYTES:], partition_power).to_bytes(2, "big") + name
 
 
+def copy_key(key: bytes, tables: Tables) -> bytes:
+    """The key of a row in `tables`, of a record or a reference, as it would be for a copy: without k and index."""
+    return key[:2] + key[tables.name_end - NAME_BYTES :]
+
+
 def split_names(names: bytes) -> list[bytes]:
     """Split concatenated chunk names into a list."""
     return [names[at : at + NAME_BYTES] for at in range(0, len(names), NAME_BYTES)]

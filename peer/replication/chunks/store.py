@@ -25,7 +25,7 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Protocol
 
@@ -37,6 +37,7 @@ from peer.replication import messages
 from peer.replication.chunks.rows import (
     COPIES,
     FRAGMENTS,
+    KEYS_END,
     LIVE,
     LOST,
     QUARANTINED,
@@ -152,8 +153,11 @@ class ChunkStore:
         self.on_reference: Callable[[bytes], None] = lambda key: None
         """Called with the key of each new reference row (chunk key + attempt), once it is durable."""
         self.on_change: Callable[[bytes], None] = lambda key: None
-        """Called with a chunk's key when the chunk is stored again, quarantined or deleted, or when references to it
-        are deleted. `lost` and `found_again` do not call it."""
+        """Called with a chunk's key when the chunk is stored again or quarantined, or when references to it are
+        deleted and `before_drop` is not called. `lost` and `found_again` do not call it."""
+        self.before_drop: Callable[[bytes], Callable[[], None]] = self._changer
+        """Called with the key of a reference that counts (`references`) before its deletion is queued. The result is
+        called once that is durable."""
         self.before_change: Callable[[bytes], None] = lambda key: None
         """Called with a chunk's key before a commit is queued that replaces or deletes its row. Raises as a read."""
         self.beside_chunk: Callable[[Extent], list[Write]] = lambda extent: []
@@ -181,6 +185,7 @@ class ChunkStore:
         self._dropping: dict[bytes, list[Callable[[], None]]] = {}
         """By the key of a reference that is being deleted: the functions to call after that."""
         self._unchecked = "remove_unchecked" in unsafe
+        self._had_rows: bool | None = None
 
     def of(self, name: bytes) -> ChunkStore:
         """The store for a record's name: this one for a chunk, `fragments` for a fragment."""
@@ -195,6 +200,13 @@ class ChunkStore:
     def holds_any(self) -> bool:
         """Whether any chunk has a row here, or is getting one. Raises as `find`."""
         return bool(self._committing) or self._rows.last(self.tables.chunks) is not None
+
+    @property
+    def in_use(self) -> bool:
+        """Whether this store's tables may have a row. Only the first call reads, and raises as `find`."""
+        if self._had_rows is None:
+            self._had_rows = self.holds_any or self._rows.last(self.tables.refs) is not None
+        return self._had_rows or bool(self.changes or self._pending or self._committing)
 
     # --- storing a chunk
 
@@ -493,14 +505,21 @@ class ChunkStore:
 
     def fragments_of(self, name: bytes) -> list[tuple[int, int]]:
         """(k, index) of each fragment of a chunk that this peer holds, in whichever seat. Raises as `find`."""
-        partition, found = self.key_of(name)[:2], []
+        seats = self._seats(FRAGMENTS.chunks, self.key_of(name)[:2])
+        return [(seat[0], seat[1]) for seat in seats if self.fragments.find(seat + name) is not None]
+
+    def in_seats(self, key: bytes) -> list[bytes]:
+        """The key of a chunk or of a reference to it, as it would be in each seat of its partition in which this peer has
+        references to fragments. Raises as `find`."""
+        seats = self._seats(FRAGMENTS.refs, key[:2]) if self.fragments.in_use else ()
+        return [key[:2] + seat + key[2:] for seat in seats]
+
+    def _seats(self, table: str, partition: bytes) -> Iterator[bytes]:
         start = partition
-        while page := self._rows.scan(FRAGMENTS.chunks, start, partition + b"\xff", 1):  # once for each seat
+        while page := self._rows.scan(table, start, partition + b"\xff", 1):  # once for each seat
             seat = page[0][0][2:4]
-            if self.fragments.find(seat + name) is not None:
-                found.append((seat[0], seat[1]))
-            start = max(partition + seat + _LAST, page[0][0]) + b"\0"
-        return found
+            yield seat
+            start = max(partition + seat + KEYS_END, page[0][0]) + b"\0"
 
     def names(self, name: bytes, extent: Extent) -> bool:
         """Whether the row of a chunk or of a fragment names this record (FRAG-8). A row that marks it as lost does not; a
@@ -615,17 +634,19 @@ class ChunkStore:
     def drop(self, keys: Sequence[bytes], done: Ended) -> None:
         """Delete reference rows, given their keys. `done` is called when that is durable or has failed. The chunks
         themselves stay. Raises Corrupt or Unavailable, without calling `done`, if the rows cannot be read."""
-        there = [key for key in keys if self._rows.get(self.tables.refs, key) is not None]
+        there = {key: row for key in keys if (row := self._rows.get(self.tables.refs, key)) is not None}
         if not there:
             return done(None)
+        dropped = {key: self._dropper(key, row) for key, row in there.items()}
 
         def committed(error: AtollError | None) -> None:
-            """Unless the commit failed, count the deletions and call `on_change` for each. Then call `done`."""
+            """Unless the commit failed, count and report the deletions. Then call `done`."""
             if error is None:
                 self.changes += 1
                 self.counts["dropped"] += len(there)
                 for key in there:
-                    self.on_change(key[: self.name_end])
+                    comes_again = key[: self.name_end] in self._pending
+                    (self._changer(key) if comes_again else dropped[key])()
             for resume in [resume for key in there for resume in self._dropping.pop(key, ())]:
                 resume()
             done(error)
@@ -634,6 +655,14 @@ class ChunkStore:
         for key in there:
             self._dropping.setdefault(key, [])
         return None
+
+    def _dropper(self, key: bytes, row: bytes) -> Callable[[], None]:
+        """What to call when the deletion of this reference, which is about to be queued, is durable."""
+        counts = _back(key, row) is not None and self.find(key[2 : self.name_end]) is not None
+        return self.before_drop(key) if counts and key not in self._dropping else self._changer(key)
+
+    def _changer(self, key: bytes) -> Callable[[], None]:
+        return lambda: self.on_change(key[: self.name_end])
 
     def remove(
         self, chunk: bytes, done: Callable[[int | None], None], references: Sequence[bytes] | None = None
@@ -696,7 +725,8 @@ class ChunkStore:
                 self.counts["removed_bytes"] += gone
                 if extent is not None and gone:
                     self._release(extent)
-                self.on_change(chunk)
+                if len(writes) > 1:  # references go with it
+                    self.on_change(chunk)
             for resume in self._committing.pop(name, []):
                 resume()
             done(gone if error is None else None)

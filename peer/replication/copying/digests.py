@@ -90,6 +90,20 @@ class Digests:
         if (old is None) is not (new is None) and self._counts(key):
             self._count(known, 1 if old is None else -1)
 
+    def deleting(self, key: bytes, version: bytes) -> Callable[[], None]:
+        """Call this before the deletion of a row is queued, and the result once that is durable. A digest that was not
+        complete all that time is dropped, because its scan may or may not have seen the row."""
+        partition = self._partition_of(key)
+        complete = self._known[partition] if self.ready(partition) else None
+
+        def deleted() -> None:
+            if self._known.get(partition) is complete:
+                self.fold(key, version, None)
+            else:
+                self.drop(partition)
+
+        return deleted
+
     def _count(self, known: _Partition, by: int) -> None:
         """Change the number of counted rows, of the partition and in all."""
         known.rows += by

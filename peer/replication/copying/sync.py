@@ -3,8 +3,8 @@
 A pull goes one way. After it, this owner holds everything of a partition that the other one held durably when it
 answered.
 
-There are two datasets: registers (`registersync`), and references to chunks with the chunks themselves
-(`healing.chunksync`).
+There are three datasets: registers (`registersync`), references to chunks with the chunks themselves
+(`healing.chunksync`), and the same for fragments, among holders (`healing.fragmentsync`).
 
 COPY-1  Only committed rows are copied.
 COPY-2  If this owner refuses a fetched row, because of a promise, the row is **settled**: the dataset repairs it in
@@ -59,7 +59,8 @@ class Pulled:
 class Dataset(Protocol):
     """One kind of rows that owners copy from each other. Each row has a key and a version."""
 
-    digests: Digests
+    @property
+    def digests(self) -> Digests: ...
 
     def ranges(self, partition: int) -> Sequence[tuple[bytes, bytes]]:
         """The key ranges of a partition, ascending."""
@@ -100,7 +101,7 @@ class Copies:
         self._throttle = throttle
 
     def add(self, number: int, dataset: Dataset) -> None:
-        """Add a dataset to copy. `number` identifies it in messages (REGISTERS, CHUNKS)."""
+        """Add a dataset to copy. `number` identifies it in messages (REGISTERS, CHUNKS, FRAGMENTS)."""
         self._datasets[number] = dataset
 
     def dataset(self, number: int) -> Dataset:

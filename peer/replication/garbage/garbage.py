@@ -1,6 +1,7 @@
 """Garbage collection: deletes what overwritten, deleted and abandoned objects leave on the disks.
 
-A chunk stays as long as a reference row names it. Two rules say when bytes are deleted:
+A chunk stays as long as a reference row names it, and so does a fragment. Outside the store, a reference always has the key
+that it would have for a copy, and is deleted from both tables. Two rules say when bytes are deleted:
 
 GARBAGE-1  A reference row is deleted only if its attempt is dead: no head names the attempt, and none ever will
     (`attempt_state`).
@@ -41,7 +42,7 @@ These races are safe:
 from __future__ import annotations
 
 import math
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -50,12 +51,11 @@ import msgpack
 from peer.errors import AtollError
 from peer.replication import messages, meta
 from peer.replication.chunks.coordinator import Chunks
-from peer.replication.chunks.rows import NAME_END, chunk_key, split_names
-from peer.replication.chunks.store import answer_to
+from peer.replication.chunks.rows import BOTH, KEYS_END, NAME_END, chunk_key, copy_key, split_names
+from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.env import Cluster, Env, Reply, RowStore
 from peer.replication.garbage.attempt_state import AttemptStates, Pair
-from peer.replication.garbage.attempts import ATTEMPT_BYTES
-from peer.replication.garbage.orphans import Orphans, live_sets
+from peer.replication.garbage.orphans import FragmentOrphans, Orphans, holders_of, live_sets
 from peer.replication.garbage.survey import survey
 from peer.replication.messages import DROP, OK
 from peer.replication.quorum import Round
@@ -78,8 +78,7 @@ DOUBTED_MOST = 10_000
 RETRY_S = 30.0
 ASK_S = 5.0
 _WALK = b"garbage/walk"
-_TABLES = ("refs", "chunks")
-_END = b"\xff" * (NAME_END + ATTEMPT_BYTES + 1)
+_TABLES = tuple(table for kind in BOTH for table in (kind.refs, kind.chunks))
 
 
 @dataclass(slots=True)
@@ -129,6 +128,9 @@ class Garbage(Worker):
         self._failed: deque[_Failed] = deque()
         self._doubted: dict[bytes, tuple[bytes, float]] = {}  # reference -> (back pointer, when to check it)
         self.orphans = Orphans(env, rows, cluster, chunks.store, states, self._drop, self.check_reference)
+        self.fragment_orphans = FragmentOrphans(
+            env, rows, cluster, chunks.store.fragments, states, self._drop, self.check_reference
+        )
         stored = meta.load(rows, _WALK)
         position: tuple[int, bytes] = msgpack.unpackb(stored) if stored else (0, b"")
         self._table, self._cursor = position
@@ -176,7 +178,7 @@ class Garbage(Worker):
         self.wake()
 
     def check_reference(self, key: bytes, back: bytes) -> None:
-        """Check soon whether a reference is garbage, because no head seems to name its attempt. `key` is its row key,
+        """Check soon whether a reference is garbage, because no head seems to name its attempt. `key` is as for a copy,
         `back` its back pointer. If DOUBTED_MOST are queued, it is left to the walk."""
         if len(self._doubted) < DOUBTED_MOST:
             self._doubted.setdefault(key, (back, 0.0))
@@ -185,13 +187,17 @@ class Garbage(Worker):
             self._forgotten += 1
 
     def check(self, chunk: bytes) -> None:
-        """Queue a chunk, given its key, to be checked as an orphan (`Orphans.add`). The check comes after `grace_s`, so
-        that readers can end. It comes at once if this peer has no good bytes of the chunk, because it then has no
+        """Queue a chunk or a fragment, given its key, to be checked as an orphan (`Orphans.add`). The check comes after
+        `grace_s`, so that readers can end. It comes at once if this peer has no good bytes of it, because it then has no
         readers."""
-        read = self._store.find(chunk[2:]) is not None
-        self.orphans.add(chunk, self.grace_s if read else 0.0)
+        store = self._store.of(chunk[2:])
+        read = store.find(chunk[2:]) is not None
+        self._orphans_in(store).add(chunk, self.grace_s if read else 0.0)
         if not read:
             self.wake()
+
+    def _orphans_in(self, store: ChunkStore) -> Orphans:
+        return self.orphans if store is self._store else self.fragment_orphans
 
     def on_drop(self, message: messages.Drop, reply: Reply) -> None:
         """(DROP, tag, [key of a reference]) -> OK, once the first KEYS_A_MESSAGE of these references, whose attempts
@@ -202,22 +208,40 @@ class Garbage(Worker):
             self._states.learn(key[NAME_END:])
             self._doubted.pop(key, None)
 
+        fragments = self._store.fragments
+        seated = [row_key for key in keys for row_key in self._store.in_seats(key)]
+        seated = [key for key in seated if self._rows.get(fragments.tables.refs, key) is not None]
+        errors: list[AtollError | None] = []
+
         def dropped(error: AtollError | None) -> None:
-            """Answer with the result of the commit. If it succeeded, first queue the chunks to be checked as orphans."""
-            if error is not None:
-                return reply(answer_to(error))
+            """When the commits of both stores have ended, queue what they may have made orphans, and answer."""
+            errors.append(error)
+            if len(errors) < 2:
+                return None
+            if any(errors):
+                return reply(answer_to(errors[0] or errors[1]))
             self.detail["dropped"] += len(keys)
             for key in keys:
                 self.check(key[:NAME_END])
+            for key in seated:
+                self.check(key[: fragments.name_end])
+                self.fragment_orphans.release(key[: fragments.name_end])
             return reply((OK,))
 
+        fragments.drop(seated, dropped)
         self._store.drop(keys, dropped)
 
     # --- Worker
 
     def queue(self) -> int:
         """The number of replaced, failed, doubted and orphaned items that wait to be checked or deleted."""
-        return len(self._replaced) + len(self._failed) + len(self._doubted) + len(self.orphans)
+        return (
+            len(self._replaced)
+            + len(self._failed)
+            + len(self._doubted)
+            + len(self.orphans)
+            + len(self.fragment_orphans)
+        )
 
     def start(self) -> None:
         """Make the walk's next page due now, and wake the worker. Between two passes, this begins the next one."""
@@ -228,15 +252,19 @@ class Garbage(Worker):
         """Do not leave out the next pass of the walk."""
         self._began = None
 
+    @property
+    def _changes(self) -> int:
+        return self._store.changes + self._store.fragments.changes
+
     def summary(self) -> bytes | None:
         """The survey with which the next pass of the walk could be left out, if any."""
         whole = (self._table, self._cursor) == (0, b"")
-        return self._began[0] if whole and self._began and self._began[1] == self._store.changes else None
+        return self._began[0] if whole and self._began and self._began[1] == self._changes else None
 
     def resume(self, summary: bytes | None) -> None:
         """Go on from the `summary` of the last process. The first pass then waits, as other members may be starting, too."""
         if summary is not None:
-            self._began = summary, self._store.changes
+            self._began = summary, self._changes
             self._page_at_s = self.env.now() + min(self.pass_every_s, RESUME_S)
 
     def oldest_s(self) -> float | None:
@@ -248,7 +276,7 @@ class Garbage(Worker):
         """The time of the next scheduled work, on the clock of `env.now()`."""
         doubts = min((not_before_s for _, not_before_s in self._doubted.values()), default=math.inf)
         failed = min((one.not_before_s for one in self._failed), default=math.inf)
-        return min(self._page_at_s, self.orphans.due_s(), doubts, failed)
+        return min(self._page_at_s, self.orphans.due_s(), self.fragment_orphans.due_s(), doubts, failed)
 
     async def step(self) -> bool:
         """Check some references and chunks, delete what is garbage, and continue the walk. Return whether there was
@@ -258,10 +286,13 @@ class Garbage(Worker):
         worked = await self._check_doubted() or worked
         if not (self._doubted or self._failed) and self.last_error == self._about_silent:
             self.last_error = ""  # nothing waits for a coordinator now
-        looked_at, size = await self.orphans.step()
-        self.did(looked_at, size)
-        self.detail.update(self.orphans.counts, forgotten=self._forgotten + self.orphans.counts["forgotten"])
-        worked = bool(looked_at) or worked
+        counts = Counter(forgotten=self._forgotten)
+        for orphans in (self.orphans, self.fragment_orphans):
+            looked_at, size = await orphans.step()
+            self.did(looked_at, size)
+            counts.update(orphans.counts)
+            worked = bool(looked_at) or worked
+        self.detail.update(counts)
         return await self._walk() or worked
 
     # --- checking and deleting references
@@ -350,13 +381,12 @@ class Garbage(Worker):
         return True
 
     async def _drop(self, keys: Sequence[bytes]) -> None:
-        """Delete these references on this peer and on all owners of their chunks. Owners that gossip believes dead are
-        skipped. A failure sets `last_error`, and is neither raised nor retried: the walk of that owner finds the
-        references."""
+        """Delete these references on this peer and on all owners and holders of their chunks. Those that gossip believes
+        dead are skipped. A failure sets `last_error`, and is neither raised nor retried: their walk finds them."""
         epoch, by_member = self._cluster.epoch, dict[str, list[bytes]]()
         for key in keys:
             owners = {owner for owners in live_sets(epoch, key) for owner in owners}
-            for member in sorted(owners | {self._cluster.me}):
+            for member in sorted(owners | holders_of(epoch, key) | {self._cluster.me}):
                 by_member.setdefault(member, []).append(key)
         rounds = []
         for member, batch in by_member.items():
@@ -378,7 +408,7 @@ class Garbage(Worker):
 
     async def _walk(self) -> bool:
         """Check the next page of rows, if it is due, and store the position. A pass reads all references, then all
-        chunks. Always returns False, because the next page has its own time."""
+        chunks, then the same for fragments. Always returns False, because the next page has its own time."""
         now = self.env.now()
         if now < self._page_at_s:
             return False
@@ -389,14 +419,14 @@ class Garbage(Worker):
             return False
         self._stored = self._stored or bool(self._cursor)
         began, self._began = self._began, None  # an error counts as a doubt
-        page = self._rows.scan(_TABLES[self._table], self._cursor, _END, PAGE_ROWS)
+        page = self._rows.scan(_TABLES[self._table], self._cursor, KEYS_END, PAGE_ROWS)
         if not await self._check_page([(bytes(key), row) for key, row in page]):
             self._began = began
         self.detail["walked"] += len(page)
         if len(page) == PAGE_ROWS:
             self._cursor = page[-1][0] + b"\0"
         else:
-            self._table, self._cursor = (self._table + 1) % len(_TABLES), b""
+            self._table, self._cursor = (self._table + 1) % max(len(self._tables), self._table + 1), b""
             if self._table == 0:
                 self.detail["passes"] += 1
                 self._page_at_s = now + min(
@@ -408,13 +438,17 @@ class Garbage(Worker):
             await self.keep_position(self._rows, _WALK, [self._table, self._cursor])
         return False
 
+    @property
+    def _tables(self) -> tuple[str, ...]:
+        return _TABLES if self._store.fragments.in_use else _TABLES[:2]
+
     async def _is_needless(self) -> bool:
         """Whether the pass that is due can be left out (GARBAGE-3). If not, note on what it begins."""
         requested, self._requested = self._requested, False
-        if all(self._rows.last(table) is None for table in _TABLES):
+        if all(self._rows.last(table) is None for table in self._tables):
             return True
         found = await survey(self.env, self._cluster)
-        before, self._began = self._began, None if found is None else (found, self._store.changes)
+        before, self._began = self._began, None if found is None else (found, self._changes)
         return before is not None and before == self._began and not requested
 
     async def _check_page(self, page: Sequence[tuple[bytes, bytes]]) -> bool:
@@ -422,12 +456,14 @@ class Garbage(Worker):
         if it has no reference or this peer does not own it. A reference is queued if one owner of its head says that
         its attempt is not named. If that owner does not answer, the next pass comes within UNSURE_S of this one's end.
         Scrub handles damaged references. Return whether anything was doubted."""
-        if self._table == 1:
-            orphans = [key for key, _ in page if not (self.orphans.owns(key) and self._store.referenced(key))]
+        store = self._store if self._table < 2 else self._store.fragments
+        if _TABLES[self._table] == store.tables.chunks:
+            owns = self._orphans_in(store).owns
+            orphans = [key for key, _ in page if not (owns(key) and store.referenced(key))]
             for chunk in orphans:
                 self.check(chunk)
             return bool(orphans)
-        found = [(key, self._store.back_of(key)) for key, _ in page]
+        found = [(copy_key(key, store.tables), store.back_of(key)) for key, _ in page]
         known = [(key, back) for key, back in found if back is not None]  # scrub repairs damaged rows
         named = await self._states.named([(back, key[NAME_END:]) for key, back in known])
         for (key, back), answer in zip(known, named, strict=True):

@@ -1,6 +1,10 @@
 """Deletes orphans: chunks on this peer that have no reference, or that this peer no longer owns (GARBAGE-2).
 
 Before a chunk is deleted, its other owners are asked. An owner may know references that this peer lacks.
+
+FRAG-10  A fragment is an orphan only if it has no reference; a misplaced one with references is left to the coder. It is
+    deleted when k holders, and every living one, know no reference to its chunk. Unless it is in its seat and has just lost
+    its last reference, every living member must know none: after an adoption only former holders may know them.
 """
 
 from __future__ import annotations
@@ -14,7 +18,7 @@ from typing import Any
 
 from peer.errors import AtollError
 from peer.replication import messages
-from peer.replication.chunks.rows import chunk_partition
+from peer.replication.chunks.rows import COPIES, chunk_partition, copy_key
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Cluster, Env, Reply, RowStore, durable
 from peer.replication.garbage.attempt_state import AttemptStates, ask_for_each
@@ -28,12 +32,28 @@ ORPHANS_MOST = 100_000
 RETRY_S = 30.0
 ASK_S = 5.0
 
+Sets = tuple[tuple[str, ...], ...]
 
-def live_sets(epoch: Epoch, key: bytes) -> tuple[tuple[str, ...], ...]:
+
+def live_sets(epoch: Epoch, key: bytes) -> Sets:
     """The sets of owners of a chunk, given its key: the present owners and, in a joint epoch, the previous ones as a
     second set."""
     tables = (epoch.table,) if epoch.previous is None else (epoch.table, epoch.previous)
     return tuple(table.owners(chunk_partition(key)) for table in tables)
+
+
+def holders_of(epoch: Epoch, key: bytes) -> set[str]:
+    """The members that have a seat in the partition of this row key."""
+    return set() if epoch.seats is None else set(filter(None, epoch.seats.holders(chunk_partition(key))))
+
+
+def references_in_both(store: ChunkStore, chunk: bytes) -> list[tuple[bytes, bytes | None]]:
+    """As `ChunkStore.references_of`, for a chunk's copy and all its fragments on this peer."""
+    found = dict(store.references_of(chunk, REFERENCES_MOST))
+    for key in store.in_seats(chunk):
+        for attempt, back in store.fragments.references_of(key, REFERENCES_MOST):
+            found[attempt] = found.get(attempt) or back
+    return list(found.items())[:REFERENCES_MOST]
 
 
 class Orphans:
@@ -99,7 +119,7 @@ class Orphans:
                 heapq.heappush(self._due, (due_s, chunk))
                 continue
             del self._queued[chunk]
-            if self._rows.get("chunks", chunk) is not None:
+            if self._rows.get(self._store.tables.chunks, chunk) is not None:
                 chunks.append(chunk)
         mine = [chunk for chunk in chunks if self.owns(chunk)]
         size, tag = 0, self._cluster.tag
@@ -148,29 +168,37 @@ class Orphans:
         References whose attempts are known to be dead do not count, and are passed to `drop`. The others are copied to
         this peer (`_take_over`).
         """
-        sets = {chunk: live_sets(self._cluster.epoch, chunk) for chunk in chunks}
+        epoch, tables = self._cluster.epoch, self._store.tables
+        sets = {chunk: self._to_ask(epoch, chunk) for chunk in chunks}
         heard: dict[bytes, set[str]] = {chunk: {self._cluster.me} for chunk in chunks}
         named: set[bytes] = set()
         dead: list[bytes] = []
         for member, batch in self._by_member(sets).items():
-            answer = await self._ask(member, (REFERENCES, self._cluster.tag, batch))
+            answer = await self._ask(
+                member, (REFERENCES, self._cluster.tag, [copy_key(key, tables) for key in batch])
+            )
             for chunk, references in zip(batch, answer or (), strict=answer is not None):
                 heard[chunk].add(member)
                 for attempt, back in references:
                     if self._states.known_dead(attempt):
-                        dead.append(chunk + attempt)
+                        dead.append(copy_key(chunk, tables) + attempt)
                     else:
                         named.add(chunk)
                         await self._take_over(chunk, attempt, back)
         await self._drop(dead)
         free = []
         for chunk in chunks:
-            enough = all(2 * len(heard[chunk].intersection(owners)) > len(owners) for owners in sets[chunk])
-            if chunk not in named and enough:
+            if chunk not in named and self._suffice(epoch, chunk, sets[chunk], heard[chunk]):
                 free.append(chunk)
             elif chunk not in named:
                 self.add(chunk, RETRY_S)
         return free
+
+    def _to_ask(self, epoch: Epoch, chunk: bytes) -> Sets:
+        return live_sets(epoch, chunk)
+
+    def _suffice(self, epoch: Epoch, chunk: bytes, asked: Sets, heard: set[str]) -> bool:
+        return all(2 * len(heard.intersection(owners)) > len(owners) for owners in live_sets(epoch, chunk))
 
     async def _take_over(self, chunk: bytes, attempt: bytes, back: bytes | None) -> None:
         """Add a reference that another owner has and this peer lacks, and have it checked. Does nothing if that owner's
@@ -178,20 +206,25 @@ class Orphans:
         if back is not None:
             with suppress(AtollError):  # anti-entropy then fetches the reference
                 await durable(self._env, partial(self._store.refer, chunk[2:], attempt, back))
-            self._check_reference(chunk + attempt, back)
+            self._check_reference(copy_key(chunk, self._store.tables) + attempt, back)
 
     async def _held_by_owners(self, chunks: Sequence[bytes]) -> dict[bytes, list[bytes]]:
         """Of these chunks, which this peer does not own, return those of which no owner needs a copy
         (`ChunkStore.needs_no_copy`). Every owner must say so, in a joint epoch the old ones, too. The result maps a
-        chunk to the attempts of its first REFERENCES_MOST references here. Other chunks are checked again later."""
-        tag = self._cluster.tag
+        chunk to the attempts of its first REFERENCES_MOST references here. Other chunks are checked again later.
+
+        Owners that know nothing of a chunk say so, too. That is safe only for copies (FRAG-10).
+        """
+        tag, tables = self._cluster.tag, self._store.tables
+        assert not chunks or tables is COPIES or "fragment_held_by_owners" in self._store.unsafe, "FRAG-10"
         references = {
             chunk: [attempt for attempt, _ in self._store.references_of(chunk, REFERENCES_MOST)] for chunk in chunks
         }  # fmt: skip
         sets = {chunk: live_sets(self._cluster.epoch, chunk) for chunk in chunks}
         held_by: dict[bytes, set[str]] = {chunk: set() for chunk in chunks}
         for member, batch in self._by_member(sets).items():
-            answer = await self._ask(member, (HELD, tag, [(chunk, references[chunk]) for chunk in batch]))
+            asked = [(copy_key(chunk, tables), references[chunk]) for chunk in batch]
+            answer = await self._ask(member, (HELD, tag, asked))
             for chunk, held in zip(batch, answer or (), strict=answer is not None):
                 if held:
                     held_by[chunk].add(member)
@@ -204,7 +237,7 @@ class Orphans:
                 self.add(chunk, RETRY_S)
         return done
 
-    def _by_member(self, sets: dict[bytes, tuple[tuple[str, ...], ...]]) -> dict[str, list[bytes]]:
+    def _by_member(self, sets: dict[bytes, Sets]) -> dict[str, list[bytes]]:
         """Member -> the chunks that it owns, for all owners but this peer. `sets` has the sets of owners of each
         chunk."""
         asked: dict[str, list[bytes]] = {}
@@ -224,9 +257,9 @@ class Orphans:
 
     def on_references(self, message: messages.References, reply: Reply) -> None:
         """(REFERENCES, tag, [chunk's key]) -> OK, [[[attempt, back pointer | None]]]. The answer covers CHUNKS_A_STEP
-        chunks at most, with up to REFERENCES_MOST references each."""
+        chunks at most, with up to REFERENCES_MOST references each, to its copy or its fragments."""
         chunks = message.chunks[:CHUNKS_A_STEP]
-        reply((OK, [self._store.references_of(chunk, REFERENCES_MOST) for chunk in chunks]))
+        reply((OK, [references_in_both(self._store, chunk) for chunk in chunks]))
 
     def on_held(self, message: messages.Held, reply: Reply) -> None:
         """(HELD, tag, [[chunk's key, [attempt]]]) -> OK, [for each of the first CHUNKS_A_STEP chunks, whether this peer
@@ -240,3 +273,52 @@ class Orphans:
                 ],
             )
         )
+
+
+class FragmentOrphans(Orphans):
+    """The same for the store of fragments (FRAG-10)."""
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._released: set[bytes] = (
+            set()
+        )  # those in the queue that are there for the deletion of a reference
+
+    def release(self, fragment: bytes) -> None:
+        """Note that a queued fragment has just lost a reference, so that the holders' answers suffice."""
+        if fragment in self._queued:
+            self._released.add(fragment)
+
+    def owns(self, chunk: bytes) -> bool:
+        """True also for a misplaced fragment, which must not be judged by the owners of copies."""
+        return "fragment_held_by_owners" not in self._store.unsafe or self._seated(chunk)
+
+    async def step(self) -> tuple[int, int]:
+        try:
+            return await super().step()
+        finally:
+            if len(self._released) > 2 * len(self._queued):
+                self._released.intersection_update(self._queued)
+
+    def _seated(self, key: bytes) -> bool:
+        return self._cluster.epoch.is_seat(self._cluster.me, chunk_partition(key), key[2], key[3])
+
+    def _to_ask(self, epoch: Epoch, chunk: bytes) -> Sets:
+        released = chunk in self._released
+        self._released.discard(chunk)
+        if "fragment_orphan_hasty" in self._store.unsafe:
+            return ()
+        members = (
+            holders_of(epoch, chunk) if released and self._seated(chunk) else (m.id for m in epoch.everybody)
+        )
+        return (tuple(filter(self._cluster.may_be_alive, members)),)
+
+    def _suffice(self, epoch: Epoch, chunk: bytes, asked: Sets, heard: set[str]) -> bool:
+        if not asked:
+            return True
+        if not heard.issuperset(asked[0]):
+            return False
+        if epoch.seats is None:
+            return super()._suffice(epoch, chunk, asked, heard)
+        holders = holders_of(epoch, chunk)
+        return len(heard & holders) >= min(epoch.seats.code.k, len(holders))

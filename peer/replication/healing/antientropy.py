@@ -10,6 +10,9 @@ peer had lost contact, is compared first.
 After a change of the ring, the chunks of partitions that this peer gained come first. They are fetched from the other
 owners and from former ones. Registers of such partitions are left out while their owners change. `merging` takes them
 over, and explains why a copy would not be safe.
+
+With a code, the holders of a partition's seats compare their fragments in the same way (`fragmentsync`). A gained seat is
+compared only with the present holders: the coder of a former one sends what it has.
 """
 
 from __future__ import annotations
@@ -17,12 +20,14 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
+from itertools import chain
 from math import ceil
 
 from peer.errors import AtollError
 from peer.replication.copying.sync import Copies, Pulled
 from peer.replication.env import Env
-from peer.replication.messages import REGISTERS
+from peer.replication.healing.fragmentsync import fellow_holders, seat_in
+from peer.replication.messages import CHUNKS, FRAGMENTS, REGISTERS
 from peer.replication.workers import Worker
 from ring.changes import differing
 from ring.epoch import Epoch
@@ -38,6 +43,7 @@ STOOD_STILL_S = 4.0
 """If this process was suspended for longer than this, it has missed writes: coordinators stop waiting for an owner
 after this time."""
 RETRY_S, RETRY_MOST_S = 0.5, 30.0  # back-off after a failed comparison; it doubles up to the second value
+REBUILD_AGAIN_S = 5.0  # until a gained seat is compared again whose fragments could not all be rebuilt
 
 
 @dataclass(slots=True)
@@ -49,11 +55,12 @@ class _Task:
     partitions: list[int]
     since_s: float
     former: bool = False  # the member does not own these partitions any more
-    gained: bool = False  # this peer became an owner in the last change of the ring
+    gained: bool = False  # this peer became an owner, or a holder, in the last change of the ring
+    not_before_s: float = 0.0
 
 
-_Shared = dict[str, tuple[list[int], list[int]]]
-"""Member -> the partitions that it owns with this peer, and those of them whose owners are not changing."""
+_Shared = dict[tuple[str, int], list[int]]
+"""(member, dataset) -> the partitions to compare."""
 
 
 class AntiEntropy(Worker):
@@ -137,12 +144,25 @@ class AntiEntropy(Worker):
     def behind(self) -> bool:
         """Whether this peer may lack writes from a time when it was away, because it has not compared with most other
         members since. A peer that stayed in contact with a majority is not behind, however many members come back.
-        Before its first pass, a peer is behind if it owns a partition and is not the only member."""
+        Before its first pass, a peer is behind if it owns a partition or has a seat, and is not the only member."""
         epoch = self._epoch()
         others = {member.id for member in epoch.members} - {self._me} if epoch is not None else set()
         if not self.detail["passes"]:
-            return bool(others) and epoch is not None and epoch.table.partitions_of(self._me) > 0
-        return 2 * len(others & self._unsure.keys()) > len(others)
+            return bool(others) and epoch is not None and self._has_a_share(epoch)
+        unsure = others & self._unsure.keys()
+        return 2 * len(unsure) > len(others) or (
+            epoch is not None and self._may_lack_fragments(epoch, unsure)
+        )
+
+    def _has_a_share(self, epoch: Epoch) -> bool:
+        return bool(epoch.table.partitions_of(self._me) or (epoch.seats and epoch.seats.seats_of(self._me)))
+
+    def _may_lack_fragments(self, epoch: Epoch, unsure: set[str]) -> bool:
+        """Whether k holders beside one of this peer's seats are `unsure`: they may hold a chunk that no other one knows."""
+        seats = epoch.seats
+        if seats is None or len(unsure) < seats.code.k:
+            return False
+        return any(self._me in row and len(unsure.intersection(row)) >= seats.code.k for row in seats.rows)
 
     @property
     def compared_s(self) -> float | None:
@@ -220,7 +240,10 @@ class AntiEntropy(Worker):
         self._failures.pop(task.member, None)
         self._count(pulled)
         # former owners must stay in the ring until everything is fetched
-        if (task.former or task.gained) and pulled.missing:
+        if task.dataset == FRAGMENTS and task.gained and pulled.missing:
+            # The member is not to blame, and its other tasks must not starve.
+            self._postpone(replace(task, not_before_s=self.env.now() + REBUILD_AGAIN_S), epoch, 0.0)
+        elif (task.former or task.gained) and pulled.missing:
             self._postpone(task, epoch, RETRY_S)
         if not task.former and not any(t.member == task.member and not t.former for t in self._tasks):
             self._note_compared(task.member, task.since_s)
@@ -243,7 +266,8 @@ class AntiEntropy(Worker):
         before = self._seen
         self._seen = epoch
         self.try_again()  # calls fail while two peers are in different epochs
-        still = {(task.member, p) for task in self._tasks if task.gained for p in task.partitions}
+        still = {(t.member, p) for t in self._tasks if t.gained and t.dataset == CHUNKS for p in t.partitions}
+        unfilled = {p for t in self._left() if t.gained and t.dataset == FRAGMENTS for p in t.partitions}
         self._tasks.clear()
         members = {member.id for member in epoch.everybody}
         self._unsure = {member: since_s for member, since_s in self._unsure.items() if member in members}
@@ -261,9 +285,11 @@ class AntiEntropy(Worker):
             for member in owners:
                 if member != self._me and (self._me not in old or (member, partition) in still):
                     gained.setdefault(member, []).append(partition)
-        self._tasks.extend(self._chunk_tasks(gained, _Task("", 0, [], now, gained=True)))
-        self._tasks.extend(self._chunk_tasks(wanted, _Task("", 0, [], now, former=True)))
-        self._partitions_at_first = len({p for some in (*gained.values(), *wanted.values()) for p in some})
+        seated = fellow_holders(epoch, self._me, sorted(unfilled.union(self._gained_seats(epoch, before))))
+        self._tasks.extend(self._chunk_tasks(gained, _Task("", CHUNKS, [], now, gained=True)))
+        self._tasks.extend(self._chunk_tasks(seated, _Task("", FRAGMENTS, [], now, gained=True)))
+        self._tasks.extend(self._chunk_tasks(wanted, _Task("", CHUNKS, [], now, former=True)))
+        self._partitions_at_first = len({p for one in (gained, seated, wanted) for p in chain(*one.values())})
         self._comparisons_at_first = self._comparisons_left()
         self.detail["fetching"] = self.fetching
 
@@ -271,14 +297,18 @@ class AntiEntropy(Worker):
         """Tasks to fetch the chunks of these partitions (member -> partitions). They alternate between the members,
         which spreads the load. `like` provides the other fields of each task."""
         tasks: list[tuple[int, _Task]] = []
-        for member in sorted(wanted):
+        for member in sorted(wanted) if like.dataset in self._copies.numbers else ():
             some = wanted[member]
-            for dataset in self._copies.numbers:
-                if dataset != REGISTERS:
-                    for at in range(0, len(some), GAINED_BATCH):
-                        batch = some[at : at + GAINED_BATCH]
-                        tasks.append((at, replace(like, member=member, dataset=dataset, partitions=batch)))
+            for at in range(0, len(some), GAINED_BATCH):
+                tasks.append((at, replace(like, member=member, partitions=some[at : at + GAINED_BATCH])))
         return [task for _, task in sorted(tasks, key=lambda one: one[0])]
+
+    def _gained_seats(self, epoch: Epoch, before: Epoch | None) -> list[int]:
+        """The partitions in which this peer has a seat that it lacked in the epoch `before`; none if that is unknown."""
+        if epoch.seats is None or before is None:
+            return []
+        seats = ((p, seat_in(epoch, self._me, p)) for p in range(1 << epoch.partition_power))
+        return [p for p, seat in seats if seat is not None and seat != seat_in(before, self._me, p)]
 
     @staticmethod
     def _old_owners(epoch: Epoch, partition: int) -> Sequence[str]:
@@ -296,11 +326,16 @@ class AntiEntropy(Worker):
         `gone` are dead members, whose comparisons do not count. If there are any, other owners must supply what they
         held, so comparisons of newly gained partitions count, too. The number is then unknown until everything was
         compared once with all living members, because a restarted peer no longer knows which partitions it has gained.
+        Comparisons of gained seats always count.
         """
         epoch = self._epoch()
         if epoch is not self._seen or (gone and self.compared_s is None):
             return 1
-        tasks = (task for task in self._left() if task.former or (gone and task.gained))
+        tasks = (
+            task
+            for task in self._left()
+            if task.former or (task.gained and (gone or task.dataset == FRAGMENTS))
+        )
         return sum(len(task.partitions) for task in tasks if task.member not in gone)
 
     @property
@@ -316,6 +351,8 @@ class AntiEntropy(Worker):
         """Whether `_plan_fetches` may find chunks to fetch in this epoch, for which it has not run yet."""
         if len(epoch.everybody) == 1:
             return False
+        if self._gained_seats(epoch, self._seen):
+            return True
         mine = (p for p in range(1 << epoch.partition_power) if self._me in epoch.table.owners(p))
         return any(self._former(p) or self._me not in self._owners_before(epoch, self._seen, p) for p in mine)
 
@@ -326,6 +363,7 @@ class AntiEntropy(Worker):
         epoch, seen = self._epoch(), self._seen
         if epoch is not None and seen is not None and epoch is not seen:  # it has no tasks yet
             found.update(p for p in differing(seen.table, epoch.table) if self._me in epoch.table.owners(p))
+            found.update(self._gained_seats(epoch, seen))
         return found
 
     def _comparisons_left(self) -> int:
@@ -371,24 +409,23 @@ class AntiEntropy(Worker):
             return []
         if self._shared[0] is not epoch:
             self._shared = epoch, self._shared_in(epoch)
-        shared, settled = self._shared[1].get(member, ([], []))
         now = self.env.now()
         tasks = []
         for dataset in self._copies.numbers:
-            some = settled if dataset == REGISTERS else shared
+            some = self._shared[1].get((member, dataset), [])
             tasks += [_Task(member, dataset, some[at : at + BATCH], now) for at in range(0, len(some), BATCH)]
         return tasks
 
     def _shared_in(self, epoch: Epoch) -> _Shared:
-        found: _Shared = {}
+        seated = fellow_holders(epoch, self._me, range(1 << epoch.partition_power))
+        found: _Shared = {(member, FRAGMENTS): partitions for member, partitions in seated.items()}
         for partition, owners in enumerate(epoch.table.all_owners):
             if self._me in owners:
                 stays = set(self._old_owners(epoch, partition) or owners) == set(owners)
                 for member in owners:
-                    shared, settled = found.setdefault(member, ([], []))
-                    shared.append(partition)
+                    found.setdefault((member, CHUNKS), []).append(partition)
                     if stays:
-                        settled.append(partition)
+                        found.setdefault((member, REGISTERS), []).append(partition)
         return found
 
     def _next(self, now: float) -> _Task | None:
@@ -396,7 +433,11 @@ class AntiEntropy(Worker):
         has gained come first."""
         found: int | None = None
         for at, task in enumerate(self._tasks):
-            if (found is None or task.gained) and self._may_ask(task.member, now):
+            if (
+                (found is None or task.gained)
+                and now >= task.not_before_s
+                and self._may_ask(task.member, now)
+            ):
                 found = at
                 if task.gained:
                     break

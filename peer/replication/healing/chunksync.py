@@ -10,18 +10,20 @@ does not bring it back, and puts in progress are not disturbed.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any
 
 from peer.errors import AtollError, Corrupt, Full, ReadOnly, Unavailable
 from peer.replication.chunks.coordinator import Chunks
-from peer.replication.chunks.rows import NAME_END, chunk_partition
+from peer.replication.chunks.rows import KEYS_END, NAME_END, chunk_partition, copy_key
+from peer.replication.chunks.store import ChunkStore
 from peer.replication.copying.digests import Digests
 from peer.replication.copying.sync import Pulled
 from peer.replication.env import Env, durable
 from peer.replication.garbage.attempt_state import AttemptStates
 from peer.replication.throttle import Throttle
+from peer.storage.records import NAME_BYTES
 
 AT_ONCE = 4
 """Chunks that one peer fetches at once. This is as many as a peer has buffers for sending, and a third of its buffers
@@ -39,27 +41,75 @@ class ChunkDataset:
 
     def __init__(
         self, env: Env, chunks: Chunks, attempts: AttemptStates, check_reference: Callable[[bytes, bytes], None],
-        throttle: Throttle,
+        throttle: Throttle, store: ChunkStore | None = None,
     ) -> None:  # fmt: skip
-        """Set the chunk store's `on_reference` and `on_change`, so that the digests follow its rows."""
-        store = chunks.store
+        """Set the hooks of `store`, by default that of the copies, so that the digests follow its rows."""
+        store = store or chunks.store
         self._env = env
         self._chunks = chunks
         self._store = store
         self._attempts = attempts
         self._check_reference = check_reference
         self._throttle = throttle
-        self.digests = Digests(self._scan, self.ranges, chunk_partition)
+        self._digests = Digests(self._scan, self.ranges, chunk_partition)
         self._coming: dict[bytes, asyncio.Future[None]] = {}  # chunks being fetched
         self._turns = asyncio.Semaphore(AT_ONCE)
         self._missing: dict[bytes, float] = {}  # chunks that no member could send -> when they were requested
-        store.on_reference = lambda key: self.digests.fold(key, None, _PRESENT)
-        store.on_change = lambda key: self.digests.drop(chunk_partition(key))
+        self.coded: Callable[[Sequence[tuple[bytes, bytes, bytes]]], Awaitable[list[bool]]] | None = None
+        """For each (name, attempt, back pointer): whether all holders have their fragment with this reference."""
+        self.restoring = 0
+        """How many references, which heads name, a comparison has found lacking and is about to store."""
+        store.on_reference, store.on_change, store.before_drop = self._added, self._changed, self._dropping
+
+    @property
+    def digests(self) -> Digests:
+        return self._digests
+
+    # --- the rows of the store
+
+    def seat(self, partition: int) -> bytes | None:
+        """What follows the partition in the keys of the rows that belong to this dataset; None if no row does."""
+        return b""
+
+    def covers(self, row_key: bytes) -> bool:
+        """Whether the store's row of a chunk or of a reference belongs to this dataset."""
+        return row_key[2 : 2 + self._store.name_end - NAME_END] == self.seat(chunk_partition(row_key))
+
+    def _row_key(self, key: bytes) -> bytes | None:
+        seat = self.seat(chunk_partition(key))
+        return None if seat is None else key[:2] + seat + key[2:]
+
+    def _added(self, row_key: bytes) -> None:
+        if self.covers(row_key):
+            self._digests.fold(copy_key(row_key, self._store.tables), None, _PRESENT)
+
+    def _changed(self, row_key: bytes) -> None:
+        if self.covers(row_key):
+            self._digests.drop(chunk_partition(row_key))
+
+    def _dropping(self, row_key: bytes) -> Callable[[], None]:
+        if self.covers(row_key):
+            return self._digests.deleting(copy_key(row_key, self._store.tables), _PRESENT)
+        return partial(self._changed, row_key)  # its seat may be this peer's by then
+
+    def _references(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bool]]:
+        """As `ChunkStore.references`, from `start` to the end of its partition, which is `end`."""
+        seat = self.seat(chunk_partition(start))
+        if not seat:
+            return [] if seat is None else self._store.references(start, end, limit)
+        found = self._store.references(start[:2] + seat + start[2:], start[:2] + seat + KEYS_END, limit)
+        return [(copy_key(key, self._store.tables), counts) for key, counts in found]
+
+    def _back_of(self, key: bytes) -> bytes | None:
+        row_key = self._row_key(key)
+        return None if row_key is None else self._store.back_of(row_key)
+
+    # --- Dataset
 
     def _scan(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes | None]]:
         """Up to `limit` reference rows in this range, for the digests. A row counts as absent if it is damaged, is
         still being committed, or has no good bytes here."""
-        found = self._store.references(start, end, limit)
+        found = self._references(start, end, limit)
         return [(key, _PRESENT if counts else None) for key, counts in found]
 
     def ranges(self, partition: int) -> list[tuple[bytes, bytes]]:
@@ -70,19 +120,20 @@ class ChunkDataset:
     def listed(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes | None]]:
         """Up to `limit` reference rows in the range, each as (key, version). A row that is damaged, is still being
         committed, or has no good bytes here gets the version _ABSENT, which no owner fetches."""
-        found = self._store.references(start, end, limit)
+        found = self._references(start, end, limit)
         return [(key, _PRESENT if counts else _ABSENT) for key, counts in found]
 
     def lacks(self, key: bytes, version: bytes) -> bool:
         """Whether this peer lacks an intact row of this reference, or good bytes of its chunk. False if the other owner
         lists it as _ABSENT."""
-        if version == _ABSENT:
+        row_key, store = self._row_key(key), self._store
+        if version == _ABSENT or row_key is None:
             return False
-        return self._store.back_of(key) is None or self._store.find(key[2:NAME_END]) is None
+        return store.back_of(row_key) is None or store.find(row_key[2 : store.name_end]) is None
 
     def fetch(self, keys: Sequence[bytes]) -> list[Any]:
         """Return (key, back pointer) for each key; the back pointer is None if the row is gone or damaged."""
-        return [(key, self._store.back_of(key)) for key in keys]
+        return [(key, self._back_of(key) if len(key) > NAME_END else None) for key in keys]
 
     async def apply(self, found: Sequence[Any], pulled: Pulled) -> list[bytes]:
         """Store the references that a head names, and fetch their chunks where they are missing here. Chunks that
@@ -97,10 +148,22 @@ class ChunkDataset:
                 named.append(one)
             elif answer is not None:
                 self._check_reference(*one)
-        await self._throttle.each(named, lambda one: self._try_reference(*one, pulled), AT_ONCE)
+        named = await self.needed(named)
+        self.restoring += len(named)
+        try:
+            await self._throttle.each(named, lambda one: self._try_reference(*one, pulled), AT_ONCE)
+        finally:
+            self.restoring -= len(named)
         if None in wanted:
             raise Unavailable("the heads of some chunks cannot be read now; trying again")
         return []
+
+    async def needed(self, references: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+        """Those of these references, each (key, back pointer), that the fragments do not make needless (FRAG-5)."""
+        if self.coded is None or not references:
+            return references
+        coded = await self.coded([(key[2:NAME_END], key[NAME_END:], back) for key, back in references])
+        return [one for one, needless in zip(references, coded, strict=True) if not needless]
 
     async def _try_reference(self, key: bytes, back: bytes, pulled: Pulled) -> None:
         """Store this reference, and fetch its chunk if that is missing here. Raises only Full and ReadOnly. After any
@@ -110,10 +173,17 @@ class ChunkDataset:
             await self.fetch_reference(key, back, pulled)
         except (Full, ReadOnly):
             raise
-        except AtollError:
-            if len(self._missing) < MISSING_MOST:
-                self._missing[key[2:NAME_END]] = self._env.now()
-            pulled.missing += 1
+        except AtollError as error:
+            self._note_missing(key[2:NAME_END])
+            pulled.missing += self._may_come(error)
+
+    def _may_come(self, error: Exception) -> bool:
+        """Whether a change of the ring should wait for a chunk whose fetch failed with this error."""
+        return True
+
+    def _note_missing(self, name: bytes) -> None:
+        if len(self._missing) < MISSING_MOST:
+            self._missing[name[-NAME_BYTES:]] = self._env.now()
 
     def missing(self, within_s: float | None) -> int:
         """How many chunks a comparison failed to fetch when they were last requested; at most MISSING_MOST.
@@ -145,6 +215,8 @@ class ChunkDataset:
         this peer was away. Raises Unavailable, Full or ReadOnly.
         """
         key = self._store.key_of(name) + attempt
+        if not await self.needed([(key, back)]):
+            return False  # the coder deletes it
         try:
             await self.fetch_reference(key, back, Pulled())
         except Corrupt:
@@ -158,10 +230,13 @@ class ChunkDataset:
         """Store this reference durably, and fetch its chunk if that is missing here. `also` are members besides the
         owners that may have the bytes. Adds to `pulled`. Raises Corrupt (no member holds the chunk), Unavailable, Full
         or ReadOnly."""
-        name, attempt = key[2:NAME_END], key[NAME_END:]
+        row_key = self._row_key(key)
+        if row_key is None:
+            raise Unavailable("the ring changed while a fragment was to be rebuilt; trying again")
+        name, attempt = row_key[2 : self._store.name_end], key[NAME_END:]
         while name in self._coming:  # another worker is fetching it
             await asyncio.wait([self._coming[name]])
-        self._missing.pop(name, None)  # it is requested again
+        self._missing.pop(key[2:NAME_END], None)  # it is requested again
         if self._store.find(name) is None:
             coming = self._coming[name] = self._env.future()
             try:

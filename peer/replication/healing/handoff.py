@@ -4,8 +4,9 @@
 
 - The owner asks every other member for hints about itself: when the owner starts, when the other member comes back, when
   the ring changes, and every few seconds. It fetches what it lacks, and tells the keeper, which then deletes those hints.
-- The keeper redirects hints. If the target no longer owns the item, the present owners become the targets. If the
-  keeper itself is leaving the ring and the target is dead, another member becomes the keeper.
+- The keeper redirects hints. If the target no longer owns the item, the present owners become the targets; for a
+  fragment, the present holder of its seat. If the keeper itself is leaving the ring and the target is dead, another member
+  becomes the keeper.
 """
 
 from __future__ import annotations
@@ -16,11 +17,11 @@ from typing import Any
 
 from peer.errors import AtollError, Corrupt, Full, Unavailable
 from peer.replication.chunks.coordinator import Chunks
-from peer.replication.chunks.rows import chunk_partition
+from peer.replication.chunks.rows import FRAGMENTS, NAME_END, chunk_partition, copy_key
 from peer.replication.copying.sync import Pulled
 from peer.replication.env import durable
 from peer.replication.healing.chunksync import ChunkDataset
-from peer.replication.hints import CHUNK, PAGE, REGISTER, TARGET_BYTES, Item, chunk_value, size_in
+from peer.replication.hints import CHUNK, FRAGMENT, PAGE, REGISTER, TARGET_BYTES, Item, chunk_value, size_in
 from peer.replication.keys import partition_in
 from peer.replication.messages import HINT_KEEP, HINTED, HINTS, REGISTERS
 from peer.replication.quorum import ask
@@ -49,12 +50,16 @@ class Handoff(Worker):
     every_s = 1.0
     per_second = 2000.0
 
-    def __init__(self, replica: Replica, chunks: Chunks, dataset: ChunkDataset) -> None:
-        """Set `Hints.on_kept`, so that new hints wake this worker. `dataset` fetches the missed chunks."""
+    def __init__(
+        self, replica: Replica, chunks: Chunks, dataset: ChunkDataset, fragments: ChunkDataset | None = None
+    ) -> None:
+        """Set `Hints.on_kept`, so that new hints wake this worker. `dataset` fetches the missed chunks, and `fragments`
+        rebuilds the missed fragments."""
         super().__init__(replica.env)
         self._replica = replica
         self._chunks = chunks
         self._chunk_dataset = dataset
+        self._fragment_dataset = fragments
         self._hints = chunks.hints
         self._due_s: dict[str, float] = {}  # member -> when to ask it next
         self._after: dict[str, bytes] = {}  # member -> where its next page of hints begins
@@ -169,7 +174,7 @@ class Handoff(Worker):
         items: list[Item] = [(item, value) for item, value in found]
         pulled = Pulled()
         done = await self._registers([one for one in items if one[0][0] == REGISTER], tag, pulled)
-        chunks = [one for one in items if one[0][0] == CHUNK]
+        chunks = [one for one in items if one[0][0] in (CHUNK, FRAGMENT)]
         done += await self._references(member, chunks, pulled)
         if pulled.bytes > STEP_BYTES:  # the next step requests the rest of this page again
             items = items[:0]
@@ -250,16 +255,17 @@ class Handoff(Worker):
         """Fetch the reference and the chunk that one hint names, if a head names the attempt. `keeper`, which has the
         hint, may be asked for the bytes, too.
 
-        Return whether the hint is done: this peer has both, the attempt is dead, or no peer holds the chunk. False if
-        this peer does not own the chunk. Raises Full; any other AtollError goes to `last_error`.
+        Return whether the hint is done: this peer lacks neither, the attempt is dead, or no peer holds the chunk. False if
+        this peer does not own the chunk, or lacks the seat. Raises Full; any other AtollError goes to `last_error`.
         """
-        reference = item[1:]
-        if self._replica.me not in self._chunks.owners_of(reference[2:34]):
+        dataset = self._chunk_dataset if item[0] == CHUNK else self._fragment_dataset
+        if dataset is None or self._replica.me not in _targets(self._replica.epoch, item):
             return False  # the keeper redirects it when it has this epoch
+        reference = item[1:] if item[0] == CHUNK else copy_key(item[1:], FRAGMENTS)
         try:
-            wanted = await self._chunk_dataset.is_wanted(reference, value[4:])
-            if wanted and self._chunk_dataset.lacks(reference, b""):
-                await self._chunk_dataset.fetch_reference(reference, value[4:], pulled, (keeper,))
+            wanted = await dataset.is_wanted(reference, value[4:])
+            if wanted and dataset.lacks(reference, b"") and await dataset.needed([(reference, value[4:])]):
+                await dataset.fetch_reference(reference, value[4:], pulled, (keeper,))
             return wanted is not None  # None: the put may be in progress; ask again later
         except Full:
             raise
@@ -276,6 +282,7 @@ class Handoff(Worker):
         """Redirect one page of the hints kept here, if a check is due. Return whether another page follows.
 
         If a target no longer owns the item, its hint is replaced by hints for the present owners other than this peer.
+        That of a fragment goes to the holder of its seat, or is deleted if there is none: the coders see to misplaced ones.
         If this peer owns no partition, as when it drains or leaves, hints for dead targets go to another keeper. A
         check is due in each new epoch, once more after PASS_AGAIN_S, and all the time while this peer owns no
         partition. Raises the error of a failed commit or hand-over.
@@ -290,10 +297,9 @@ class Handoff(Worker):
         page = self._hints.page(self._passing)
         for key, value in page:
             target, item = key[:TARGET_BYTES].hex(), key[TARGET_BYTES:]
-            partition = partition_in(item[1:]) if item[0] == REGISTER else chunk_partition(item[1:])
-            owners = epoch.table.owners(partition)
+            owners = _targets(epoch, item)
             if target not in owners:
-                new = [owner for owner in owners if owner != self._replica.me]
+                new = [owner for owner in owners if owner != self._replica.me or item[0] == FRAGMENT]
                 instead = [("hints", bytes.fromhex(owner) + item, value) for owner in new]
                 await durable(self.env, partial(self._hints.forget, [(key, value)], instead))
             elif leaving and not self._replica.may_be_alive(target):
@@ -311,7 +317,7 @@ class Handoff(Worker):
         or Corrupt if the chunk is lost."""
         if item[0] == CHUNK:
             reference, back = item[1:], value[4:]
-            name, attempt = reference[2:34], reference[34:]
+            name, attempt = reference[2:NAME_END], reference[NAME_END:]
             if size_in(item, value) and any(map(self._replica.may_be_alive, self._chunks.fallbacks_of(name))):
                 with await self._chunks.get(name) as lease:
                     await self._chunks.put(lease, attempt, back)
@@ -332,3 +338,12 @@ class Handoff(Worker):
             raise Unavailable(
                 f"{member} did not answer a request about hints ({error}); trying again"
             ) from None
+
+
+def _targets(epoch: Epoch, item: bytes) -> Sequence[str]:
+    """The members that are to hold what a hint names."""
+    partition = partition_in(item[1:]) if item[0] == REGISTER else chunk_partition(item[1:])
+    if item[0] != FRAGMENT:
+        return epoch.table.owners(partition)
+    holders = () if epoch.seats is None else epoch.seats.holders(partition)
+    return [one for one in holders if one is not None and epoch.is_seat(one, partition, item[3], item[4])]

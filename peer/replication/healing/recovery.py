@@ -15,7 +15,8 @@ OVERRIDE-4  A survivor deletes rows that it no longer owns only when all other m
 from __future__ import annotations
 
 from peer.errors import AtollError
-from peer.replication.messages import REGISTERS
+from peer.replication.healing.fragmentsync import fellow_holders
+from peer.replication.messages import FRAGMENTS, REGISTERS
 from peer.replication.replica import Replica
 from peer.replication.workers import Worker
 
@@ -24,7 +25,8 @@ BATCH = 128  # partitions pulled in one step
 
 class Recovery(Worker):
     """One peer's part in the recovery. It merges the registers, then lets the replica vote, then fetches chunks from
-    all other members, also from those that do not own them now."""
+    all other members, also from those that do not own them now. Last it rebuilds the fragments of its seats that other
+    holders know of; misplaced ones are left to the coders."""
 
     name = "recovery"
     every_s = 5.0
@@ -85,10 +87,11 @@ class Recovery(Worker):
         table = epoch.table
         mine = [p for p in range(1 << epoch.partition_power) if replica.me in table.owners(p)]
         others = [member.id for member in epoch.members if member.id != replica.me]
+        seated = fellow_holders(epoch, replica.me, range(1 << epoch.partition_power))
         self._tag, self._since_s = replica.tag, self.env.now()
         self._left = [
-            (dataset, member, mine[at : at + BATCH])
+            (dataset, member, some[at : at + BATCH])
             for dataset in replica.copies.numbers  # registers first
-            for member in others
-            for at in range(0, len(mine), BATCH)
+            for member, some in (seated if dataset == FRAGMENTS else dict.fromkeys(others, mine)).items()
+            for at in range(0, len(some), BATCH)
         ]

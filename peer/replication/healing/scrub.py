@@ -1,14 +1,15 @@
 """Scrub: reads everything that this peer stores, at a limited rate, and repairs damage from the other owners.
 
-A pass has four phases, in this order. Its position is durable, so a restarted peer continues it:
+A pass has these phases, in this order. Its position is durable, so a restarted peer continues it:
 
 chunks      The bytes of each chunk are read from the disk itself and hashed. Damaged ones are quarantined and do not count
             as a copy any more. Chunks that are quarantined, lost, or have a damaged row are fetched from another owner.
+fragments   The same, if there are any. A damaged one is rebuilt if it is in its seat; a misplaced one is left to the coder.
 rows        Each register's row, and the inline bytes beside it, are checked against their checksums. A damaged register
             abstains from votes (ACC-4). Scrub has its value accepted anew, so this owner has it again. A register that a
             request finds damaged is repaired at once.
 references  Each is checked against its checksum. A damaged one is taken from another owner, or dropped if all owners
-            answered and none has it.
+            answered and none has it. Those to fragments follow, for which all members are asked.
 segments    Records that no row names are deleted. A crash between the removal of a row and the punching of its bytes leaves
             such records, and so does a lost database. Before that the digests are built anew, because a row that has
             vanished from the disk shows in no other way.
@@ -31,11 +32,20 @@ import msgpack
 from peer.base.buffers import Buffer
 from peer.errors import AtollError, Corrupt, NotFound
 from peer.replication import meta
-from peer.replication.chunks.rows import LIVE, NAME_END, chunk_key, decode_chunk_row, decode_reference
+from peer.replication.chunks.rows import (
+    COPIES,
+    FRAGMENTS,
+    KEYS_END,
+    LIVE,
+    chunk_key,
+    copy_key,
+    decode_chunk_row,
+    decode_reference,
+)
 from peer.replication.chunks.store import ChunkStore
+from peer.replication.copying.sync import Dataset
 from peer.replication.env import Done, durable
-from peer.replication.garbage.attempts import ATTEMPT_BYTES
-from peer.replication.garbage.orphans import live_sets
+from peer.replication.garbage.orphans import holders_of, live_sets
 from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.healing.storage import Storage
 from peer.replication.messages import REFERENCES
@@ -43,7 +53,7 @@ from peer.replication.quorum import ask
 from peer.replication.replica import Replica
 from peer.replication.value import decode_row, decode_side
 from peer.replication.workers import Worker
-from peer.storage.records import Extent
+from peer.storage.records import NAME_BYTES, Extent
 
 log = logging.getLogger(__name__)
 
@@ -63,17 +73,16 @@ SLACK_BYTES = 64 * 1024
 ASK_S = 5.0  # deadline of one request
 TAKE_S = 10.0  # how long to wait for a buffer
 _KEY = b"scrub"
-_PHASES = ("chunks", "rows", "refs", "segments")
-_ENDS = {
-    "chunks": b"\xff" * (NAME_END + 1),
-    "rows": b"\xff" * 8,
-    "refs": b"\xff" * (NAME_END + ATTEMPT_BYTES + 1),
-}
+_PHASES = ("chunks", "rows", "refs", "segments", FRAGMENTS.chunks, FRAGMENTS.refs)
+"""By their numbers in the stored position."""
+_ORDER = ("chunks", FRAGMENTS.chunks, "rows", "refs", FRAGMENTS.refs, "segments", "chunks")
+_RECORDS, _REFERENCES = (COPIES.chunks, FRAGMENTS.chunks), (COPIES.refs, FRAGMENTS.refs)
 
 
 class Scrub(Worker):
     """Scrubs one peer's disks. The argument `every_s` is the time from the start of one pass to the next.
-    `unreferenced(chunk key)` is called for a chunk that has neither good bytes nor a reference."""
+    `unreferenced(chunk key)` is called for a chunk that has neither good bytes nor a reference. `fragments` rebuilds
+    fragments, as `dataset` fetches chunks."""
 
     name = "scrub"
     every_s = 5.0
@@ -81,6 +90,7 @@ class Scrub(Worker):
     def __init__(
         self, replica: Replica, storage: Storage, store: ChunkStore, dataset: ChunkDataset,
         unreferenced: Callable[[bytes], None], *, every_s: float = EVERY_S, bytes_per_s: float | None = None,
+        fragments: ChunkDataset | None = None,
     ) -> None:  # fmt: skip
         """Load the stored position. Without one, the first pass is due at once, or after `every_s` on an empty disk."""
         env, rows = replica.env, storage.rows
@@ -90,7 +100,7 @@ class Scrub(Worker):
         self._disk = storage.disk
         self._pool = storage.pool
         self._store = store
-        self._dataset = dataset
+        self._datasets = {COPIES: dataset} if fragments is None else {COPIES: dataset, FRAGMENTS: fragments}
         self._unreferenced = unreferenced
         self.pass_every_s = every_s
         self.bytes_per_s = bytes_per_s
@@ -106,7 +116,9 @@ class Scrub(Worker):
         """(table, key) of damaged chunk rows and references."""
         stored = meta.load(rows, _KEY)
         try:
-            fresh = rows.last("rows") is None and rows.last("chunks") is None  # there is nothing to read yet
+            fresh = not (
+                rows.last("rows") or store.holds_any or store.fragments.holds_any
+            )  # nothing to read yet
         except Corrupt:
             fresh = False
         nothing = (0, b"", env.wall_us() if fresh else 0)
@@ -140,12 +152,15 @@ class Scrub(Worker):
     def passing(self) -> tuple[float, float] | None:
         """(Part done, from 0 to 0.99; seconds taken) of the present pass; None between passes. A chunk's key is its
         partition in two bytes, then its name. Both are hashes, so the cursor shows how many chunks were read. The
-        phases after the chunks take little time, and count as nearly done."""
+        phases after chunks and fragments take little time, and count as nearly done."""
         epoch = self._replica.epochs.current
         if epoch is None or self._between_passes:
             return None
         partitions = int.from_bytes(self._cursor[:4].ljust(4, b"\0")) / 2**16
-        part = partitions / (1 << epoch.partition_power) if self._phase == 0 else 1.0
+        part, phase = partitions / (1 << epoch.partition_power), _PHASES[self._phase]
+        fragment_bytes = self._store.fragments.held_bytes
+        copies = 1.0 - fragment_bytes / max(1, self._store.held_bytes + fragment_bytes)
+        part = {"chunks": part * copies, FRAGMENTS.chunks: copies + part * (1.0 - copies)}.get(phase, 1.0)
         return min(0.99, part), max(0.0, (self.env.wall_us() - self._began_us) / 1e6)
 
     def slowed_by(self) -> str:
@@ -187,19 +202,27 @@ class Scrub(Worker):
             self.on_pass()
             page: list[tuple[Any, bytes]] = []
         else:
-            page = self._rows.scan(phase, self._cursor, _ENDS[phase], self._page_rows(phase))
+            page = self._rows.scan(phase, self._cursor, KEYS_END, self._page_rows(phase))
             began_s, size = self.env.now(), await self._check_page(phase, page)
             self._not_before_s = began_s + size / self._limit
             self.did(len(page), size)
         if phase != "segments" and len(page) == self._page_rows(phase):
             self._cursor = page[-1][0] + b"\0"
         else:
-            self._phase, self._cursor = (self._phase + 1) % len(_PHASES), b""
+            self._phase, self._cursor = _PHASES.index(self._after(phase)), b""
             self.detail["passes"] += self._phase == 0
         if not self._cursor or self.env.now() >= self._kept_s + KEEP_EVERY_S:
             self._kept_s = self.env.now()
             await self._keep()
         return self.env.now() >= self._not_before_s
+
+    def _after(self, phase: str) -> str:
+        following = _ORDER[_ORDER.index(phase) + 1]
+        needless = following in (FRAGMENTS.chunks, FRAGMENTS.refs) and not self._store.fragments.in_use
+        return self._after(following) if needless else following
+
+    def _store_with(self, table: str) -> ChunkStore:
+        return self._store.fragments if table in (FRAGMENTS.chunks, FRAGMENTS.refs) else self._store
 
     async def _keep(self) -> None:
         await self.keep_position(self._rows, _KEY, [self._phase, self._cursor, self._began_us])
@@ -216,11 +239,12 @@ class Scrub(Worker):
     async def _rebuild_digests(self) -> bool:
         """Build the digests of the next partitions anew, where there are any. Return whether partitions are left."""
         replica, until_s = self._replica, self.env.now() + 0.05
+        datasets: list[Dataset] = [replica.register_dataset, *self._datasets.values()]
         while self._rebuilt < 1 << replica.epoch.partition_power:
             if self.env.now() > until_s:
                 return True
             partition = self._rebuilt
-            for dataset in (replica.register_dataset, self._dataset):
+            for dataset in datasets:
                 before, sequence = dataset.digests.mark([partition]), self._rows.sequence
                 if before is not None:
                     dataset.digests.drop(partition)
@@ -234,26 +258,27 @@ class Scrub(Worker):
     @staticmethod
     def _page_rows(phase: str) -> int:
         """How many rows one step checks."""
-        return CHUNKS_A_STEP if phase == "chunks" else ROWS_A_STEP
+        return CHUNKS_A_STEP if phase in _RECORDS else ROWS_A_STEP
 
     async def _check_page(self, phase: str, page: Sequence[tuple[bytes, bytes]]) -> int:
         """Check a page of rows, and try to repair those that are damaged. Return the bytes to charge to the rate
         limit."""
-        if phase == "chunks":
-            return sum([await self._check_chunk(key, row) for key, row in page])
+        store = self._store_with(phase)
+        if phase in _RECORDS:
+            return sum([await self._check_chunk(store, key, row) for key, row in page])
         if phase == "rows":
             return await self._check_registers(page)
         damaged = [key for key, row in page if not _is_intact(decode_reference, key, row)]
         self.detail["references"] += len(page)
         for key in damaged:
             self.detail["bad_references"] += 1
-            self._note_damaged("refs", key)
-            await self._repair_reference(key)
+            self._note_damaged(phase, key)
+            await self._repair_reference(store, key)
         return sum(len(key) + len(row) for key, row in page)
 
     # --- chunks
 
-    async def _check_chunk(self, key: bytes, row: bytes) -> int:
+    async def _check_chunk(self, store: ChunkStore, key: bytes, row: bytes) -> int:
         """Check one chunk's row and bytes. Quarantine damaged bytes, and try to fetch good ones from another owner.
         Return the bytes to charge to the rate limit: the size of the chunk's record, read or not, or of the row if that
         is damaged."""
@@ -261,19 +286,19 @@ class Scrub(Worker):
         try:
             state, extent = decode_chunk_row(key, row)
         except Corrupt:
-            self._store.on_change(key)  # its references no longer count as copies
-            self._note_damaged("chunks", key)
-            await self._rebuild(key)
+            store.on_change(key)  # its references no longer count as copies
+            self._note_damaged(store.tables.chunks, key)
+            await self._rebuild(store, key)
             return len(row)
         if state == LIVE:
             if await self._is_sound(key[2:], extent):
                 return extent.record_bytes
             self.detail["bad_chunks"] += 1
             quarantined = self.env.future()
-            self._store.quarantine(key[2:], extent, lambda: quarantined.set_result(None))
+            store.quarantine(key[2:], extent, lambda: quarantined.set_result(None))
             await quarantined
-        if self._store.find(key[2:]) is None:
-            await self._rebuild(key)
+        if store.find(key[2:]) is None:
+            await self._rebuild(store, key)
         return extent.record_bytes
 
     async def _is_sound(self, name: bytes, extent: Extent) -> bool:
@@ -295,15 +320,18 @@ class Scrub(Worker):
             read(lease.buffer, lease.until(lambda _, result: ended.set_result(result)))
         return await ended
 
-    async def _rebuild(self, key: bytes) -> None:
+    async def _rebuild(self, store: ChunkStore, key: bytes) -> None:
         """Fetch a chunk that has no good bytes here, if it has an intact reference; else report it to `unreferenced`.
         If the fetch fails, no error is raised, and anti-entropy tries again."""
-        references = [(a, back) for a, back in self._store.references_of(key, 1_000) if back is not None]
+        references = [(a, back) for a, back in store.references_of(key, 1_000) if back is not None]
         if not references:
             self._unreferenced(key)
+        dataset = self._datasets.get(store.tables)
+        if dataset is None or not dataset.covers(key):
+            return
         for attempt, back in references:
             try:
-                if await self._dataset.rebuild(key[2:NAME_END], attempt, back):
+                if await dataset.rebuild(key[-NAME_BYTES:], attempt, back):
                     self.detail["rebuilt"] += 1
                     return
             except AtollError as error:
@@ -388,47 +416,52 @@ class Scrub(Worker):
         intact or gone."""
         for table, key in list(islice(self._bad_others, LOOKED_AT_ONCE)):
             row = self._rows.get(table, key)
-            if row is None or _is_intact(decode_reference if table == "refs" else decode_chunk_row, key, row):
+            if row is None or _is_intact(
+                decode_reference if table in _REFERENCES else decode_chunk_row, key, row
+            ):
                 del self._bad_others[table, key]
         return len(self._bad_registers) + len(self._bad_others)
 
     # --- references
 
-    async def _repair_reference(self, key: bytes) -> None:
-        """Replace a damaged reference by another owner's intact copy.
+    async def _repair_reference(self, store: ChunkStore, key: bytes) -> None:
+        """Replace a damaged reference by another owner's intact copy; for a fragment, by any member's, the holders first.
 
         Drop it if its key names the wrong partition, or if there are other owners and none lists an intact copy
         (`Orphans.on_references`, which limits the list). If a failed request or commit prevents the repair, set
         `last_error` and leave it to anti-entropy.
         """
-        chunk, attempt = key[:NAME_END], key[NAME_END:]
+        chunk, attempt = key[: store.name_end], key[store.name_end :]
         epoch = self._replica.epoch
         if key[:2] != chunk_key(chunk[2:], epoch.partition_power)[:2]:
-            return self._drop(key)  # the key itself is damaged: it does not fit any chunk
-        owners = {owner for owners in live_sets(epoch, chunk) for owner in owners} - {self._replica.me}
+            return self._drop(store, key)  # the key itself is damaged: it does not fit any chunk
+        if store.tables is COPIES:
+            owners = sorted({owner for owners in live_sets(epoch, chunk) for owner in owners})
+        else:
+            holders = holders_of(epoch, chunk)
+            owners = sorted((one.id for one in epoch.everybody), key=lambda one: one not in holders)
+        owners = [owner for owner in owners if owner != self._replica.me]
         failed: AtollError | None = None
-        for owner in sorted(owners):
+        for owner in owners:
             try:
-                reply = await ask(
-                    self.env, self._replica.send, owner, (REFERENCES, self._replica.tag, [chunk]), ASK_S
-                )
+                message = (REFERENCES, self._replica.tag, [copy_key(chunk, store.tables)])
+                reply = await ask(self.env, self._replica.send, owner, message, ASK_S)
                 backs = {theirs: back for theirs, back in reply[1][0] if back is not None}
                 if attempt in backs:
-                    return await durable(
-                        self.env, partial(self._store.refer, chunk[2:], attempt, backs[attempt])
-                    )
+                    return await durable(self.env, partial(store.refer, chunk[2:], attempt, backs[attempt]))
             except AtollError as error:
                 failed = error
         if failed is not None:
-            self._store.on_change(chunk)
+            store.on_change(chunk)
             self.last_error = f"a damaged reference is not repaired yet: {failed}"
         elif owners:
-            self._drop(key)
+            self._drop(store, key)
         return None
 
-    def _drop(self, key: bytes) -> None:
+    @staticmethod
+    def _drop(store: ChunkStore, key: bytes) -> None:
         """Begin to delete a reference on this peer. Does not wait for the commit, and ignores its failure."""
-        self._store.drop([key], lambda _: None)
+        store.drop([key], lambda _: None)
 
     # --- segments
 

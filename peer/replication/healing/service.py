@@ -16,12 +16,13 @@ from peer.replication.healing.antientropy import AntiEntropy
 from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.healing.departure import Departure, Removed
 from peer.replication.healing.eviction import Eviction
+from peer.replication.healing.fragmentsync import FragmentDataset, fellow_holders
 from peer.replication.healing.handoff import Handoff
 from peer.replication.healing.recovery import Recovery
 from peer.replication.healing.scrub import EVERY_S, Scrub
 from peer.replication.healing.storage import Storage
 from peer.replication.healing.transition import Holding, Transition
-from peer.replication.messages import CHUNKS
+from peer.replication.messages import CHUNKS, FRAGMENTS
 from peer.replication.replica import Replica
 from peer.replication.workers import Workers
 from peer.state.report import HealingReport
@@ -52,8 +53,8 @@ class Healing:
     `seen(member)` says whether gossip has heard of the member and does not believe it dead. `on_removed(reason)` is
     called when the ring has removed this peer.
 
-    `Chunks.on_bad_copy` is assigned here, because the workers are built after `Chunks`. It makes anti-entropy compare
-    the chunk's partition.
+    `Chunks.on_bad_copy` and `on_bad_fragment` are assigned here, because the workers are built after `Chunks`. They make
+    anti-entropy compare the chunk's partition.
     """
 
     def __init__(
@@ -85,20 +86,22 @@ class Healing:
             env, chunks, self.attempts, self.garbage.check_reference, replica.throttle
         )
         replica.copies.add(CHUNKS, self.chunk_dataset)
-        self.handoff = Handoff(replica, chunks, self.chunk_dataset)
+        self.fragment_dataset = FragmentDataset(replica, chunks, self.attempts, self.garbage.check_reference)
+        replica.copies.add(FRAGMENTS, self.fragment_dataset)
+        self.handoff = Handoff(replica, chunks, self.chunk_dataset, self.fragment_dataset)
         self.anti_entropy = AntiEntropy(
             env, replica.me, replica.copies, lambda: replica.epochs.current, replica.may_be_alive, replica.former_owners
         )  # fmt: skip
         self.scrub = Scrub(
             replica, storage, chunks.store, self.chunk_dataset, self.garbage.check,
-            every_s=options.scrub_every_s, bytes_per_s=options.scrub_bytes_per_s,
+            every_s=options.scrub_every_s, bytes_per_s=options.scrub_bytes_per_s, fragments=self.fragment_dataset,
         )  # fmt: skip
 
         self.transition = Transition(replica, rows, self.to_fetch, unsafe, self._holding)
         self.recovery = Recovery(replica)
         self.eviction = Eviction(replica, seen, options.evict_after_s)
 
-        chunks.on_bad_copy = self._bad_copy
+        chunks.on_bad_copy, chunks.on_bad_fragment = self._bad_copy, self._bad_fragment
         self.scrub.on_pass = self.garbage.forget
         self._serve()
 
@@ -177,6 +180,15 @@ class Healing:
         if epoch is not None:
             self.anti_entropy.compare_soon(source, CHUNKS, partition_of(name, epoch.partition_power))
 
+    def _bad_fragment(self, name: bytes, source: str) -> None:
+        """As `_bad_copy`, for this peer's fragment. Unless `source` is another holder, all living ones are asked."""
+        epoch, me = self._replica.epochs.current, self._replica.me
+        if epoch is not None:
+            partition = partition_of(name, epoch.partition_power)
+            holders = fellow_holders(epoch, me, [partition])
+            for holder in [source] if source in holders else filter(self._replica.may_be_alive, holders):
+                self.anti_entropy.compare_soon(holder, FRAGMENTS, partition)
+
     # --- what is out of order
 
     def to_fetch(self, gone: Collection[str]) -> int:
@@ -208,9 +220,16 @@ class Healing:
 
     @property
     def _lacking(self) -> int:
-        """How many chunks are damaged here or could not be fetched from any member, plus the damaged rows."""
-        missing = self.chunk_dataset.missing(self.anti_entropy.compared_s)
-        return missing + self._chunks.store.damaged + self.scrub.damaged_rows
+        return self._missing + self._damaged + self.scrub.damaged_rows
+
+    @property
+    def _missing(self) -> int:
+        compared_s = self.anti_entropy.compared_s
+        return self.chunk_dataset.missing(compared_s) + self.fragment_dataset.missing(compared_s)
+
+    @property
+    def _damaged(self) -> int:
+        return self._chunks.store.damaged + self._chunks.store.fragments.damaged
 
     @property
     def pending(self) -> set[int]:
@@ -221,15 +240,15 @@ class Healing:
         """What the cluster's view shows of this peer's workers and data."""
         digests, dropped_at_s = self._replica.register_dataset.digests, self._chunks.hints.dropped_at_s
         return {
-            "behind": self.behind or not self._storage.counted(),
+            "behind": self.behind or not self._storage.counted() or self.fragment_dataset.restoring > 0,
             "recovering": self._replica.recovering,
             "merging": self.transition.queue(),
             "fetching": max(self.anti_entropy.fetching, int(self.recovery.unfinished)),
             "compared_s": self.anti_entropy.compared_s,
             "hints": self.handoff.owing,
             "dropped_s": None if dropped_at_s is None else self._replica.env.now() - dropped_at_s,
-            "missing": self.chunk_dataset.missing(self.anti_entropy.compared_s),
-            "damaged": self._chunks.store.damaged,
+            "missing": self._missing,
+            "damaged": self._damaged,
             "damaged_rows": self.scrub.damaged_rows,
             "objects": digests.rows,
             "counted": digests.known,

@@ -1,0 +1,85 @@
+"""Rebuilds missing fragments. The holders of a partition compare the references of their own seats, as owners do for copies.
+
+FRAG-9  A holder's digest of a partition covers the references of its present seat and no others, with k and index cut from
+    their keys. So equal digests mean that no holder lacks a fragment that another one has, and a difference names the chunk.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+
+from peer.errors import Corrupt
+from peer.replication.chunks.coordinator import Chunks
+from peer.replication.copying.digests import Digests
+from peer.replication.copying.sync import Pulled
+from peer.replication.garbage.attempt_state import AttemptStates
+from peer.replication.healing.chunksync import ChunkDataset
+from peer.replication.replica import Replica
+from ring.epoch import Epoch
+
+
+def seat_in(epoch: Epoch | None, member: str, partition: int) -> bytes | None:
+    """k and index of a member's seat in a partition, as in the name of a fragment; None if it has no seat there."""
+    seats = None if epoch is None else epoch.seats
+    if seats is None or partition >= len(seats.rows) or (index := seats.seat_of(member, partition)) is None:
+        return None
+    return bytes((seats.code.k, index))
+
+
+def fellow_holders(epoch: Epoch, member: str, partitions: Iterable[int]) -> dict[str, list[int]]:
+    """Each other member -> those of these partitions in which both it and `member` have a seat."""
+    found: dict[str, list[int]] = {}
+    if epoch.seats is not None:
+        for partition in partitions:
+            holders = epoch.seats.holders(partition)
+            for holder in holders if member in holders else ():
+                if holder is not None and holder != member:
+                    found.setdefault(holder, []).append(partition)
+    return found
+
+
+class FragmentDataset(ChunkDataset):
+    """The references to the fragments of one peer's seats, under the keys that they would have for copies."""
+
+    def __init__(
+        self, replica: Replica, chunks: Chunks, attempts: AttemptStates,
+        check_reference: Callable[[bytes, bytes], None],
+    ) -> None:  # fmt: skip
+        self._replica = replica
+        self._epoch = replica.epochs.current
+        super().__init__(
+            replica.env, chunks, attempts, check_reference, replica.throttle, chunks.store.fragments
+        )
+
+    @property
+    def digests(self) -> Digests:
+        self._follow()
+        return self._digests
+
+    def seat(self, partition: int) -> bytes | None:
+        self._follow()
+        return seat_in(self._epoch, self._replica.me, partition)
+
+    def _follow(self) -> None:
+        """Drop the digests of the partitions in which the epoch in force has changed this peer's seat (FRAG-9)."""
+        before, epoch, me = self._epoch, self._replica.epochs.current, self._replica.me
+        if epoch is not before and epoch is not None:
+            self._epoch = epoch
+            for partition in range(1 << epoch.partition_power) if self._digests.known else ():
+                if seat_in(before, me, partition) != seat_in(epoch, me, partition):
+                    self._digests.drop(partition)
+
+    async def _fetch_bytes(
+        self, name: bytes, attempt: bytes, back: bytes, pulled: Pulled, also: Sequence[str]
+    ) -> None:  # fmt: skip
+        try:
+            size = await self._chunks.fragments.rebuild(name, attempt, back, also)
+        except Corrupt:
+            self._note_missing(name)
+            raise
+        pulled.bytes += size
+        await self._throttle.spend(size)
+
+    def _may_come(self, error: Exception) -> bool:
+        """The last fragments of a lost chunk are listed for ever, unlike copies. Nothing must wait for it."""
+        return not isinstance(error, Corrupt)
