@@ -34,6 +34,7 @@ x-environment: &environment
   ATOLL_TLS: auto
   # From your shell or from .env, if they are set there.
   ATOLL_BUCKETS:
+  ATOLL_CODE:
   ATOLL_ROOT_ACCESS_KEY:
   ATOLL_ROOT_SECRET_KEY:
   # For commands in the container: docker compose exec peer-1 atoll ...

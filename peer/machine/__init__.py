@@ -14,6 +14,7 @@ naming       the names, ports and options of the machine's peers
 disks        decides what becomes of each path, and readies it
 entering     makes members of new disks, in one epoch
 founding     the protocol by which machines find their cluster, or agree to found it
+firstring    the first epoch, with the code that was asked for
 admission    gets new disks into an epoch: the first, or one in which a seed admits them
 newcomer     the directory of a disk that is not a member yet
 """

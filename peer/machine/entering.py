@@ -14,6 +14,7 @@ from typing import Any
 from peer.base.system import exists
 from peer.errors import ProtocolError, StartupError
 from peer.machine.admission import admitted, named_apart
+from peer.machine.firstring import first_epoch, misfit
 from peer.machine.founding import Candidate, Entry, Founding
 from peer.machine.newcomer import Newcomer
 from peer.machine.roster import NOTE_FILE
@@ -24,13 +25,14 @@ from peer.replication.env import Reply
 from peer.rpc.hello import WIRE_LEVEL, Hello
 from peer.rpc.listener import Listener
 from peer.rpc.peers import Peers
-from peer.runtime import join, masterkeys
+from peer.runtime import masterkeys
 from peer.runtime.cluster_file import known_cluster
 from peer.runtime.realenv import LoopEnv
 from peer.runtime.settings import PeerConfig
 from peer.storage.datadir import KEY_FILE, ROOT_FILE, USE_FILE, read_cluster_key
 from ring.changes import Arrival
 from ring.epoch import Epoch
+from ring.wishes import OFF
 
 log = logging.getLogger("atoll.machine")
 
@@ -65,10 +67,11 @@ async def enter(
         epoch = next((disk.epoch for disk in disks if disk.epoch), None)
         if epoch is None and (machine.join or held):
             me = Candidate(
-                members=tuple(disk.member for disk in disks), terms=_terms(new[0], key, masters), accepted=accepted,
+                members=tuple(disk.member for disk in disks), terms=_terms(new[0], machine.code, key, masters),
+                accepted=accepted, misfit=partial(misfit, new[0], machine.code),
                 entries=tuple(dict.fromkeys((*((one.advertised_host, one.peer_port) for one in held), *machine.join))),
                 may_found=may_found and not held, keep=partial(_accept, disks),
-                first_epoch=lambda members: join.founding_epoch(new[0], *named_apart(members), grows=True),
+                first_epoch=lambda members: first_epoch(new[0], machine.code, named_apart(members)),
                 ports_at=partial(_ports_at, machine),
             )  # fmt: skip
             search = asyncio.ensure_future(_search(env, machine, me, key, disks, held, say, doubt))
@@ -78,7 +81,7 @@ async def enter(
                 os._exit(0)  # closing removes files by their paths, which may lead to a member's disk now
             epoch = search.result()
         elif epoch is None:
-            epoch = _alone(disks, may_found)
+            epoch = _alone(disks, machine.code, may_found)
         await _install(disks, key, epoch, encrypts=bool(masters))
 
 
@@ -114,7 +117,7 @@ def cluster_key(
     return None
 
 
-def _terms(config: PeerConfig, key: bytes, masters: Sequence[bytes]) -> dict[str, str]:
+def _terms(config: PeerConfig, code: str, key: bytes, masters: Sequence[bytes]) -> dict[str, str]:
     """The options that only a founding uses. These values are logged, so secrets are given by a keyed fingerprint."""
 
     def fingerprint(secret: bytes) -> str:
@@ -122,6 +125,7 @@ def _terms(config: PeerConfig, key: bytes, masters: Sequence[bytes]) -> dict[str
 
     return {
         "--replicas": str(config.replicas),
+        "--code": code or OFF,
         "--partition-power": str(config.partition_power),
         "--chunk-size": str(config.chunk_bytes),
         "the root access key": config.root_access_key or "not given",
@@ -130,7 +134,7 @@ def _terms(config: PeerConfig, key: bytes, masters: Sequence[bytes]) -> dict[str
     }
 
 
-def _alone(disks: Sequence[Newcomer], may_found: bool) -> Epoch:
+def _alone(disks: Sequence[Newcomer], code: str, may_found: bool) -> Epoch:
     """The first epoch of a machine without a list."""
     for disk in disks:
         if disk.accepted is not None:
@@ -143,7 +147,7 @@ def _alone(disks: Sequence[Newcomer], may_found: bool) -> Epoch:
             "this machine has been a member of a cluster, so it founds no other; mount its disks, or name the other"
             " machines with --join"
         )
-    return join.founding_epoch(disks[0].config, *(disk.member for disk in disks), grows=True)
+    return first_epoch(disks[0].config, code, [disk.member for disk in disks])
 
 
 async def _accept(disks: Sequence[Newcomer], epoch: Epoch) -> None:

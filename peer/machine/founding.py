@@ -87,6 +87,8 @@ class Candidate:
     keep: Callable[[Epoch], Awaitable[None]]
     """Stores an accepted epoch durably, for `accepted` after a restart."""
     first_epoch: Callable[[Sequence[Member]], Epoch]
+    misfit: Callable[[int], str] = lambda disks: ""
+    """Why no first epoch can be made for so many disks; "" if it can."""
 
 
 class Founding:
@@ -253,7 +255,10 @@ class Founding:
                 )
             elif problem := self._other_terms(offer) or self._other_list(offer):
                 problems[entry] = problem
-        return _waiting(problems) if problems else ""
+        if problems:
+            return _waiting(problems)
+        misfit = "" if accepted else self._me.misfit(sum(len(offer.members) for offer in machines.values()))
+        return misfit and f"waiting: {misfit}"
 
     def _other_terms(self, offer: Offer) -> str:
         theirs = dict(offer.terms)

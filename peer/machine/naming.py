@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from gossip.record import NAME_BYTES
+from peer.machine.firstring import unheeded
 from peer.machine.looking import Seen
 from peer.machine.rollcall import LEAST_SIZE, RollCall
 from peer.machine.roster import Entry
@@ -147,7 +148,12 @@ class Naming:
         return names
 
     def warnings(self) -> Iterator[str]:
-        """Where the ring's idea of a member differs from the machine's, each with its command."""
+        """Where the ring's idea of a member or of the code differs from the machine's, each with its command."""
+        known = next(
+            (seen.known for seen in self._served.values() if seen.member and seen.known.cluster_id), None
+        )
+        if known is not None and (warning := unheeded(self._machine.code, known.code)):
+            yield warning
         for path, seen in self._served.items():
             command, share = (
                 f"atoll node set {shlex.quote(seen.name)}",

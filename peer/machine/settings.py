@@ -7,6 +7,17 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from peer.errors import Invalid
+from ring.wishes import understood
+
+
+def parse_code(text: str | None) -> str:
+    """`MachineConfig.code` for the value of `--code`. Raises Invalid."""
+    try:
+        return "" if text is None else understood(text)
+    except ValueError as error:
+        raise Invalid(f"--code: {error}", code="InvalidArgument") from None
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MachineConfig:
@@ -22,5 +33,7 @@ class MachineConfig:
     """A directory on a fast disk, for the databases of new peers."""
     trial: bool = False
     """Allow two copies on one disk."""
+    code: str = ""
+    """The erasure code of a cluster that it founds: `auto`, `off` or as in `4+2`; "" if none is named."""
     state: Path | None = None
     """A directory of the machine that lies on none of its disks."""

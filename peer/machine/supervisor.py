@@ -29,10 +29,11 @@ import uvloop
 from peer.base import logs
 from peer.base.addresses import address_text
 from peer.base.machine import SLOTS, Board, DiskNotice, Notice, Shared, listen
-from peer.errors import AtollError, StartupError
+from peer.errors import AtollError, Invalid, StartupError
 from peer.machine import disks, entering, whereabouts
 from peer.machine.children import Child, Children, Task
 from peer.machine.disks import Disk, Plan, Seen
+from peer.machine.firstring import misfit
 from peer.machine.settings import MachineConfig
 from peer.machine.survey import Survey
 from peer.runtime import masterkeys, preflight, tls_options
@@ -404,6 +405,8 @@ def _check(plan: Plan) -> None:
         preflight.try_ports(peer, for_clients=False)
     if new and not _peers_of(plan, "member"):
         entering.cluster_key(plan.machine, new, ())
+        if plan.may_found and not plan.machine.join and (why := misfit(new[0], plan.machine.code, len(new))):
+            raise Invalid(why, code="InvalidArgument")
 
 
 def _peers_of(plan: Plan, state: str) -> list[PeerConfig]:

@@ -44,6 +44,7 @@ class Known:
     """An operator has asked this peer to leave."""
     left: bool = False
     """It has done so, and `atoll serve` does not start it again."""
+    code: str = ""
 
 
 def known_cluster(data: Path) -> Known:
@@ -57,7 +58,9 @@ def known_cluster(data: Path) -> Known:
         zone, weight = str(kept.get("zone", "")), int(kept.get("weight", 0))
         ring = int(kept.get("replicas", 0)), int(kept.get("zones", 0))
         leave = bool(kept.get("leaving")), bool(kept.get("left"))
-        return Known(str(kept["id"]), seeds, zone, weight, kept.get("book"), *ring, *leave)
+        return Known(
+            str(kept["id"]), seeds, zone, weight, kept.get("book"), *ring, *leave, str(kept.get("code", ""))
+        )
     except (AttributeError, TypeError, KeyError, ValueError):
         raise StartupError(
             f"{data / CLUSTER_FILE} is damaged: remove it, and name a peer with --join"
@@ -116,7 +119,7 @@ def note_cluster(
     zones = {one.zone for one in epoch.members if one.state == ACTIVE}
     left = leaving and own is None and epoch.kind == "final"
     more = {"replicas": epoch.replicas, "zones": len(zones), "leaving": leaving, "left": left}
-    directory.write_json(CLUSTER_FILE, content | more)
+    directory.write_json(CLUSTER_FILE, content | more | ({"code": str(epoch.code)} if epoch.code else {}))
 
 
 def note_left(directory: DataDir) -> None:

@@ -132,7 +132,8 @@ def set_code(code: tuple[str, ...], plan: bool) -> None:
     def ask(client: Client, only: bool) -> Answer:
         nonlocal wanted
         answer = client.set_code(wanted, plan=only)
-        wanted = answer["outlook"]["after"]["code"] or "off"  # what `auto` has shown is what is confirmed
+        if _has_code(answer):  # what `auto` has shown is what is confirmed
+            wanted = answer["outlook"]["after"]["code"] or "off"
         return answer
 
     _change(ask, "Make this change?", plan)

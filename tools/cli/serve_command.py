@@ -17,7 +17,7 @@ from click.core import ParameterSource
 from peer.base.addresses import address_text
 from peer.client.sync import Client
 from peer.errors import Invalid
-from peer.machine.settings import MachineConfig
+from peer.machine.settings import MachineConfig, parse_code
 from peer.runtime import settings
 from tools.cli import braces
 from tools.cli.apply import apply_at_start, wishes
@@ -73,6 +73,7 @@ def serve(
     trial: bool,
     apply: Path | None,
     buckets: str,
+    code: str | None,
     **options: Any,
 ) -> int:
     """Run this machine in the foreground: one peer for each directory, behind one address. Empty directories found a
@@ -103,20 +104,27 @@ def serve(
         join=_machines(join, given.get("peer_port", settings.DEFAULT_PORT + 2)),
         rows=rows and rows.absolute(),
         trial=trial,
+        code=parse_code(code),
         state=Path(state) if state else None,
     )
     wished = wishes(apply, buckets) is not None
     file = current().config
     listed = file is not None and source is ParameterSource.DEFAULT_MAP and not directories
     # Imported here, so that other commands do not import a peer.
-    code: int = import_module("peer.machine.supervisor").serve(
+    exit_code: int = import_module("peer.machine.supervisor").serve(
         machine,
         partial(_listed_in, file.path) if file is not None and listed else lambda: paths,
         partial(_apply, apply, buckets) if wished else None,
     )
-    return code
+    return exit_code
 
 
+serve.params.insert(  # among the options for founding
+    [one.name for one in serve.params].index("replicas") + 1,
+    click.Option(
+        ["--code"], metavar="auto|K+M|off", help="The erasure code, as by `atoll ring set-code`.  [off]"
+    ),
+)
 for _option in serve.params:
     if isinstance(_option, click.Option):
         _option.help = _HELP.get(str(_option.name), _option.help)

@@ -39,6 +39,7 @@ buckets: {}
 keys: {}
 
 # Further options of `atoll serve`, as in ATOLL_LOG_LEVEL: debug. A value can also be {secretKeyRef: {name: ..., key: ...}}.
+# ATOLL_CODE: auto founds the cluster with an erasure code.
 env: {}
 
 # How long a pod may delay its stop, while the cluster would lose a majority without it.

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from peer.base import logs
-from peer.errors import StartupError, Unavailable
+from peer.errors import Invalid, StartupError, Unavailable
 from peer.machine import newcomer
 from peer.machine.entering import enter
 from peer.machine.newcomer import Newcomer
@@ -69,6 +69,29 @@ def test_all_disks_are_in_the_first_epoch_with_the_copies_that_they_allow(
     assert len({(one.data / name).read_text() for one in new for name in ("cluster.key", "root.json")}) == 2
     assert f"{new[0].data}/root.json" in caplog.text
     assert ring.root_secret_key not in caplog.text + "".join(capsys.readouterr())
+
+
+@pytest.mark.parametrize(
+    ("disks", "code", "has"), [(4, "auto", "2+2"), (4, "3+1", "3+1"), (2, "auto", "None")]
+)
+def test_the_first_epoch_has_the_code(tmp_path: Path, disks: int, code: str, has: str) -> None:
+    found(new := configs_in(tmp_path, disks), code=code)
+    ring = ring_in(new[0])
+    assert ring is not None and (ring.number, str(ring.code), ring.unsettled) == (1, has, False)
+
+
+@pytest.mark.parametrize(
+    ("options", "cause"),
+    [({"replicas": 2}, "at least 3 replicas"), ({"chunk_bytes": 1 << 18}, "above 256 KiB")],
+)
+def test_a_code_that_does_not_suit_the_options_founds_nothing(
+    tmp_path: Path, options: Any, cause: str
+) -> None:
+    with pytest.raises(
+        Invalid, match=rf"^no cluster is founded with --code 2\+1: [^;`]*{cause}[^;`]*\. Change"
+    ):
+        found(new := configs_in(tmp_path, 3, **options), code="2+1")
+    assert not is_initialised(new[0].data)
 
 
 def test_an_interrupted_founding_is_completed_and_not_repeated(

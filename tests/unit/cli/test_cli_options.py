@@ -60,7 +60,7 @@ VALUES = {
     "--objects": "200", "--members": "20", "--loss": "0.5", "--peers": "5", "--interval": "2", "--patience": "2",
     "--depth": "2", "--to": "hook", "peer --tls": "auto", "init --tls": "auto", "serve --tls": "auto",
     "doctor --tls": "auto", "bucket cors --set": "cors.json", "--secrets": "tree", "--prefix": "a",
-    "--suffix": "z", "--secret-file": "more/a",
+    "--suffix": "z", "serve --code": "auto", "--secret-file": "more/a",
 }  # fmt: skip
 """By default: a number, another choice, the file "secret", the folder "more" or a word."""
 ALWAYS_HOLD = {

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
+from pathlib import Path
 from typing import Any
 
 import msgpack
@@ -12,11 +14,13 @@ import pytest
 
 from peer.errors import AtollError, Refused, StartupError, Unavailable
 from peer.machine.admission import admitted, arrivals, named_apart
+from peer.machine.firstring import misfit
 from peer.machine.founding import Candidate, Cluster, Founding
 from peer.replication import messages
 from peer.replication.messages import FAILED, JOIN, OK
 from peer.rpc.sockets import NotListening
 from peer.runtime.join import request
+from peer.runtime.settings import PeerConfig
 from ring.changes import Arrival
 from ring.epoch import Epoch
 from ring.members import Member
@@ -84,6 +88,18 @@ class Network:
     def admit(self, disks: Sequence[Arrival]) -> Epoch:
         """Have the disks of machine "a" admitted through "s"."""
         return self.loop.run(admitted(self.env, self.add("a", "s"), self, disks, alone=True, own_zone=True))
+
+
+def test_machines_with_too_few_disks_for_their_code_all_say_so_and_found_nothing() -> None:
+    for code, founded in (("2+2", 0), ("2+1", 3)):
+        net = Network()
+        for host in "abc":  # each is listed twice, and counts once
+            net.add(host, "abcABC", misfit=partial(misfit, PeerConfig(data=Path("d")), code))
+        assert len(net.search()) == founded
+        for said in net.said.values():
+            assert (
+                founded or "--code 2+2: 2+2 needs 4 active peers (disks), and the cluster has 3." in said[-1]
+            )
 
 
 def test_lists_in_another_order_and_spelling_found_one_cluster() -> None:
