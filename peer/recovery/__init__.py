@@ -6,6 +6,7 @@ uses `export` and `override`, `atoll chaos` uses `audit`.
 Start reading with `disks`.
 
     disks       the data directory of one stopped peer, read-only; an index of all chunks in several of them
+    decoding    a chunk from any k of its fragments
     export      the objects that several such directories hold, each in its newest version
     override    a new generation of the ring without the peers that are lost for good
     audit       counts missing copies in data directories, also while their peers run

@@ -4,12 +4,13 @@ chaos`).
 Every owner of a register must hold its newest accepted ballot, intact. Every owner of a chunk that is in use must hold
 that chunk: a live row and, in a deep audit, bytes that match the chunk's name. A chunk is in use if it belongs to a
 version of an object, to a part of an unfinished upload, or to a bucket's encryption key. Each missing copy is counted.
+Under a code it is as good if every holder has its fragment; if neither form is complete, that with more members is counted.
 """
 
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -29,16 +30,17 @@ from peer.objects.keyrows import (
     read_row,
 )
 from peer.objects.layout import named_in, names_in_head, names_in_manifest
-from peer.recovery.disks import Copies, Register, read_chunk
+from peer.recovery.disks import Copies, Register, chunk_by_rows, read_chunk
 from peer.replication import meta
-from peer.replication.chunks.rows import LIVE, chunk_key, decode_chunk_row, split_names
+from peer.replication.chunks.rows import LIVE, chunk_key, decode_chunk_row, split_names, tables_of
+from peer.replication.fragments.names import fragment_name
 from peer.replication.keys import OBJECT, SYSTEM, TABLES, partition_in
 from peer.storage.offline import OfflineRows, OfflineSegments
 from ring.epoch import Epoch
 from ring.hashing import partition_of
 
 Lacking = tuple[str, bytes]
-"""A missing copy: (id of the member that lacks it, row key of the register or chunk)."""
+"""A missing copy: (id of the member that lacks it, or "" for a vacant seat; row key of the register, chunk or fragment)."""
 
 
 @dataclass(slots=True)
@@ -72,9 +74,9 @@ class _Member:
         return meta.value_of(key, stored)
 
     def chunk(self, key: bytes, deep: bool) -> int | None:
-        """The length in bytes of this member's copy of a chunk; None if it has no live one. `deep`: also read and
+        """The length in bytes of this member's chunk or fragment; None if it has no live one. `deep`: also read and
         verify the bytes, and return None if they are damaged."""
-        row = self.rows.get("chunks", key)
+        row = self.rows.get(tables_of(key[2:]).chunks, key)
         if row is None:
             return None
         with suppress(AtollError, ValueError):
@@ -169,29 +171,38 @@ class _Auditor:
                 assert_never(found)
 
     def _chunks(self, named: list[tuple[bytes, int]]) -> None:
-        """Check these chunks, and those that the manifests among them list, if any member holds the manifest intact.
+        """Check these chunks, and those that the manifests among them list, if the manifest can be read.
         `named`: groups (concatenated names, kind), where kind 0 means that they are no manifests."""
         for name, kind in [(name, kind) for names, kind in named for name in split_names(names)]:
             self._chunk(name)
             if kind:
-                key = chunk_key(name, self._epoch.partition_power)
-                copies = (member.data(key) for member in self._members.values())
-                manifest = next((copy for copy in copies if copy is not None), b"")
+                manifest = (
+                    chunk_by_rows([one.data for one in self._members.values()], name, self._epoch) or b""
+                )
                 for inner in split_names(names_in_manifest(kind, manifest)):
                     self._chunk(inner)
 
     def _chunk(self, name: bytes) -> None:
-        """Record the owners that lack a chunk. Does nothing for a chunk that was checked before."""
+        """Record the members that lack their part of a chunk. Does nothing for a chunk that was checked before."""
         if name in self._seen:
             return
         self._seen.add(name)
-        key = chunk_key(name, self._epoch.partition_power)
-        owners = self._epoch.table.owners(partition_of(name, self._epoch.partition_power))
-        lengths = {
-            owner: self._members[owner].chunk(key, self._deep) if owner in self._members else None
-            for owner in owners
+        partition, seats = partition_of(name, self._epoch.partition_power), self._epoch.seats
+        # Copies first: the coder deletes them only when the fragments are complete.
+        forms = [self._lengths((owner, name) for owner in self._epoch.table.owners(partition))]
+        if seats is not None:
+            holders = enumerate(seats.holders(partition))
+            forms.append(
+                self._lengths((one or "", fragment_name(seats.code.k, at, name)) for at, one in holders)
+            )
+        lengths = max(forms, key=lambda form: (all(form.values()), sum(map(bool, form.values()))))
+        size = max(length or 0 for length in lengths.values())
+        self._found.lacking |= {place: size for place, length in lengths.items() if length is None}
+
+    def _lengths(self, places: Iterable[tuple[str, bytes]]) -> dict[Lacking, int | None]:
+        """For each (member, name of a chunk or fragment): its length there, or None."""
+        keys = [(member, chunk_key(name, self._epoch.partition_power)) for member, name in places]
+        return {
+            (member, key): self._members[member].chunk(key, self._deep) if member in self._members else None
+            for member, key in keys
         }
-        size = max((length for length in lengths.values() if length is not None), default=0)
-        for owner, length in lengths.items():
-            if length is None:
-                self._found.lacking[owner, key] = size

@@ -14,8 +14,9 @@ from typing import Generic, NamedTuple, Self, TypeVar
 
 from peer.base.system import is_dir
 from peer.errors import AtollError, Corrupt, NotFound
+from peer.recovery.decoding import fragment_names, restored
 from peer.replication import meta
-from peer.replication.chunks.rows import decode_chunk_row
+from peer.replication.chunks.rows import chunk_key, decode_chunk_row, tables_of
 from peer.replication.value import Accepted, decode_row, payload_of
 from peer.storage.datadir import DataDir
 from peer.storage.offline import OfflineRows, OfflineSegments
@@ -85,17 +86,33 @@ class Disk:
             yield from self.rows.scan("rows", start, end)
 
     def chunk(self, key: bytes) -> bytes | None:
-        """The verified bytes of the chunk with this row key; None if its row or its bytes are missing or damaged."""
+        """The verified bytes of the chunk or fragment with this row key; None if its row or its bytes are missing or
+        damaged."""
         return None if self.rows is None else read_chunk(self.rows, self.segments, key)
 
 
 def read_chunk(rows: OfflineRows, segments: OfflineSegments, key: bytes) -> bytes | None:
-    """The verified bytes of the chunk with this row key; None if its row or its bytes are missing or damaged."""
-    row = rows.get("chunks", key)
+    """As `Disk.chunk`."""
+    row = rows.get(tables_of(key[2:]).chunks, key)
     if row is not None:
         with suppress(AtollError, ValueError):
             return segments.read(decode_chunk_row(key, row)[1], key[2:])
     return None
+
+
+def chunk_by_rows(
+    readers: Sequence[Callable[[bytes], bytes | None]], name: bytes, epoch: Epoch
+) -> bytes | None:
+    """The verified bytes of a chunk, from a copy or from fragments. `readers` has for each disk what `Disk.chunk` is."""
+
+    def found(names: Iterable[bytes]) -> Iterator[bytes]:
+        keys = (chunk_key(one, epoch.partition_power) for one in names)
+        return (data for key in keys for read in readers if (data := read(key)) is not None)
+
+    copy = next(found([name]), None)
+    if copy is not None:
+        return copy
+    return restored(name, found(fragment_names(name, epoch.code.k if epoch.code else 0)))
 
 
 class Register(NamedTuple, Generic[D]):
@@ -143,7 +160,7 @@ class Copies(Generic[D]):
 
 
 class ChunkIndex:
-    """An index of all chunks on all disks, found by the headers of their records. It finds chunks that have no row. It
+    """An index of all chunks and fragments on all disks, found by their records. It finds those that have no row. It
     is built when it is first used, which reads all segments."""
 
     def __init__(self, disks: Sequence[Disk]) -> None:
@@ -159,16 +176,19 @@ class ChunkIndex:
         self._folder.cleanup()
 
     def chunk(self, name: bytes) -> bytes | None:
-        """The verified bytes of a chunk, from any disk; None if no disk holds it intact. The first call reads all
-        segments, to build the index."""
+        """The verified bytes of a chunk, from a copy or from fragments; None if the disks hold too little of it. The
+        first call reads all segments, to build the index."""
+        copy = next(self._payloads([name]), None)
+        return restored(name, self._payloads(fragment_names(name))) if copy is None else copy
+
+    def _payloads(self, names: Iterable[bytes]) -> Iterator[bytes]:
         if self._found is None:
             self._found = self._scan()
-        places = self._found.execute("select disk, extent from found where name = ?", (name,)).fetchall()
-        for disk, extent in places:
-            with suppress(AtollError):
-                data: bytes = self._disks[disk].segments.read(Extent.decode(extent), name)
-                return data
-        return None
+        for name in names:
+            places = self._found.execute("select disk, extent from found where name = ?", (name,)).fetchall()
+            for disk, extent in places:
+                with suppress(AtollError):
+                    yield self._disks[disk].segments.read(Extent.decode(extent), name)
 
     def _scan(self) -> sqlite3.Connection:
         """Build the index, in a temporary database on disk: there may be many millions of chunks."""

@@ -28,8 +28,7 @@ from peer.objects.keyrows import (
 )
 from peer.objects.layout import runs_of
 from peer.objects.masters import Masters, MissingMaster, masters_in, sealed_by
-from peer.recovery.disks import ChunkIndex, Copies, Disk
-from peer.replication.chunks.rows import chunk_key
+from peer.recovery.disks import ChunkIndex, Copies, Disk, chunk_by_rows
 from peer.replication.keys import OBJECT, PREFIX_BYTES, SYSTEM
 from peer.replication.value import Accepted, decode_side
 
@@ -72,8 +71,9 @@ class Export:
                 )
             if len({epoch.cluster_id for epoch in epochs}) > 1:
                 raise Corrupt("these directories belong to different clusters")
-            self._power, self._chunk_bytes = epochs[0].partition_power, epochs[0].chunk_bytes
-            self.peers = len(max(epochs, key=lambda epoch: (epoch.generation, epoch.number)).members)
+            self._epoch = max(epochs, key=lambda epoch: epoch.order)
+            self._power, self._chunk_bytes = self._epoch.partition_power, self._epoch.chunk_bytes
+            self.peers = len(self._epoch.members)
             """How many peers the cluster has, by the newest ring on these disks."""
             self._copies = Copies(
                 {disk: disk.scan for disk in self.disks}, lambda disk, error: disk.problem(f"{disk.path}: {error}")
@@ -174,16 +174,14 @@ class Export:
         raise Corrupt("its bytes are on none of these disks")
 
     def _chunk(self, name: bytes) -> bytes:
-        """The verified bytes of a chunk, found by its row or, failing that, by its record's header in a segment. The
-        first search by header reads all segments. Raises Corrupt if no disk holds the chunk intact."""
-        key = chunk_key(name, self._power)
-        for disk in self.disks:
-            data = disk.chunk(key)
-            if data is not None:
-                return data
-        data = self._index.chunk(name)
+        """The verified bytes of a chunk, found by rows or, failing that, by the records in the segments. The first
+        search of records reads all segments. Raises Corrupt if the disks hold too little of the chunk."""
+        data = chunk_by_rows([disk.chunk for disk in self.disks], name, self._epoch)
         if data is None:
-            raise Corrupt(f"chunk {name.hex()} is on none of these disks")
+            data = self._index.chunk(name)
+        if data is None:
+            nor = ", nor are enough of its fragments" if self._epoch.code else ""
+            raise Corrupt(f"chunk {name.hex()} is on none of these disks{nor}")
         return data
 
 

@@ -39,6 +39,8 @@ class Override:
     """Partitions that lost a majority of their owners. Acknowledged writes may be lost, or older values come back."""
     gone: int
     """Partitions that lost all their owners. Their data is lost, unless `recover export` can read a lost peer's disk."""
+    undecodable: int = 0
+    """Partitions with fewer than k surviving holders. Their coded chunks are lost, as above."""
 
 
 def plan(disk: Path, lost: Sequence[str]) -> Override:
@@ -86,7 +88,13 @@ def plan(disk: Path, lost: Sequence[str]) -> Override:
         replicas=replicas, previous=None, previous_members=(), seats=epoch.seats and reseated(epoch.seats, members, {}),
         unsettled=epoch.has_fragments,
     )  # fmt: skip
-    return Override(epoch, new, gone, 1 << epoch.partition_power, in_doubt, without_owner)
+    undecodable = _undecodable(epoch, {member.id for member in members})
+    return Override(epoch, new, gone, 1 << epoch.partition_power, in_doubt, without_owner, undecodable)
+
+
+def _undecodable(epoch: Epoch, survivors: set[str]) -> int:
+    seats = epoch.seats
+    return 0 if seats is None else sum(len(survivors.intersection(row)) < seats.code.k for row in seats.rows)
 
 
 def _losses(epoch: Epoch, survivors: set[str]) -> tuple[int, int]:

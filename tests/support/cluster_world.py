@@ -172,6 +172,25 @@ class ClusterWorld:
         """Wait until every peer sees all others alive."""
         self._wait_until(self._all_know_all, READY_S, "every peer sees every other alive")
 
+    def set_code(self, code: str, peer: int = 0) -> None:
+        """Set the erasure code as soon as the ring takes a change, and wait until all running peers have that epoch."""
+
+        def taken() -> bool:
+            answer = self.call(
+                "POST", "/v1/cluster/ring/code", json.dumps({"code": code}).encode(), peer=peer
+            )
+            assert answer.status < 300 or answer.code == "ChangeUnderWay", answer
+            return answer.status < 300
+
+        def known() -> bool:
+            running = filter(self.running, range(self.layout.peers))
+            return (
+                len({self.json_of("/v1/cluster/ring", peer=one)["epoch"]["number"] for one in running}) == 1
+            )
+
+        self._wait_until(taken, READY_S, f"the code is {code}", peer)
+        self._wait_until(known, READY_S, "all peers have one epoch", peer)
+
     def kill(self, index: int) -> None:
         """Send SIGKILL, and wait until the process has ended."""
         process = self._processes.pop(index)

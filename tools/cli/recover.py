@@ -216,4 +216,10 @@ def _show(override: Override, done: bool) -> None:
         ("in doubt", f"{override.in_doubt} of {override.total} {doubt}"),
         ("gone", f"{override.gone} of {override.total} have lost all owners: everything in them is gone"),
     ]
+    if old.code is not None:
+        record["undecodable"] = override.undecodable
+        short = (
+            f"keep fewer than {old.code.k} of their {old.code.width} fragments: coded data in them is gone"
+        )
+        lines.append(("undecodable", f"{override.undecodable} of {override.total} {short}"))
     emit_one(record, f"{new.generation}.{new.number}", lines)

@@ -26,7 +26,8 @@ from peer.recovery.export import Export
 from peer.recovery.override import Override, plan, write_ring
 from peer.replication import meta
 from peer.replication.keys import OBJECT, partition_in
-from ring.changes import drained, joint_of
+from ring.changes import drained, joint_of, with_code
+from ring.code import CODES_LEVEL, Code
 from ring.epoch import Epoch
 from ring.placement import place
 from tests.support.cli_runner import Atoll
@@ -283,6 +284,17 @@ def test_a_plan_does_not_count_a_member_being_replaced_as_a_survivor(
     override = planned(tmp_path, joint, *lost)
     assert (override.in_doubt, override.gone) == (override.total, 0)
     assert override.new.members == (member(1), member(4))
+
+
+def test_a_plan_counts_the_partitions_that_keep_too_few_fragments(tmp_path: Path) -> None:
+    ring = with_code(
+        replace(ring_of(*map(member, range(1, 6))), format_level=CODES_LEVEL, chunk_bytes=1 << 22), Code(2, 1)
+    )
+    override = planned(tmp_path, ring, "p4", "p5")
+    assert ring.seats and override.new.seats
+    both = sum({member(4).id, member(5).id} <= set(row) for row in ring.seats.rows)
+    assert 0 < override.undecodable == both < override.total
+    assert override.new.seats.member_ids == tuple(member(n).id for n in (1, 2, 3))
 
 
 @pytest.mark.parametrize("leave", [False, True])
