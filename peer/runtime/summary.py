@@ -40,6 +40,7 @@ class Summary(NamedTuple):
     sums: Any
     purge: Any
     upkeep: Any
+    misplaced: Any
 
 
 def write(parts: Assembly, database: Path) -> None:
@@ -60,7 +61,7 @@ def write(parts: Assembly, database: Path) -> None:
                 parts.files.summary(), healing.chunk_dataset.digests.summary(mine),
                 healing.fragment_dataset.digests.summary(seated), healing.garbage.summary(),
                 replica.register_dataset.digests.summary(mine), None if sums is None else sums.summary(),
-                healing.purge.summary(), parts.upkeep.summary(),
+                healing.purge.summary(), parts.upkeep.summary(), healing.coder.misplaced.summary(),
             )  # fmt: skip
             body = bytes(msgpack.packb([_stamp(database, parts.rows.sequence), summary]))
             write_file(database.with_name(FILE), _crc(body) + body)
@@ -89,6 +90,7 @@ def resume(parts: Assembly, summary: Summary, *, chunks: bool) -> None:
         sums.resume(summary.sums)
     parts.healing.purge.resume(summary.purge)
     parts.upkeep.resume(summary.upkeep)
+    parts.healing.coder.misplaced.resume(summary.misplaced)
     if chunks:
         parts.healing.chunk_dataset.digests.resume(summary.references)
         parts.healing.fragment_dataset.digests.resume(summary.fragments)

@@ -152,6 +152,9 @@ class ChunkStore:
         """`name_of(buffer, length, done)` computes the name of a payload without blocking the loop."""
         self.on_reference: Callable[[bytes], None] = lambda key: None
         """Called with the key of each new reference row (chunk key + attempt), once it is durable."""
+        self.on_touch: Callable[[bytes, bool], None] = lambda key, gained: None
+        """Called with a chunk's key after a commit that wrote or dropped references to it. `gained`: the reference is
+        new."""
         self.on_change: Callable[[bytes], None] = lambda key: None
         """Called with a chunk's key when the chunk is stored again or quarantined, or when references to it are
         deleted and `before_drop` is not called. `lost` and `found_again` do not call it."""
@@ -419,6 +422,8 @@ class ChunkStore:
                     self._referring.discard(key)
                     if error is None:
                         self.on_reference(key)
+                if error is None:
+                    self.on_touch(chunk, new)
             done(error)
 
         rows: list[Write] = [(self.tables.refs, key, encode_reference(key, backs[key])) for key in references]
@@ -647,6 +652,8 @@ class ChunkStore:
                 for key in there:
                     comes_again = key[: self.name_end] in self._pending
                     (self._changer(key) if comes_again else dropped[key])()
+                for chunk in dict.fromkeys(key[: self.name_end] for key in there):
+                    self.on_touch(chunk, False)
             for resume in [resume for key in there for resume in self._dropping.pop(key, ())]:
                 resume()
             done(error)

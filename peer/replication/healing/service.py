@@ -14,6 +14,7 @@ from peer.replication.garbage.purge import AGE_S, Purge
 from peer.replication.healing.adoption import Adoption
 from peer.replication.healing.antientropy import AntiEntropy
 from peer.replication.healing.chunksync import ChunkDataset
+from peer.replication.healing.coder.worker import Coder
 from peer.replication.healing.departure import Departure, Removed
 from peer.replication.healing.eviction import Eviction
 from peer.replication.healing.fragmentsync import FragmentDataset, fellow_holders
@@ -97,6 +98,9 @@ class Healing:
             every_s=options.scrub_every_s, bytes_per_s=options.scrub_bytes_per_s, fragments=self.fragment_dataset,
         )  # fmt: skip
 
+        self.coder = Coder(replica, chunks, rows, self.garbage.check_reference, unsafe)
+        self.chunk_dataset.coded = self.coder.settled
+
         self.transition = Transition(replica, rows, self.to_fetch, unsafe, self._holding)
         self.recovery = Recovery(replica)
         self.eviction = Eviction(replica, seen, options.evict_after_s)
@@ -139,8 +143,10 @@ class Healing:
         """Start all workers besides the transition and the adoption."""
         for worker in (
             self.recovery, self.handoff, self.anti_entropy, self.garbage, self.purge, self.scrub, self.eviction,
+            self.coder,
         ):  # fmt: skip
             self.workers.add(worker)
+        self.coder.misplaced.follow()
 
     # --- what happened
 
@@ -153,6 +159,7 @@ class Healing:
         for worker in (self.recovery, self.transition, self.anti_entropy):
             worker.wake()
         self.handoff.ring_changed()
+        self.coder.ring_changed()
         self.departure.ring_changed(epoch)
 
     def heard(self, member: str, state: str, boot: int) -> None:
@@ -239,7 +246,7 @@ class Healing:
     def info(self) -> HealingReport:
         """What the cluster's view shows of this peer's workers and data."""
         digests, dropped_at_s = self._replica.register_dataset.digests, self._chunks.hints.dropped_at_s
-        return {
+        report: HealingReport = {
             "behind": self.behind or not self._storage.counted() or self.fragment_dataset.restoring > 0,
             "recovering": self._replica.recovering,
             "merging": self.transition.queue(),
@@ -255,3 +262,6 @@ class Healing:
             "outlook": self.eviction.outlook(),
             "workers": [status.to_map() for status in self.workers.statuses()],
         }
+        if coding := self.coder.report():
+            report["coding"] = coding
+        return report

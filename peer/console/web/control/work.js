@@ -18,6 +18,11 @@ export const WORK = {
     says: "After a peer was added, drained or removed.",
     what: "partition",
   },
+  coder: {
+    title: "Coding data",
+    says: "Turns copies into fragments, and moves or recodes fragments after a change of the ring or the code.",
+    what: "chunk",
+  },
   scrub: { title: "Checking disks", says: "Reads all stored data, and replaces what is damaged.", what: "chunk" },
   eviction: {
     title: "Removing peers that stay away",

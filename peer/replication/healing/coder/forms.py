@@ -1,0 +1,131 @@
+"""Where misplaced bytes belong: as fragments on the holders while there is a code, else as copies on the owners.
+
+Either way a partition has a row of **places**, each a member or vacant, and a chunk has its form when all places have
+their bytes.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Sequence
+
+from peer.base.buffers import Lease
+from peer.base.erasure import fragment_bytes
+from peer.errors import Refused
+from peer.replication.chunks.coordinator import Chunks
+from peer.replication.chunks.put import CALL_S
+from peer.replication.chunks.shared import error_of
+from peer.replication.fragments.coordinator import Failures
+from peer.replication.fragments.refer import Confirmed, Reference
+from peer.replication.garbage.orphans import live_sets
+from peer.replication.messages import ADD_REFS
+from peer.replication.replica import Replica
+from ring.hashing import partition_of
+
+MESSAGES_AT_ONCE = 256
+
+
+class Form(ABC):
+    """The form that the epoch asks for which is in force when this is made."""
+
+    k = 1
+
+    def __init__(self, replica: Replica, chunks: Chunks) -> None:
+        self.epoch, self.tag = replica.epoch, replica.tag
+        self._replica = replica
+        self._fragments = chunks.fragments
+
+    @abstractmethod
+    def places(self, partition: int) -> Sequence[str | None]: ...
+
+    def absent(self, partition: int) -> list[str | None]:
+        """The places that cannot confirm anything now."""
+        return [one for one in self.places(partition) if one is None or not self._may_confirm(one)]
+
+    def _may_confirm(self, member: str) -> bool:
+        return self._replica.may_be_alive(member)
+
+    def bytes_each(self, length: int) -> int:
+        return length
+
+    @abstractmethod
+    async def confirm(self, references: Sequence[Reference]) -> Confirmed:
+        """Have the places that hold their bytes add these references. The indexes are those of `places`."""
+
+    @abstractmethod
+    async def send(
+        self, lease: Lease, reference: Reference, indexes: Collection[int], by_coder: bool, failures: Failures
+    ) -> set[int]:
+        """Store the chunk in these places, and return those that have it now."""
+
+
+class AsFragments(Form):
+    def __init__(self, replica: Replica, chunks: Chunks) -> None:
+        super().__init__(replica, chunks)
+        assert self.epoch.seats is not None
+        self._seats, self.k = self.epoch.seats, self.epoch.seats.code.k
+        self._staying = {member.id for member in self.epoch.members}
+
+    def places(self, partition: int) -> Sequence[str | None]:
+        return self._seats.holders(partition)
+
+    def _may_confirm(self, member: str) -> bool:
+        return member in self._staying and super()._may_confirm(member)
+
+    def bytes_each(self, length: int) -> int:
+        return fragment_bytes(length, self.k)
+
+    async def confirm(self, references: Sequence[Reference]) -> Confirmed:
+        return await self._fragments.confirm(references)
+
+    async def send(
+        self, lease: Lease, reference: Reference, indexes: Collection[int], by_coder: bool, failures: Failures
+    ) -> set[int]:
+        return await self._fragments.spread(lease, *reference, indexes, by_coder=by_coder, failures=failures)
+
+
+class AsCopies(Form):
+    def places(self, partition: int) -> Sequence[str]:
+        """In a joint epoch the old owners, too: an abort would remove the new ones."""
+        sets = live_sets(self.epoch, partition.to_bytes(2, "big"))
+        return list(dict.fromkeys(owner for owners in sets for owner in owners))
+
+    def _places_of(self, name: bytes) -> Sequence[str]:
+        return self.places(partition_of(name, self.epoch.partition_power))
+
+    async def confirm(self, references: Sequence[Reference]) -> Confirmed:
+        replica, said = self._replica, Confirmed.nothing(self.tag, len(references))
+        wanted: dict[tuple[str, bytes, bytes], list[tuple[int, int]]] = {}  # ADD_REFS has one attempt
+        for at, (name, attempt, back) in enumerate(references):
+            for index, owner in enumerate(self._places_of(name)):
+                if replica.may_be_alive(owner):
+                    wanted.setdefault((owner, attempt, back), []).append((at, index))
+        left = list(wanted.items())
+        while left:
+            calls = []
+            for (owner, attempt, back), asked in left[:MESSAGES_AT_ONCE]:
+                calls.append((owner, asked, replica.env.future()))
+                message = (ADD_REFS, self.tag, [references[at][0] for at, _ in asked], attempt, back)
+                replica.send(owner, message, CALL_S, calls[-1][2].set_result)
+            for owner, asked, call in calls:
+                reply = await call
+                error = error_of(reply)
+                if error is not None or len(reply[1]) != len(asked):
+                    said.failures[owner] = error or Refused("its answer is malformed")
+                    continue
+                for (at, index), here in zip(asked, reply[1], strict=True):
+                    (said.indexes if here else said.lacking)[at].add(index)
+            left = [one for one in left[MESSAGES_AT_ONCE:] if one[0][0] not in said.failures]
+        return said
+
+    async def send(
+        self, lease: Lease, reference: Reference, indexes: Collection[int], by_coder: bool, failures: Failures
+    ) -> set[int]:
+        places = self._places_of(reference[0])
+        members = [places[index] for index in sorted(indexes)]
+        took = await self._fragments.copy_to(lease, *reference, members, by_coder=by_coder, failures=failures)
+        return {index for index in indexes if places[index] in took}
+
+
+def form_of(replica: Replica, chunks: Chunks) -> Form:
+    return (AsCopies if replica.epoch.seats is None else AsFragments)(replica, chunks)

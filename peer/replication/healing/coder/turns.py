@@ -1,0 +1,192 @@
+"""Which run of misplaced rows the coder takes next. Nothing here is needed for safety.
+
+Several peers could code a chunk, so each has a rank for its run, and takes runs of a lower rank first. The first begins at
+once; the others are usually told that it is done (CODED) before their patience ends.
+
+Runs take turns, a few chunks each. A disk gains fragments in all its partitions, but frees copies only in those that it
+owns: coding whole partitions in a row would need room for a partition on every disk.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from dataclasses import dataclass
+
+from peer.errors import AtollError, Full
+from peer.replication.chunks.rows import chunk_partition
+from peer.replication.healing.coder.forms import Form
+from peer.replication.healing.coder.misplaced import Misplaced, is_copies
+from peer.replication.replica import Replica
+
+BEGIN_S = 1.0
+"""The put that left a copy may still be running."""
+PATIENCE_S = 10.0
+LAST_RANK = 3
+AGAIN_S, AGAIN_MOST_S, AGAIN_GROWS = 2.0, 3600.0, 1.5
+"""The pause of a run in which something is left."""
+REFUSED_S, REFUSED_MOST_S = 1.0, 60.0
+"""The pause before a member that refused bytes is tried again. It doubles."""
+
+Taker = tuple[str, bool]
+"""A member, and whether it owns the partition. A nearly full disk may take only what frees its copies."""
+
+
+@dataclass(slots=True)
+class Turn:
+    """The coder's state in one run."""
+
+    run: bytes
+    rank: int = 0
+    due_s: float = math.inf
+    cursor: bytes = b""
+    pause_s: float = 0.0
+    """The last pause; 0 if anything was cleared since."""
+    why: str = ""
+    """What is wrong, for operators."""
+    waits_for: Taker | None = None
+
+
+@dataclass(slots=True)
+class _Refusal:
+    why: str
+    pause_s: float
+    until_s: float
+
+
+class Turns:
+    """The order of the listed runs, and the members that take no bytes now."""
+
+    def __init__(self, replica: Replica, misplaced: Misplaced, careless: bool) -> None:
+        """`careless`: do not wait for absent places, for a simulation."""
+        self._replica = replica
+        self._env = replica.env
+        self._misplaced = misplaced
+        self._careless = careless
+        self._all: dict[bytes, Turn] = {}
+        self._round: deque[Turn] = deque()
+        self._refusals: dict[Taker, _Refusal] = {}
+        self._situation: tuple[int, list[str]] | None = None
+        self.why = ""
+        """Why some run cannot be finished; "" if that only takes time."""
+
+    def follow(self, form: Form) -> None:
+        """End all pauses if the epoch or the living members have changed. Begin a round if the last is over."""
+        replica = self._replica
+        situation = form.tag, [one.id for one in form.epoch.everybody if replica.may_be_alive(one.id)]
+        if situation != self._situation:
+            self._situation = situation
+            self._refusals.clear()
+            self._round.clear()
+            for turn in self._all.values():
+                self._plan(turn, form)
+        if not self._round:
+            self._begin_round(form)
+
+    def try_again(self) -> None:
+        self._situation = None
+
+    def of(self, run: bytes) -> Turn:
+        return self._all.get(run) or Turn(run)
+
+    def next(self) -> Turn | None:
+        while self._round:
+            if (turn := self._round.popleft()).run in self._misplaced.runs:
+                return turn
+        return None
+
+    def due_s(self) -> float:
+        times = [turn.due_s for turn in self._all.values()]
+        times += [one.until_s for one in self._refusals.values() if one.until_s > self._env.now()]
+        return min(times, default=math.inf)
+
+    def _begin_round(self, form: Form) -> None:
+        now, known = self._env.now(), self._all
+        self._all = {run: known.get(run) or self._plan(Turn(run), form) for run in self._misplaced.runs}
+        if not self._all:
+            self._refusals.clear()
+        trials = {taker for taker, refusal in self._refusals.items() if refusal.until_s <= now}
+        for turn in self._all.values():
+            if turn.waits_for is not None and (
+                turn.waits_for in trials or turn.waits_for not in self._refusals
+            ):
+                trials.discard(turn.waits_for)  # one run is enough to try the member
+                turn.due_s, turn.waits_for = now, None
+        due = [turn for turn in self._all.values() if turn.due_s <= now]
+        rank = min((turn.rank for turn in due), default=0)
+        self._round += sorted(
+            (turn for turn in due if turn.rank == rank), key=lambda _: self._env.rng.random()
+        )
+        self.why = next((turn.why for turn in self._all.values() if turn.why), "")
+
+    def _plan(self, turn: Turn, form: Form) -> Turn:
+        """Copies are safe while a place is absent, and are not even read. Fragments may need rescue."""
+        absent = form.absent(chunk_partition(turn.run))
+        turn.rank, turn.pause_s, turn.waits_for = self._rank(turn.run, form), 0.0, None
+        turn.why = self.absence(absent[0]) if absent else ""
+        if absent and is_copies(turn.run) and not self._careless:
+            turn.due_s = math.inf
+        else:
+            turn.due_s = min(turn.due_s, self._env.now() + BEGIN_S + turn.rank * PATIENCE_S)
+        return turn
+
+    def _rank(self, run: bytes, form: Form) -> int:
+        partition, me = chunk_partition(run), self._replica.me
+        if is_copies(run):
+            owners = list(filter(self._replica.may_be_alive, form.epoch.table.owners(partition)))
+            rank = (owners.index(me) - partition) % len(owners) if me in owners else LAST_RANK
+        elif run[2] == form.k:
+            rank = 0  # only this peer has this fragment
+        else:
+            rank = (run[3] - partition) % run[2] if run[3] < run[2] else LAST_RANK
+        return min(rank, LAST_RANK)
+
+    def pause(self, turn: Turn) -> None:
+        """Let a run wait, each time longer. The wait for a member that refuses ends when it takes bytes again."""
+        least_s = AGAIN_S if turn.waits_for is None else 10 * REFUSED_MOST_S
+        turn.pause_s = min(AGAIN_MOST_S, max(least_s, turn.pause_s * AGAIN_GROWS))
+        turn.due_s = self._env.now() + turn.pause_s
+
+    # --- members that refuse bytes
+
+    def is_doubtful(self, taker: Taker) -> bool:
+        return taker in self._refusals
+
+    def refuses(self, taker: Taker) -> str:
+        """Why this member is sent nothing now; "" if it may be tried."""
+        refusal = self._refusals.get(taker)
+        return refusal.why if refusal is not None and self._env.now() < refusal.until_s else ""
+
+    def refused(self, taker: Taker, error: AtollError) -> str:
+        """Leave the member alone for a while, and return why."""
+        if not self.refuses(taker):
+            last = self._refusals.get(taker)
+            pause_s = REFUSED_S if last is None else min(REFUSED_MOST_S, 2 * last.pause_s)
+            self._refusals[taker] = _Refusal(
+                self.failure(taker[0], error), pause_s, self._env.now() + pause_s
+            )
+        return self._refusals[taker].why
+
+    def took(self, taker: Taker) -> None:
+        self._refusals.pop(taker, None)
+
+    # --- words
+
+    def failure(self, member: str, error: AtollError) -> str:
+        if isinstance(error, Full):
+            return (
+                f"waits for room on {self._name(member)}, whose disk is full; free space there, or add a disk"
+            )
+        return f"waits for {self._name(member)}: {error}"
+
+    def absence(self, place: str | None) -> str:
+        if place is None:
+            return "waits for a holder, as the code is wider than the cluster; add a disk, or set a narrower code"
+        if self._replica.may_be_alive(place):
+            return ""  # a change of the ring removes it
+        return f"waits for {self._name(place)}, which is down; start it, or remove it from the ring"
+
+    def _name(self, member: str) -> str:
+        return next(
+            (one.name for one in self._replica.epoch.everybody if one.id == member and one.name), member
+        )
