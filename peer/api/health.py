@@ -32,7 +32,8 @@ class Ready(Struct):
 class Majority(Struct):
     verdict: Literal["healthy", "degraded", "unavailable"]
     safe: bool | UnsetType = UNSET
-    """With maintenance: whether taking that peer or machine down leaves every partition a majority."""
+    """With maintenance: whether taking that peer or machine down leaves every partition a majority, and is
+    known to leave every chunk k fragments."""
 
 
 class NotSafe(Struct):
@@ -43,8 +44,16 @@ class NotSafe(Struct):
 _READY: Final = [Answer(200, "It is."), Answer(503, "Not now; the reasons say why.")]
 _MAJORITY: Final = [
     Answer(200, "It has, as far as this peer sees.", media={JSON: Majority}),
-    Answer(412, "Taking that peer down would cost some partition its majority.", media={JSON: NotSafe}),
-    Answer(503, "Some partition has lost its majority.", media={JSON: Majority}),
+    Answer(
+        412,
+        "Taking that peer down would cost some partition its majority, or k holders.",
+        media={JSON: NotSafe},
+    ),
+    Answer(
+        503,
+        "Some partition has lost its majority, or has fewer than k living holders.",
+        media={JSON: Majority},
+    ),
 ]
 _PEM: Final = [Answer(200, "It, as PEM.", media={"application/x-pem-file": str})]
 _TEXTS: Final = {"text/plain": str, "application/openmetrics-text": str}
@@ -84,7 +93,7 @@ async def cluster_health(
         str | None, about("A peer's id or name, a machine's name, or self: may it be taken down now?")
     ] = None,
 ) -> Reply[Majority | NotSafe]:
-    """Whether every partition has a majority of its owners."""
+    """Whether every partition has a majority of its owners, and with a code k living holders."""
     await call.context.cluster.refresh()
     verdict = call.context.cluster.verdict()["verdict"]
     if maintenance is not None:

@@ -56,6 +56,11 @@ def load() -> str:
     return (_loaded or _load())[0]
 
 
+def loaded() -> str:
+    """The name of what computes fragments; "" while nothing has been loaded."""
+    return _loaded[0] if _loaded else ""
+
+
 def _load() -> tuple[str, Multiply]:
     global _loaded
     with _loading:

@@ -10,6 +10,7 @@ from typing import Final
 
 REMEDIES: Final[Mapping[str, str]] = {
     "no_quorum": "Start the peers that are down. They find each other, even at new addresses.",
+    "fragments_unreadable": "Start the peers that are down. Do not remove them: their fragments are needed.",
     "requests_failing": "Read the log of {peers}, then restart it. If requests fail again, go back a version.",
     "disk_not_mounted": "Mount the disk. `atoll serve` notices it by itself.",
     "disk_waiting": "See the log of `atoll serve` for the command that takes the disk into use.",
@@ -22,6 +23,7 @@ REMEDIES: Final[Mapping[str, str]] = {
     "encryption_key": "Start {peers} with the --encryption-key-file of the others.",
     "old_version": "Start {peers} with the version of the others.",
     "too_few_peers": "Add a disk or a machine to `atoll serve`, or a peer with `atoll peer --join`.",
+    "seats_vacant": "Add a disk or a machine, or choose a code that fits: `atoll ring set-code auto`.",
     "software_failing": "Restart {peers}. If it fails again, go back a version and report the traceback in its log.",
     "silent": "If this lasts, check the process, disk and network of {peers}.",
     "tls_certificate": "Renew the certificate of {peers}, or correct its files.",
@@ -29,6 +31,7 @@ REMEDIES: Final[Mapping[str, str]] = {
     "clock_skew": "Synchronise the clock of {peers} by NTP.",
     "disk_slow": "Check the disk of {peers}, and what else uses it.",
     "loop_blocked": "Check whether the machine of {peers} is overloaded, suspended or out of memory.",
+    "codec_slow": "Install the package pyeclib or the system's ISA-L for {peers}, and restart. The log has the cause.",
     "database_damaged": "Wait: {peers} rejoins by itself. If this happens again, replace the disk.",
     "not_ready": "Wait, or ask another peer with --endpoint.",
     "copies_waiting": "Add a disk. Or free space, then raise the copies with `atoll ring set-replicas`.",

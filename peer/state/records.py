@@ -301,8 +301,10 @@ class Coding(TypedDict):
     """About so much data is still copies, and will be coded."""
     moving_bytes: Count
     """About so much lies in fragments of another seat or code."""
+    done: bool
+    """Whether all data is known to have the form that the ring asks for."""
     part: Part | None
-    """How much of the stored bytes has the form that the ring asks for; null if all have."""
+    """How much of the data has that form; null if none is known to lack it."""
     left_s: Amount | None
     """About how long the rest takes; null if nobody can tell."""
     message: str
@@ -451,6 +453,8 @@ class EpochEvent(Epoch):
 
 class PastEpoch(EpochEvent):
     replicas: Count
+    code: NotRequired[str]
+    """Absent if it has none."""
 
 
 class Epochs(TypedDict):
@@ -578,6 +582,8 @@ class Lookup(TypedDict):
     """The placement key, in hex."""
     owners: list[Owner]
     """While the ring is being changed, the new ones."""
+    coded: NotRequired[bool]
+    """True if chunks may be stored as fragments; otherwise absent."""
     object: NotRequired[ObjectChunks | None]
     """With `chunks` and a key: the object; null if there is none."""
 

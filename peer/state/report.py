@@ -146,5 +146,7 @@ class Report(TypedDict, total=False):
     used_bytes: int
     full: str
     """What its full disk refuses."""
+    codec: str
+    """What computes its fragments; "" until it has needed one."""
     disks: list[DiskReport]
     """All disks of its machine; none unless it runs under `atoll serve`."""

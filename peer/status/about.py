@@ -6,6 +6,7 @@ import os
 import time
 from typing import cast
 
+from peer.base import erasure
 from peer.base.failures import FAILURES
 from peer.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
@@ -51,6 +52,7 @@ def about(sources: Sources) -> Report:
         "failing": FAILURES.latest(),
         "used_bytes": files.get("live_bytes", 0),
         "full": full_disk(sources.files.full, rows.roomy),
+        "codec": erasure.loaded(),
         "disks": [cast(DiskReport, disk._asdict()) for disk in disks],
     }
 

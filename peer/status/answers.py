@@ -33,9 +33,10 @@ HANGS_FOR: Final = "has not answered for"
 PAUSED: Final = "Healing is paused: atoll repair resume"
 BY_ITSELF: Final = "It heals by itself."
 MOVING: Final = frozenset(
-    {"ring_changing", "chunks_moving", "catching_up", "changes_missed", "hints_dropped"}
+    {"ring_changing", "chunks_moving", "catching_up", "changes_missed", "hints_dropped", "fragments_moving"}
 )
 """Health codes of a cluster that is repairing or moving data by itself."""
+TOO_FEW: Final = frozenset({"too_few_peers", "seats_vacant"})
 OF_DISKS: Final = ("disk_failed", "disk_not_mounted", "disk_waiting")
 NO_WRITES: Final = frozenset({"full", "read-only"})
 """Gossip flags of peers that take no new data."""
@@ -45,7 +46,7 @@ def judged(facts: ClusterFacts, *, paused: bool = False) -> Cluster:
     """The overview with every judgement. Those that it has already are kept, so only an older peer's gaps are filled.
     `paused`: whether an operator has paused a worker."""
     warnings = facts.get("warnings", [])
-    if all(one["code"] != "no_failures_tolerated" for one in warnings):
+    if not _unknown(facts) and all(one["code"] != "no_failures_tolerated" for one in warnings):
         warnings = warnings + intolerant(facts["verdict"], facts.get("tolerates"))
     cluster: ClusterFacts = {
         **facts,
@@ -61,8 +62,12 @@ def judged(facts: ClusterFacts, *, paused: bool = False) -> Cluster:
 def answers_of(cluster: ClusterFacts) -> Summary:
     try:
         may_fail = _machine(cluster, cluster["machines"]) if "machines" in cluster else _another(cluster)
+        if _unknown(cluster) and not cluster["partitions"]["unavailable"] and not _warned(cluster):
+            may_fail = _answer(may_fail["question"], "Not known", _why_unknown(cluster), MIND)
         answers = [_work(cluster), _lost(cluster), may_fail, _whole(cluster)]
         (title, look), told = _title(cluster, answers[0]["look"]), _subtitle(cluster)
+        if "coding" in cluster and not cluster["partitions"]["unavailable"]:
+            told = f"{told} {cluster['coding']['message']}"
     except KeyError:  # a client was sent too little to answer the questions
         answers, title, look, told = [], "", MIND, ""
     found = _remedies(cluster)
@@ -86,8 +91,27 @@ def tolerance(failures: int | None) -> str:
     return f"tolerates {some} now"
 
 
+def _unknown(cluster: ClusterFacts) -> bool:
+    """Whether `tolerates` is 0 because it is not known where all fragments are."""
+    return "coding" in cluster and cluster["coding"].get("survives_disks") is None
+
+
+def _warned(cluster: ClusterFacts) -> bool:
+    """Whether it is known that no peer, or no machine, may fail."""
+    return any(one["code"] in ("no_failures_tolerated", "no_machine_may_fail") for one in cluster["warnings"])
+
+
+def _why_unknown(cluster: ClusterFacts) -> str:
+    moving = any(one["code"] == "fragments_moving" for one in cluster["reasons"])
+    return (
+        "until all fragments are in their places"
+        if moving
+        else "until the peers have compared their fragments"
+    )
+
+
 def _tolerance(cluster: ClusterFacts) -> str:
-    peers = cluster.get("tolerates")
+    peers = None if _unknown(cluster) and not _down(cluster) else cluster.get("tolerates")
     if "machines" not in cluster or not peers:
         return tolerance(peers)
     if machines := cluster["machines"].get("tolerates"):
@@ -242,8 +266,8 @@ def _title(cluster: ClusterFacts, work: Look) -> tuple[str, Look]:
     if _hanging(cluster):
         return "Working, with a disk that hangs", MIND
     if codes and codes <= MOVING:
-        return "Working, while copies are being made", MIND
-    if codes == {"too_few_peers"}:
+        return f"Working, while {_being_done(cluster)}", MIND
+    if codes and codes <= TOO_FEW:
         return "Working, with too few peers", MIND
     if cluster["verdict"] != "healthy":
         return "Working, but not everything is in order", MIND
@@ -255,6 +279,10 @@ def _title(cluster: ClusterFacts, work: Look) -> tuple[str, Look]:
     if "machines" in cluster and warned - {"copies_waiting"} == {"no_failures_tolerated"}:
         return f"Working, with {'one copy' if cluster['replicas'] == 1 else 'two copies'} of everything", MIND
     return ("Working, with a warning", MIND) if warned else ("All is well", FINE)
+
+
+def _being_done(cluster: ClusterFacts) -> str:
+    return "data is being moved or recoded" if "coding" in cluster else "copies are being made"
 
 
 def _subtitle(cluster: ClusterFacts) -> str:
@@ -272,7 +300,9 @@ def _subtitle(cluster: ClusterFacts) -> str:
         return f"{names(down)} {verb} {_down_word(cluster)}. Clients go on through {others}."
     if down and "machines" in cluster:
         verb = "is" if len(down) == 1 else "are"
-        return f"{names(down)} {verb} {_down_word(cluster)}, and too few copies are left to answer."
+        return (
+            f"{names(down)} {verb} {_down_word(cluster)}, and too few {_pieces(cluster)} are left to answer."
+        )
     if majority and (hanging := _hanging(cluster)):
         told = hanging[0]["message"]
     elif cluster["reasons"]:
@@ -288,6 +318,10 @@ def _subtitle(cluster: ClusterFacts) -> str:
     if not any(re.match(rf"{re.escape(name)}\b", told) for name in known):  # a name keeps its case
         told = f"{told[:1].upper()}{told[1:]}"
     return f"{told.rstrip('.')}."
+
+
+def _pieces(cluster: ClusterFacts) -> str:
+    return "copies or fragments" if "coding" in cluster else "copies"
 
 
 def _answer(question: str, answer: str, because: str, look: Look) -> Answer:
@@ -323,6 +357,12 @@ def _lost(cluster: ClusterFacts) -> Answer:
         return _answer(question, "Perhaps", "some data is on no peer that answers", ACT)
     if cluster["partitions"]["unavailable"]:
         return _answer(question, "Not known", "some data may be only on peers that do not answer", MIND)
+    if "coding" in cluster:
+        if _unknown(cluster) and _down(cluster):
+            return _answer(
+                question, "Not known", "some fragments may be only on peers that do not answer", MIND
+            )
+        return _answer(question, "No", "every object can be read from the peers that answer", FINE)
     if redundancy["lacking"]:
         objects = max(redundancy["objects"], redundancy["lacking"])
         return _answer(
@@ -381,7 +421,9 @@ def _machine(cluster: ClusterFacts, machines: Machines) -> Answer:
     if cluster["partitions"]["unavailable"]:
         return _answer(question, "No", "some data is out of reach already", ACT)
     if cluster["tolerates"] and all(node["whole"] for node in owners):
-        because = "there is only one machine" if len(owning) == 1 else "copies share a machine"
+        because = "there is only one machine" if len(owning) == 1 else f"{_pieces(cluster)} share a machine"
+        if len(owning) > 1 and "coding" in cluster and not cluster["redundancy"]["whole"]:
+            because = "fragments are missing"
         because += f"; only {may} may fail" if may else ""
         return _answer(question, "No" if stuck else "No, but a disk may", because, MIND)
     if min(cluster["replicas"], len(owners)) < 3:
@@ -402,7 +444,7 @@ def _whole(cluster: ClusterFacts) -> Answer:
         which = names(_places(cluster, [one["node"] for one in hanging]))
         return _answer(question, "Not yet", f"when the disk of {which} answers again", MIND)
     if redundancy["left_s"] is not None:
-        return _answer(question, f"In {_span(redundancy['left_s'])}", "copies are being made", MIND)
+        return _answer(question, f"In {_span(redundancy['left_s'])}", _being_done(cluster), MIND)
     if down:
         end = "" if cluster["partitions"]["unavailable"] and "machines" in cluster else " or removed"
         if any(reason["code"] in OF_DISKS for reason in cluster["reasons"]) and end:
@@ -413,8 +455,10 @@ def _whole(cluster: ClusterFacts) -> Answer:
             f"when {names(down)} {'is' if len(down) == 1 else 'are'} back{end}",
             MIND,
         )
-    if any(reason["code"] == "too_few_peers" for reason in cluster["reasons"]):
+    if any(reason["code"] in TOO_FEW for reason in cluster["reasons"]):
         return _answer(question, "Not yet", "when there are more peers", MIND)
+    if any(reason["code"] == "fragments_moving" for reason in cluster["reasons"]):
+        return _answer(question, "Not yet", "when all fragments are in their places", MIND)
     return _answer(question, "Not yet", "peers compare what they hold", MIND)
 
 

@@ -15,7 +15,7 @@ from peer.replication.messages import OK
 from peer.replication.replica import Replica
 from peer.state import records
 from peer.state.report import Report
-from peer.status import answers, machines, opinions, standing
+from peer.status import answers, coding, machines, opinions, standing
 from peer.status.health import Partitions, count, moves, unhealed, verdict
 from peer.status.infos import Infos
 from peer.status.members import Snapshot, flags_of, in_order
@@ -192,18 +192,26 @@ class ClusterView:
         """The cluster's health, from `snapshot` or else a new one. Raises Unavailable before this peer has a ring."""
         snapshot = snapshot or self.snapshot()
         spread = self._partitions.spread(snapshot.epoch) if snapshot.by_machine else None
-        return verdict(snapshot, *self._count(snapshot), self.waits_for(), spread)
+        counts, tolerates = self._count(snapshot)
+        lost = counts["unavailable"]
+        if coded := self._partitions.coded(snapshot):
+            counts, _ = count(snapshot, self._partitions.grouped(snapshot.epoch), coded=coded)
+        return verdict(snapshot, counts, tolerates, self.waits_for(), spread, coded, lost)
 
     def safe_without(self, name: str) -> bool:
-        """Whether every partition keeps its majority if the member or machine `name` is stopped, too. `name` and the
-        errors are those of `find_all`."""
-        partitions, _ = self._count(self.snapshot(), tuple(one.id for one in self.find_all(name)))
-        return partitions["unavailable"] == 0
+        """Whether every partition keeps its majority, and k fragments, if the member or machine `name` is stopped, too.
+        `name` and the errors are those of `find_all`."""
+        snapshot, gone = self.snapshot(), tuple(one.id for one in self.find_all(name))
+        partitions, coded = self._count(snapshot, gone)[0], self._partitions.coded(snapshot)
+        return partitions["unavailable"] == 0 and (coded is None or coded.safe_without(gone))
 
     def afterwards(self, wanted: Epoch) -> str:
-        """What may fail once the ring is `wanted`, in words; "" if the cluster is shown by machine neither now nor then."""
+        """What may fail once the ring is `wanted`, in words; "" without a code if the cluster is shown by machine
+        neither now nor then."""
         snapshot = self.snapshot()
         grouped = 1 < len({member.zone for member in wanted.members}) < len(wanted.members)
+        if wanted.seats is not None:
+            return coding.afterwards(wanted, wanted.seats, snapshot.dead, snapshot.by_machine or grouped)
         return machines.afterwards(wanted, snapshot.dead) if snapshot.by_machine or grouped else ""
 
     def _count(self, snapshot: Snapshot, gone: tuple[str, ...] = ()) -> tuple[records.Partitions, int]:
@@ -221,9 +229,10 @@ class ClusterView:
         while a joint epoch has it only as a former member."""
         epoch, me = snapshot.epoch, self.find(self._replica.me)
         infos = {member.id: snapshot.info(member.id) for member in snapshot.living}
+        coded = self._partitions.coded(snapshot)
         redundancy = Redundancy(
             epoch, snapshot.dead, snapshot.behind, infos, bool(unhealed(snapshot)), snapshot.silent,
-            snapshot.named if snapshot.by_machine else None,
+            snapshot.named if snapshot.by_machine else None, coded,
         )  # fmt: skip
         facts: records.ClusterFacts = {
             "cluster_id": epoch.cluster_id,
@@ -241,9 +250,10 @@ class ClusterView:
         }
         if snapshot.by_machine:
             spread = self._partitions.spread(epoch)
+            margin = spread.margin(snapshot.lacking)
             facts["machines"] = {
-                "each": machines.listed(snapshot, spread, facts["nodes"]),
-                "tolerates": max(0, spread.margin(snapshot.lacking).machines),
+                "each": machines.listed(snapshot, spread, facts["nodes"], coded),
+                "tolerates": max(0, (coded.margin(margin) if coded else margin).machines),
                 "tolerates_writing": spread.margin(
                     snapshot.non_voting | snapshot.read_only | snapshot.full
                 ).machines,
@@ -354,6 +364,7 @@ class ClusterView:
         view = snapshot.views.get(member.id)
         epoch = snapshot.epoch
         held = epoch.table.partitions_of(member.id)
+        seats = epoch.seats.seats_of(member.id) if epoch.seats else 0
         node: records.NodeFacts = {
             "id": member.id,
             "name": member.name,
@@ -362,7 +373,7 @@ class ClusterView:
             "zone": member.zone,
             "state": snapshot.state(member.id),
             "whole": member.id not in snapshot.lacking,
-            "ring": ring_state(member, moving or held > 0),
+            "ring": ring_state(member, moving or held + seats > 0 or snapshot.may_have_misplaced(member.id)),
             "incarnation": view.incarnation if view is not None else 0,
             "boot": self._replica.identity.boot if me else view.boot if view is not None else 0,
             "last_heard_s": 0.0 if me else round(view.last_heard_s, 3) if view is not None else None,
@@ -380,6 +391,9 @@ class ClusterView:
             "share": held / placed,
             "owned_fair": member.weight / weights,
         }
+        if epoch.seats is not None:
+            taken = epoch.table.partitions * epoch.seats.code.width - epoch.seats.vacant
+            node["seats"], node["share"] = seats, seats / max(1, taken)
         if disk := snapshot.disks.of_member.get(member.id):
             node["disk"] = disk
         return node

@@ -290,6 +290,9 @@ def _worth_an_event(overview: records.Cluster) -> dict[str, object]:
     bytes used."""
     passing = ("time", "peer", "nodes")
     kept = {key: value for key, value in overview.items() if key not in passing}
+    if coding := overview.get("coding"):
+        used_part = round(coding["used_bytes"] / max(1, coding["usable_bytes"]), 3)
+        kept["coding"] = {**coding, "used_bytes": used_part}
     return kept | {
         "nodes": [
             (

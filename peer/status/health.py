@@ -17,6 +17,7 @@ from peer.state.records import Health, Reason, Verdict
 from peer.state.report import HealingReport
 from peer.status import machines
 from peer.status.answers import CALLED_AT, intolerant
+from peer.status.coding import Coded, Seating
 from peer.status.members import Snapshot
 from peer.status.reasons import counted, reasons_of, warnings_of
 from peer.status.service import failing_requests
@@ -42,13 +43,16 @@ class Partitions:
         self._epoch: Epoch | None = None
         self._counted: list[tuple[Owners, int]] = []
         self._spread: Spread | None = None
+        self._seating: Seating | None = None
 
     def grouped(self, epoch: Epoch) -> list[tuple[Owners, int]]:
         """Pairs of owners and the number of partitions that they own. `epoch` must be the one in force, because
         `owners_of` answers for that one."""
         if self._epoch is not epoch:
-            self._counted = list(Counter(map(self._owners_of, range(1 << epoch.partition_power))).items())
-            self._epoch, self._spread = epoch, None
+            owners = list(map(self._owners_of, range(1 << epoch.partition_power)))
+            distinct = {one.sets: one for one in owners}
+            self._counted = list(Counter(distinct[one.sets] for one in owners).items())
+            self._epoch, self._spread, self._seating = epoch, None, None
         return self._counted
 
     def spread(self, epoch: Epoch) -> Spread:
@@ -59,12 +63,25 @@ class Partitions:
             self._spread = Spread((ids for owners, _ in grouped for ids in owners.sets), zones)
         return self._spread
 
+    def coded(self, snapshot: Snapshot) -> Coded | None:
+        """The judge of fragments; None for a cluster without any."""
+        if not snapshot.coded:
+            return None
+        self.grouped(snapshot.epoch)
+        if self._seating is None:
+            self._seating = Seating(snapshot.epoch, self._owners_of)
+        return Coded(snapshot, self._seating)
+
 
 def count(
-    snapshot: Snapshot, partitions: Iterable[tuple[Owners, int]], gone: Collection[str] = ()
+    snapshot: Snapshot,
+    partitions: Iterable[tuple[Owners, int]],
+    gone: Collection[str] = (),
+    coded: Coded | None = None,
 ) -> tuple[records.Partitions, int]:
     """Count the partitions, and how many more peers may fail while each keeps a majority of owners that lack nothing.
-    `partitions` is the result of `Partitions.grouped`. Members in `gone` count as dead."""
+    `partitions` is the result of `Partitions.grouped`. Members in `gone` count as dead. With `coded`, the holders
+    count for the partitions, too, but not for the peers that may fail."""
     non_voting = snapshot.non_voting.union(gone)
     lacking = snapshot.lacking.union(gone)
     full = degraded = unavailable = 0
@@ -77,12 +94,12 @@ def count(
             votes = min(sum(o not in non_voting for o in ids) - len(ids) // 2 - 1 for ids in owners.sets)
         whole = whole and not owners.joint
         tolerates = min(tolerates, spare)
-        if whole:
-            full += so_many
-        elif votes >= 0:
-            degraded += so_many
-        else:
-            unavailable += so_many
+        short, unreadable = (
+            coded.seating.hit(owners, snapshot.short.union(gone), non_voting) if coded else (0, 0)
+        )
+        out = unreadable if votes >= 0 else so_many
+        intact = so_many - short if whole and (coded is None or coded.known) else 0
+        full, degraded, unavailable = full + intact, degraded + so_many - intact - out, unavailable + out
     total = 1 << snapshot.epoch.partition_power
     return {"total": total, "full": full, "degraded": degraded, "unavailable": unavailable}, max(0, tolerates)
 
@@ -93,14 +110,19 @@ def verdict(
     tolerates: int,
     not_ready: Iterable[str],
     spread: Spread | None = None,
+    coded: Coded | None = None,
+    without_majority: int | None = None,
 ) -> Health:
     """The cluster's health: "unavailable" if a partition has no majority, else "degraded" if there is a reason, else
     "healthy". `not_ready` has the reasons why this peer does not take part in the ring. `spread` is given
-    if the cluster is shown by machine."""
+    if the cluster is shown by machine. With `coded`, a partition also needs k living holders; `without_majority` then
+    tells how many of the unavailable ones lack owners."""
+    lost = counts["unavailable"] if without_majority is None else without_majority
     majority = not counts["unavailable"]
     reasons = _disks(snapshot, majority) + _down(snapshot, majority) + _outdated(snapshot)
-    if counts["unavailable"]:
-        reasons.append(_no_quorum(snapshot, counts["unavailable"]))
+    if lost:
+        reasons.append(_no_quorum(snapshot, lost))
+    reasons += coded.reasons() if coded else []
     reasons += failing_requests(snapshot.reports)
     epoch = snapshot.epoch
     if epoch.table.width < epoch.replicas:
@@ -113,20 +135,31 @@ def verdict(
     reasons += [{"code": "not_ready", "message": f"this peer is not ready: {why}"} for why in not_ready]
     word: Verdict = "unavailable" if counts["unavailable"] else "degraded" if reasons else "healthy"
     warnings = snapshot.disks.warnings() + warnings_of(snapshot.reports) + _clocks(snapshot)
+    if coded is not None:
+        warnings += coded.warnings()
+        # Recoding is no alarm: while no margin is named, only the heads warn.
+        tolerates = coded.tolerates(tolerates) if coded.known else tolerates
     if spread is not None:
         reasons, warnings = machines.merged(snapshot, reasons), machines.merged(snapshot, warnings)
         warnings += (
             machines.waiting(epoch) + machines.exposed(snapshot, spread, tolerates) if majority else []
         )
+        if coded and majority and all(one["code"] != "no_machine_may_fail" for one in warnings):
+            warnings += coded.exposed(tolerates)
     if all(one["code"] != "no_failures_tolerated" for one in warnings):
         warnings += intolerant(word, tolerates)
-    return {
+    told: Health = {
         "verdict": word,
         "reasons": reasons,
         "warnings": warnings,
         "tolerates": tolerates,
         "partitions": counts,
     }
+    if coded is not None:
+        told["tolerates"] = tolerates if coded.known else 0
+        zones = None if spread is None else max(0, coded.margin(spread.margin(snapshot.lacking)).machines)
+        told["coding"] = coded.to_map(told["tolerates"], zones)
+    return told
 
 
 def _outlook(snapshot: Snapshot, majority: bool) -> dict[str, str]:
@@ -224,6 +257,10 @@ def moves(snapshot: Snapshot) -> list[Reason]:
     fetching = sum(info.get("fetching", 0) for info in healing)
     if fetching:
         message = f"new owners still have to fetch the chunks of {counted(fetching, 'partition replica')}"
+        if snapshot.coded:
+            message = (
+                f"new owners and holders still have to fetch the chunks of {counted(fetching, 'partition')}"
+            )
         found.append({"code": "chunks_moving", "message": message})
     return found
 
@@ -254,6 +291,8 @@ def unhealed(snapshot: Snapshot) -> list[Reason]:
             message = (
                 f"{member.name} has lost {counted(count, 'chunk')}; copies are fetched from the other peers"
             )
+            if snapshot.coded:
+                message = f"{member.name} has lost its part of {counted(count, 'chunk')}; the other peers restore it"
             found.append({"code": "chunks_damaged", "message": message})
         if count := snapshot.healing(member.id).get("damaged_rows"):
             rows = counted(count, "damaged row")
@@ -284,9 +323,7 @@ def _missed(snapshot: Snapshot, healing: list[HealingReport]) -> list[Reason]:
         what = "1 change has" if waiting == 1 else f"{waiting:,} changes have"
         message = f"{what} not reached every owner yet; the owners that were away fetch what they missed"
         found.append({"code": "changes_missed", "message": message})
-    dropped = [at_s for info in healing if (at_s := info.get("dropped_s")) is not None]
-    compared = [info.get("compared_s") for info in healing]
-    if dropped and any(at_s is None or at_s >= min(dropped) for at_s in compared):
+    if snapshot.hints_dropped:
         message = "a peer has missed more changes than the others could keep for it; all peers compare what they hold"
         found.append({"code": "hints_dropped", "message": message})
     missing = sum(info.get("missing", 0) for info in healing)

@@ -1,7 +1,7 @@
 """Writes into the journal when the health of the cluster changes, and when a disk or a clock is wrong.
 
 Only the living member with the lowest id does so: each check asks all peers, and all members would write the same entries.
-If the network is partitioned, each side has one such member.
+If the network is partitioned, each side has one such member. With a code it also writes when recoding begins and ends.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from typing import NoReturn
 from peer.base.failures import caught
 from peer.errors import AtollError
 from peer.replication.replica import Replica
-from peer.state.records import Health, Level
+from peer.state.records import Coding, Health, Level
 from peer.status.cluster import ClusterView
 from peer.status.disks import CODES, trouble
 from peer.status.health import skew_of
-from peer.status.journal import CLOCK, DISK, ERROR, INFO, RING, WARNING, Journal
+from peer.status.journal import CLOCK, DISK, ERROR, INFO, REPAIR, RING, WARNING, Journal
 from peer.status.members import Snapshot
 from peer.status.standing import SKEW_S
 
@@ -39,6 +39,7 @@ class HealthJournal:
         self._word = ""
         self._skewed: dict[str, str] = {}  # member -> its name
         self._ailing: dict[tuple[str, str], str] = {}  # machine and path of a disk -> the code last written
+        self._recoding = False
 
     async def watch(self) -> NoReturn:
         """Run `check` every EVERY_S, until cancelled. Errors are logged."""
@@ -57,11 +58,14 @@ class HealthJournal:
         living = self._cluster.snapshot().living
         if not living or min(member.id for member in living) != self._replica.me:
             self._word, self._skewed, self._ailing = "", {}, {}
+            self._recoding = False
             return
         await self._cluster.refresh()
         snapshot = self._cluster.snapshot()
         self._disks(snapshot)
-        self._verdict(self._cluster.verdict(snapshot))
+        told = self._cluster.verdict(snapshot)
+        self._verdict(told)
+        self._coding(told.get("coding"))
         self._clocks(snapshot)
 
     def _verdict(self, told: Health) -> None:
@@ -77,6 +81,17 @@ class HealthJournal:
             f"the cluster is {self._word}" + (": " if why else "") + "; ".join(why[:REASONS_MOST]) + more
         )
         self._journal.note(LEVELS[self._word], RING, f"verdict_{self._word}", message)
+
+    def _coding(self, told: Coding | None) -> None:
+        """Write one entry when data is found that lacks the form that the ring asks for, and one when all has it."""
+        if told is not None and told["part"] is not None and not self._recoding:
+            self._recoding = True
+            message = f"data is being stored anew as {told['code'] or 'copies'}"
+            self._journal.note(INFO, REPAIR, "recoding", message)
+        elif self._recoding and (told is None or told["done"]):
+            self._recoding = False
+            message = f"all large chunks are stored as {(told and told['code']) or 'copies'}"
+            self._journal.note(INFO, REPAIR, "recoding_over", message)
 
     def _disks(self, snapshot: Snapshot) -> None:
         """Write one entry when a disk needs an operator, with the remedy, and one when a member answers on it again."""

@@ -1,12 +1,12 @@
-"""Where an object is stored: which members own its head and its chunks, and which of them hold a copy now.
+"""Where an object is stored: which members own its head and its chunks, and which of them hold a copy or a fragment now.
 
 Each member that may hold a copy gets one message about all chunks of an answer. If a member is dead, does not answer,
-or has a version that does not know the message, its `holds` is null, for unknown.
+or has a version that does not know the message, its `holds` is null, for unknown. Fragments are asked for chunk by chunk.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 from peer.errors import Invalid, NotFound
 from peer.objects.heads import Head
@@ -16,16 +16,22 @@ from peer.replication import messages
 from peer.replication.ballot import NONE
 from peer.replication.env import Reply
 from peer.replication.keys import partition_in
-from peer.replication.messages import BALLOT, HOLDS, OK
+from peer.replication.messages import BALLOT, HOLDS, LOCATE, OK
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from peer.state import records
 from peer.status.members import Snapshot
+from peer.status.reasons import counted
+from peer.status.standing import ACT, FINE, MIND
 from ring.hashing import partition_of
 
 CHUNKS_MOST = 100
 """The most chunks in one answer."""
 ASK_S = 2.0
+LOCATED_AT_ONCE = 10
+
+Located = Mapping[str, Collection[tuple[int, int]]]
+"""For each member that answered: k and index of its fragments of one chunk."""
 
 
 class Lookup:
@@ -73,6 +79,8 @@ class Lookup:
             "placement": row[3:13].hex(),
             "owners": owners,
         }
+        if epoch.has_fragments:
+            told["coded"] = True
         if key is None or chunks_from is None:
             return told
         holds = await self._heads(row, known.generation, ids)  # before the read below, which repairs heads
@@ -108,9 +116,8 @@ class Lookup:
         head = found.head
         pieces = await self._pieces(head, first)
         places = {piece.name: self._places(piece.name) for piece in pieces}
-        held = await self._held(places)
+        held, located = await self._held(places), await self._located(list(places))
         snapshot = self._snapshot()
-        members = {member.id: member.name for member in snapshot.epoch.everybody}
         power = snapshot.epoch.partition_power
         chunks: list[records.Chunk] = []
         for piece in pieces:
@@ -118,23 +125,14 @@ class Lookup:
             partition = partition_of(name, power)
             owners = snapshot.epoch.table.owners(partition)
             copies = [*owners, *(m for m in places[name] if m not in owners and held.get((m, name)))]
-            chunks.append(
-                {
-                    "index": piece.number,
-                    "name": name.hex(),
-                    "partition": partition,
-                    "size": piece.length,
-                    "copies": [
-                        {
-                            "id": member,
-                            "name": members.get(member, member[:8]),
-                            "state": snapshot.state(member),
-                            "holds": held.get((member, name)),
-                        }
-                        for member in copies
-                    ],
-                }
-            )
+            chunk: records.Chunk = {
+                "index": piece.number,
+                "name": name.hex(),
+                "partition": partition,
+                "size": piece.length,
+                "copies": [_copy(snapshot, member, held.get((member, name))) for member in copies],
+            }
+            chunks.append(with_fragments(chunk, snapshot, located.get(name, {})))
         return {
             "size": head.size,
             "etag": head.etag,
@@ -175,8 +173,73 @@ class Lookup:
                 held |= {(member, name): bool(here) for name, here in zip(names, reply[1], strict=False)}
         return held
 
+    async def _located(self, names: Sequence[bytes]) -> dict[bytes, Located]:
+        """Ask the holders of these chunks for their fragments; all members while fragments may be misplaced. One that is
+        silent is not asked again."""
+        replica, found, silent = self._replica, dict[bytes, Located](), set[str]()
+        for at in range(0, len(names) if replica.epoch.has_fragments else 0, LOCATED_AT_ONCE):
+            epoch, polls = replica.epoch, []
+            for name in names[at : at + LOCATED_AT_ONCE]:
+                members: Iterable[str | None] = (member.id for member in epoch.everybody)
+                if epoch.seats is not None and not epoch.unsettled:
+                    members = epoch.seats.holders(partition_of(name, epoch.partition_power))
+                asked = [one for one in members if one and one not in silent and replica.may_be_alive(one)]
+                poll = Poll(replica.env, replica.send, (LOCATE, replica.tag, name), asked, ASK_S)
+                polls.append((name, asked, poll, poll.run()))
+            for name, asked, poll, ended in polls:
+                await ended
+                found[name] = {one: [(k, index) for k, index in reply[1] if k > 1] for one, reply in poll.oks}
+                silent.update(one for one in asked if one not in found[name])
+        return found
+
     def _on_holds(self, message: messages.Holds, reply: Reply) -> None:
         """(HOLDS, 0, [chunk name]) -> OK, [whether this peer holds the chunk]. The durable rows decide, and the bytes
         are not read; a chunk known to be damaged or lost counts as not held. Names beyond CHUNKS_MOST are ignored."""
         store = self._objects.chunks.store
         reply((OK, [store.find(name) is not None for name in message.names[:CHUNKS_MOST]]))
+
+
+def with_fragments(chunk: records.Chunk, snapshot: Snapshot, located: Located) -> records.Chunk:
+    """The chunk with its `fragments` and `standing`, if it has or should have any."""
+    epoch, partition = snapshot.epoch, chunk["partition"]
+    there = sorted((k, index, member) for member, some in located.items() for k, index in some)
+    fragments: list[records.Fragment] = [
+        {"k": k, "index": index, "node": _copy(snapshot, member, True), "misplaced": True}
+        for k, index, member in there
+        if not epoch.is_seat(member, partition, k, index)
+    ]
+    seated: list[records.Fragment] = []
+    if epoch.seats is not None and (epoch.coded(chunk["size"]) or len(fragments) < len(there)):
+        k = epoch.seats.code.k
+        for index, holder in enumerate(epoch.seats.holders(partition)):
+            holds = (k, index) in located[holder] if holder and holder in located else None
+            node = None if holder is None else _copy(snapshot, holder, holds)
+            seated.append({"k": k, "index": index, "node": node, "misplaced": False})
+    if not (seated or fragments):
+        return chunk
+    copies = sum(bool(one["holds"]) for one in chunk["copies"])
+    in_seats = len(there) - len(fragments)
+    needs = {k: k - len({index for other, index, _ in there if other == k}) for k, _, _ in there}
+    readable = any(lacking <= 0 for lacking in needs.values())
+    standing: records.ChunkStanding
+    if seated and in_seats == len(seated):
+        standing = {"word": str(epoch.code), "look": FINE}
+    elif copies:
+        word = ("1 copy" if copies == 1 else f"{copies} copies") + (", to be coded" if seated else "")
+        standing = {"word": word, "look": FINE if copies >= epoch.table.width else MIND}
+    elif not readable:
+        standing = {"word": f"unreadable: {counted(len(there), 'fragment')} found", "look": ACT}
+    elif fragments:
+        standing = {
+            "word": "to be moved" if seated and seated[0]["k"] in needs else "to be recoded",
+            "look": MIND,
+        }
+    else:
+        standing = {"word": f"{in_seats} of {len(seated)} fragments", "look": MIND}
+    shown = chunk["copies"] if copies or not there else []
+    return chunk | {"copies": shown, "fragments": seated + fragments, "standing": standing}
+
+
+def _copy(snapshot: Snapshot, member: str, holds: bool | None) -> records.ChunkCopy:
+    name = next((one.name for one in snapshot.epoch.everybody if one.id == member), member[:8])
+    return {"id": member, "name": name, "state": snapshot.state(member), "holds": holds}

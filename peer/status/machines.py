@@ -14,6 +14,7 @@ from typing import Final
 from peer.base.addresses import is_loopback
 from peer.base.remedies import names
 from peer.state.records import Machine, Node, Reason
+from peer.status.coding import Coded
 from peer.status.members import Snapshot
 from peer.status.reasons import counted
 from peer.status.spread import Spread
@@ -23,13 +24,25 @@ from ring.epoch import Epoch
 from ring.members import ACTIVE, Member
 
 OF_A_MACHINE: Final = frozenset(
-    {"silent", "catching_up", "old_version", "clock_skew", "tls_certificate", "encryption_key", "disk_full"}
+    {
+        "silent",
+        "catching_up",
+        "old_version",
+        "clock_skew",
+        "tls_certificate",
+        "encryption_key",
+        "disk_full",
+        "codec_slow",
+    }
 )
 """Codes that are told once if all peers of a machine have them in the same words."""
 
 
-def listed(snapshot: Snapshot, spread: Spread, nodes: Sequence[Node]) -> list[Machine]:
-    needed = spread.margin(snapshot.lacking | snapshot.full).needed
+def listed(
+    snapshot: Snapshot, spread: Spread, nodes: Sequence[Node], coded: Coded | None = None
+) -> list[Machine]:
+    margin = spread.margin(snapshot.lacking | snapshot.full)
+    needed = (coded.margin(margin) if coded else margin).needed
     found: list[Machine] = []
     for name in snapshot.machines:
         own = [node for node in nodes if node["zone"] == name]

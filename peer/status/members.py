@@ -17,9 +17,10 @@ from typing import cast
 from peer.base.addresses import address_text
 from peer.base.remedies import names
 from peer.membership.service import MemberView
+from peer.replication.agreement.epochs import tag_of
 from peer.replication.agreement.levels import READS
 from peer.state.records import Addresses, State
-from peer.state.report import HealingReport, Report
+from peer.state.report import CodingReport, HealingReport, Report
 from peer.status import reasons
 from peer.status.disks import Disks
 from peer.status.standing import LIVING
@@ -78,6 +79,24 @@ class Snapshot:
 
     def healing(self, member: str) -> HealingReport:
         return self.info(member).get("healing", {})
+
+    def coding(self, member: str) -> CodingReport | None:
+        return self.healing(member).get("coding")
+
+    def has_looked(self, member: str) -> bool:
+        """Whether the member has counted its misplaced bytes under this epoch, by its last report."""
+        if self.info(member).get("replication", {}).get("epoch_tag") != tag_of(self.epoch):
+            return False
+        told = self.coding(member)
+        return self.epoch.seats is None if told is None else told["looked"]
+
+    def may_have_misplaced(self, member: str) -> bool:
+        """Whether the member may hold fragments outside of its seats. In a settled epoch none does (SEAT-5), unless it
+        says so."""
+        told = self.coding(member)
+        if told is not None and told["misplaced"] and self.lives(member):
+            return True
+        return self.epoch.unsettled and (not self.has_looked(member) or bool(told and told["misplaced"]))
 
     def called_at(self, member: str) -> tuple[str, int] | None:
         """Host and peer port where this peer tries to reach a member that it does not believe alive; None if not known."""
@@ -176,6 +195,42 @@ class Snapshot:
         """Living members whose software cannot read the ring's format level. The other members do not communicate with
         them."""
         return tuple(member for member in self.living if self.reads(member.id) < self.epoch.format_level)
+
+    @cached_property
+    def hints_dropped(self) -> bool:
+        """Whether hints were dropped since some living member's last comparison. With a code, those that a dead member
+        without a seat may keep count as dropped when it was last heard."""
+        healing = [self.healing(member.id) for member in self.living]
+        dropped = [at_s for info in healing if (at_s := info.get("dropped_s")) is not None]
+        if (seats := self.epoch.seats) is not None:
+            started_s = self.info(self.me).get("process", {}).get("uptime_s", 0.0)
+            seatless = (self.views.get(member) for member in self.dead if not seats.seats_of(member))
+            dropped += [started_s if view is None else view.last_heard_s for view in seatless]
+        compared = [info.get("compared_s") for info in healing]
+        return bool(dropped) and any(at_s is None or at_s >= min(dropped) for at_s in compared)
+
+    # --- with a code
+
+    @cached_property
+    def coded(self) -> bool:
+        """Whether there is a code, or fragments of a former one may be needed."""
+        return self.epoch.has_fragments or bool(self.unsettled)
+
+    @cached_property
+    def unsettled(self) -> frozenset[str]:
+        """Members that may hold misplaced fragments. A single one that is down does not count: a chunk has at least two
+        fragments, so a living member has a misplaced one, too, or the holders know of the chunk."""
+        found = frozenset(filter(self.may_have_misplaced, (member.id for member in self.epoch.everybody)))
+        return found if len(found & self.non_voting) > 1 else found - self.non_voting
+
+    @cached_property
+    def short(self) -> frozenset[str]:
+        """Members that may lack fragments: as `lacking`, and those that fetch, cannot get a chunk, or are being removed."""
+        members = {member.id for member in self.epoch.members}
+        fetching = {
+            one for one in members if self.healing(one).get("fetching") or self.healing(one).get("missing")
+        }
+        return self.lacking | fetching | {one.id for one in self.epoch.everybody if one.id not in members}
 
     # --- by machine
 

@@ -9,7 +9,7 @@ from peer.state.report import Report
 
 NO_REQUESTS = ("status ", "clients_gone", "idle_bodies", "events")
 """Counters whose names begin with one of these do not count requests of clients."""
-REPAIR = ("hints", "anti-entropy", "recovery", "transition", "adoption", "scrub")
+REPAIR = ("hints", "anti-entropy", "recovery", "transition", "adoption", "scrub", "coder")
 """Workers that restore or move copies. The other workers remove garbage."""
 
 

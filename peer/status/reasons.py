@@ -160,5 +160,15 @@ def counted(number: int, noun: str) -> str:
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
+def span(seconds: float) -> str:
+    """A duration in words, such as "about 5 min". Below 2 s it is "a moment"."""
+    if seconds < 2:
+        return "a moment"
+    for unit, size in (("h", 3600.0), ("min", 60.0)):
+        if seconds >= 2 * size:
+            return f"about {round(seconds / size)} {unit}"
+    return f"about {round(seconds)} s"
+
+
 def _sentence(code: str, node: str, message: str) -> Reason:
     return {"code": code, "node": node, "message": message}

@@ -3,7 +3,7 @@
 The sentence never claims more than is known. It says that all copies are there only if no owner is dead, no peer is
 silent or behind, no data is being moved, and no repair is due. Numbers of objects are estimates: the living peers
 report how many objects they hold in how many partitions, and objects are spread evenly over partitions. A remaining
-time is given only while data moves.
+time is given only while data moves. With a code no number is given, because each chunk of an object has other holders.
 """
 
 from __future__ import annotations
@@ -14,7 +14,8 @@ from typing import Literal
 from peer.base.remedies import listed, several
 from peer.state import records
 from peer.state.report import HealingReport, Report, WorkerReport
-from peer.status.reasons import read_only
+from peer.status.coding import Coded
+from peer.status.reasons import read_only, span
 from ring.epoch import Epoch
 
 CATCHING_UP = ("hints", "anti-entropy", "recovery")
@@ -30,13 +31,15 @@ class Redundancy:
 
     def __init__(
         self, epoch: Epoch, dead: Collection[str], behind: Collection[str], infos: Mapping[str, Report], unhealed: bool,
-        silent: Collection[str] = (), named: Callable[[Collection[str]], str] | None = None,
+        silent: Collection[str] = (), named: Callable[[Collection[str]], str] | None = None, coded: Coded | None = None,
     ) -> None:  # fmt: skip
         """Members are given by id. `behind`: living members that may lack data. `silent`: living members that did not
         answer just now; only those in `behind` count. `infos`: what each living member last reported. `unhealed`:
         whether `health.unhealed` finds a reason. `named` puts members into words, if not by their own names."""
         self._names = named or self._own_names
         self._epoch = epoch
+        self._coded = coded
+        self._one = "one of their copies" if coded is None else "a copy or a fragment"
         self._dead = frozenset(dead)
         self._behind = frozenset(behind)
         self._infos = infos
@@ -52,12 +55,13 @@ class Redundancy:
     def to_map(self) -> records.Redundancy:
         lacking, left_s, message = self._judge()
         copies = "copy" if self._epoch.replicas == 1 else f"{self._epoch.replicas} copies"
+        whole = f"is whole: {self._epoch.code}" if self._epoch.code else f"has its {copies}"
         return {
             "whole": not message,
             "lacking": lacking,
             "objects": self.objects,
             "left_s": None if left_s is None else round(left_s, 1),
-            "message": message or f"Every object has its {copies}.",
+            "message": message or f"Every object {whole}.",
         }
 
     def _judge(self) -> tuple[int, float | None, str]:
@@ -66,10 +70,12 @@ class Redundancy:
         damage it counts chunks or rows."""
         for look in (
             self._of_the_dead,
+            self._of_misplaced,
             self._of_moves,
             self._of_those_behind,
             self._of_damage,
             self._of_few_peers,
+            self._of_vacant_seats,
         ):
             found = look()
             if found is not None:
@@ -98,8 +104,16 @@ class Redundancy:
         names = self._names(dead)
         they = "are" if several(names) else "is"
         lacking = self._objects_in(hit)
-        message = f"{self._subject(lacking)} lack one of their copies until {names} {they} back or removed."
+        message = f"{self._subject(lacking)} lack {self._one} until {names} {they} back or removed."
         return lacking, None, message
+
+    def _of_misplaced(self) -> tuple[int, float | None, str] | None:
+        if self._coded is None or not (moving := self._coded.moving()):
+            return None
+        message = (
+            f"{moving[0].upper()}{moving[1:]}. Until then it is not known whether fragments are missing."
+        )
+        return 0, self._coded.left_s(), message
 
     def _of_moves(self) -> tuple[int, float | None, str] | None:
         """(objects that lack a copy, seconds left, sentence) for copies that new owners still have to get; None if no
@@ -146,12 +160,13 @@ class Redundancy:
             what = "1 row of metadata is damaged" if rows == 1 else f"{rows:,} rows of metadata are damaged"
             return rows, None, f"{what}; other peers have good copies{self._pauses(self._epoch_members())}."
         if not chunks:
-            return 0, None, "Some objects may lack one of their copies; all peers compare what they hold."
+            return 0, None, f"Some objects may lack {self._one}; all peers compare what they hold."
+        mended = "copy; it is fetched" if self._coded is None else "copy or fragment; it is restored"
         what = "1 chunk lacks" if chunks == 1 else f"{chunks:,} chunks lack"
         return (
             chunks,
             None,
-            f"{what} a good copy; it is fetched from the others{self._pauses(self._epoch_members())}.",
+            f"{what} a good {mended} from the others{self._pauses(self._epoch_members())}.",
         )
 
     def _of_few_peers(self) -> tuple[int, float | None, str] | None:
@@ -161,6 +176,12 @@ class Redundancy:
             return None
         message = f"Every object has {epoch.table.width} of {epoch.replicas} copies: more peers are needed."
         return self.objects, None, message
+
+    def _of_vacant_seats(self) -> tuple[int, float | None, str] | None:
+        if (seats := self._epoch.seats) is None or not seats.vacant:
+            return None
+        message = f"Large objects have {len(seats.member_ids)} of {seats.code.width} fragments: more peers are needed."
+        return 0, None, message
 
     # --- numbers
 
@@ -175,15 +196,16 @@ class Redundancy:
         return sum(told.get(what, 0) for told in self._told.values())
 
     def _owners(self, partition: int) -> tuple[str, ...]:
-        """The owners of a partition, with the former ones while the ring is being changed. An owner in both rings
-        appears twice."""
+        """The owners of a partition, with the former ones while the ring is being changed, and its holders. A
+        member may appear twice."""
         epoch = self._epoch
         before = () if epoch.previous is None else epoch.previous.owners(partition)
-        return (*epoch.table.owners(partition), *before)
+        holders = () if epoch.seats is None else filter(None, epoch.seats.holders(partition))
+        return (*epoch.table.owners(partition), *before, *holders)
 
     def _objects_in(self, partitions: int) -> int:
         """The estimated number of objects in this number of partitions; at most that of all objects."""
-        return round(self._per_partition * min(partitions, self._partitions))
+        return 0 if self._coded else round(self._per_partition * min(partitions, self._partitions))
 
     def _waiting(self) -> dict[str, int]:
         """Living member -> number of hints that living members keep for it."""
@@ -232,7 +254,7 @@ class Redundancy:
         return (
             lacking,
             left_s,
-            f"{self._subject(lacking)} lack one of their copies{self._time_left(left_s, members)}.",
+            f"{self._subject(lacking)} lack {self._one}{self._time_left(left_s, members)}.",
         )
 
     def _subject(self, lacking: int) -> str:
@@ -249,7 +271,7 @@ class Redundancy:
         known."""
         if pauses := self._pauses(members):
             return pauses
-        return "" if left_s is None else f"; {_span(left_s)} left"
+        return "" if left_s is None else f"; {span(left_s)} left"
 
     def _pauses(self, members: Collection[str]) -> str:
         """The reasons why some of these members cannot fetch missing copies, as the end of a sentence; "" if all can."""
@@ -275,13 +297,3 @@ class Redundancy:
     def _own_names(self, ids: Collection[str]) -> str:
         """The sorted names of these members as a phrase: "a, b and c". Ids that the epoch does not know are left out."""
         return listed(sorted(member.name for member in self._epoch.everybody if member.id in ids))
-
-
-def _span(seconds: float) -> str:
-    """A duration in words, such as "about 5 min". Below 2 s it is "a moment"."""
-    if seconds < 2:
-        return "a moment"
-    for unit, size in (("h", 3600.0), ("min", 60.0)):
-        if seconds >= 2 * size:
-            return f"about {round(seconds / size)} {unit}"
-    return f"about {round(seconds)} s"

@@ -157,9 +157,9 @@ class Reporter:
         if (count and not noted) or (noted and present >= 2 * noted):
             self._bad[what] = count
             which = f"1 {one} is" if count == 1 else f"{count} {many} are"
-            message = (
-                f"{which} damaged or lost on this disk, and will be replaced by copies from the other owners"
-            )
+            coded = what == "chunks" and self._epoch is not None and self._epoch.seats is not None
+            how = "restored from the other peers" if coded else "replaced by copies from the other owners"
+            message = f"{which} damaged or lost on this disk, and will be {how}"
             self._journal.note(ERROR, DAMAGE, f"{what}_damaged", message)
         if not present and self._bad.pop(what, 0):
             self._journal.note(INFO, DAMAGE, f"{what}_mended", f"no {one} is damaged here any more")
@@ -193,7 +193,7 @@ class Reporter:
 
 def changes(before: Epoch, after: Epoch) -> list[str]:
     """The differences between two epochs, as sorted phrases: members that join or leave, a member's new state, capacity
-    or zone, a new number of replicas, and an operator's override (a new generation)."""
+    or zone, a new number of replicas, another code, and an operator's override (a new generation)."""
     told = []
     old = {member.id: member for member in before.members}
     new = {member.id: member for member in after.members}
@@ -206,6 +206,10 @@ def changes(before: Epoch, after: Epoch) -> list[str]:
             told.append(f"{new[one].name} has a new capacity or zone")
     if after.replicas != before.replicas:
         told.append(f"{after.replicas} replicas instead of {before.replicas}")
+    if after.code != before.code:
+        told.append(
+            f"large chunks are stored as {after.code or 'copies'} instead of {before.code or 'copies'}"
+        )
     if after.generation != before.generation:
         told.append("by an operator's override")
     return sorted(told)

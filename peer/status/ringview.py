@@ -70,7 +70,9 @@ def _fixed(epoch: Epoch) -> records.Ring:
     """The answer without what changes within an epoch: `upgrade_to` and `pending`."""
     table, before = epoch.table, epoch.previous
     names = {member.id: member.name for member in epoch.everybody}
-    ids = table.member_ids if before is None else tuple(sorted({*table.member_ids, *before.member_ids}))
+    ids = sorted(
+        {one for some in (table, before, epoch.seats) if some is not None for one in some.member_ids}
+    )
     told: records.Ring = {
         "epoch": epoch_of(epoch),
         "format_level": epoch.format_level,
@@ -80,6 +82,10 @@ def _fixed(epoch: Epoch) -> records.Ring:
         "members": [{"id": member, "name": names.get(member, member[:8])} for member in ids],
         "owners": _owners(table, ids),
     }
+    if epoch.seats is not None:
+        index = {member: number for number, member in enumerate(ids)}
+        told["code"] = str(epoch.seats.code)
+        told["holders"] = [[index[one] if one else None for one in row] for row in epoch.seats.rows]
     return told if before is None else told | {"before": _owners(before, ids)}
 
 

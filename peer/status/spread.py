@@ -22,12 +22,16 @@ class Margin(NamedTuple):
 
 
 class Spread:
-    """The distinct sets of owners in the tables of an epoch, and the machine of each owner."""
+    """The distinct sets of owners in the tables of an epoch, and the machine of each owner.
 
-    def __init__(self, sets: Iterable[Iterable[str]], machine_of: Mapping[str, str]) -> None:
+    With `least`, so many of each set are needed, not a majority: k of the holders of fragments.
+    """
+
+    def __init__(self, sets: Iterable[Iterable[str]], machine_of: Mapping[str, str], least: int = 0) -> None:
+        self._least = least
         self._sets = {frozenset(owners) for owners in sets}
         self._machine_of = machine_of
-        self._margins: dict[frozenset[str], Margin] = {}
+        self._margins: dict[frozenset[str], tuple[Margin, int]] = {}
         self.owners = frozenset().union(*self._sets)
         self.machines = frozenset(machine_of[owner] for owner in self.owners)
         """Those that own something."""
@@ -44,18 +48,29 @@ class Spread:
 
     def margin(self, unusable: Collection[str] = ()) -> Margin:
         """The margin if these members do not count."""
+        return self._judged(unusable)[0]
+
+    def spare(self, unusable: Collection[str] = ()) -> int:
+        """How many more members may fail, whichever they are; below 0 if a set has too few already."""
+        return self._judged(unusable)[1]
+
+    def _judged(self, unusable: Collection[str]) -> tuple[Margin, int]:
         key = self.owners.intersection(unusable)
         if key not in self._margins:
             if len(self._margins) >= 8:
                 self._margins.clear()
-            self._margins[key] = self._margin(key)
+            spare = min((len(owners - key) - self._needs(owners) for owners in self._sets), default=0)
+            self._margins[key] = self._margin(key), spare
         return self._margins[key]
+
+    def _needs(self, owners: Collection[str]) -> int:
+        return self._least or len(owners) // 2 + 1
 
     def _margin(self, unusable: frozenset[str]) -> Margin:
         least, needed = len(self.machines), set[str]()
         for owners in self._sets:
             held = Counter(self._machine_of[owner] for owner in owners - unusable)
-            spare = held.total() - len(owners) // 2 - 1
+            spare = held.total() - self._needs(owners)
             if spare < 0:
                 return Margin(-1, frozenset(self._machine_of.values()))
             needed.update(machine for machine, copies in held.items() if copies > spare)

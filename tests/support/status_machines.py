@@ -10,29 +10,42 @@ from typing import Any
 
 from peer.errors import Unavailable
 from peer.membership.service import MemberView
+from peer.replication.agreement.epochs import tag_of
 from peer.replication.agreement.levels import READS
 from peer.replication.messages import OK
 from peer.replication.quorum import Owners
 from peer.status.cluster import ClusterView
+from ring.code import CODES_LEVEL, LEAST_BYTES, Code
 from ring.epoch import Epoch
 from ring.members import Member
 from ring.placement import place
+from ring.seats import first_seats
 from tests.support.ring_samples import POWER, epoch, machines
+
+SETTLED = {"looked": True, "copy_bytes": 0, "fragment_bytes": 0, "misplaced": 0, "holds": 10**11}
+"""The report of a coder that has nothing to do."""
 
 
 @cache
-def ring_of(counts: tuple[int, ...], replicas: int) -> Epoch:
+def ring_of(counts: tuple[int, ...], replicas: int, code: str = "") -> Epoch:
     """The machines m1, m2, ... with so many disks; the members are m1-1, m1-2, ..."""
     some = [replace(one, host=f"10.0.0.{one.zone[1:]}") for one in machines(*counts)]
     some.sort(key=lambda one: one.id)
-    return epoch(members=tuple(some), table=place(None, some, replicas, POWER), replicas=replicas)
+    ring = epoch(members=tuple(some), table=place(None, some, replicas, POWER), replicas=replicas)
+    if not code:
+        return ring
+    seats = first_seats(Code.parse(code), LEAST_BYTES, some, POWER)
+    return replace(ring, format_level=CODES_LEVEL, seats=seats)
 
 
 class Machines:
-    """Members are named in `dead`, `behind`, `full` and `silent`. Without `served` they tell of no disks."""
+    """Members are named in `dead`, `behind`, `full` and `silent`. Without `served` they tell of no disks.
+    `healing` has, by name, what else they report."""
 
-    def __init__(self, *counts: int, replicas: int = 0, served: bool = True) -> None:
-        self.epoch = ring_of(counts, replicas or min(3, sum(counts)))
+    def __init__(self, *counts: int, replicas: int = 0, served: bool = True, code: str = "") -> None:
+        self.epoch = ring_of(counts, replicas or min(3, sum(counts)), code)
+        self.healing: dict[str, dict[str, Any]] = {}
+        self.codec = "ISA-L"
         self.dead: set[str] = set()
         self.behind: set[str] = set()
         self.full: set[str] = set()
@@ -74,9 +87,13 @@ class Machines:
     def _report(self, member: str) -> Any:
         one = self.member(member)
         outlook = {self.member(name).id: self.outlook for name in self.dead if self.outlook}
-        healing = {"behind": one.name in self.behind, "outlook": outlook}
+        healing = {"behind": one.name in self.behind, "outlook": outlook, "compared_s": 1.0}
+        if self.epoch.has_fragments:
+            healing["coding"] = SETTLED
         return {
-            "healing": healing,
+            "healing": healing | self.healing.get(one.name, {}),
+            "replication": {"epoch_tag": tag_of(self.epoch)},
+            "codec": self.codec,
             "used_bytes": 10**11,
             "disks": list(self.disks.get(one.zone, {}).values()),
         }

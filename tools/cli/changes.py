@@ -182,6 +182,7 @@ class Changes:
         yield from self._progress(
             "redundancy", cluster_text.redundancy(new), now, flipped, new.get("redundancy")
         )
+        yield from self._progress("coding", cluster_text.coding(new), now, flipped, new.get("coding"))
         yield from self._progress(
             "partitions", cluster_text.partitions(new), now, False, new.get("partitions")
         )
@@ -191,7 +192,7 @@ class Changes:
         for kind, ones in (("reason", cluster["reasons"]), ("warning", cluster["warnings"])):
             for key, one in _keyed(kind, ones).items():
                 self._said[key] = Progress(one["message"], now, self._pace_s)
-        for what in ("redundancy", "partitions"):
+        for what in ("redundancy", "coding", "partitions"):
             self._said[what,] = Progress(getattr(cluster_text, what)(cluster), now, self._pace_s)
 
     def _listed(self, kind: str, ones: list[Reason], now: float) -> Iterator[Change]:

@@ -14,7 +14,7 @@ from peer.errors import AtollError, Denied, Unavailable
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
 from peer.status import opinions
 from peer.status.answers import BY_ITSELF
-from peer.status.standing import FINE, SKEW_S
+from peer.status.standing import ACT, FINE, SKEW_S
 from tools.cli import cluster_text
 from tools.cli.exits import remedy, sentence
 from tools.cli.output import size_text
@@ -51,6 +51,7 @@ def of_cluster(client: Client, connect_to: Callable[[str], Client]) -> Iterator[
     yield clocks(cluster, datetime.now(UTC))
     yield versions(cluster["nodes"])
     yield from space(cluster["nodes"])
+    yield from coding(cluster)
     yield from _certificates(client, info.nodes)
     yield from _access_keys(client)
 
@@ -181,6 +182,14 @@ def space(nodes: Sequence[Node]) -> Iterator[Finding]:
     if known and not full:
         most = max(100 * (node["used_bytes"] or 0) / node["capacity_bytes"] for node in known)
         yield Finding("space", OK, f"no peer uses more than {most:.0f} % of its capacity")
+
+
+def coding(cluster: Cluster) -> Iterator[Finding]:
+    """The code with its space, and what may fail under it. Its faults are among the findings of `health`."""
+    if "coding" in cluster:
+        state = {FINE: OK, ACT: PROBLEM}.get(cluster["coding"]["look"], WARNING)
+        message = f"{cluster_text.space(cluster).removeprefix('code ')}. {cluster_text.coding(cluster)}"
+        yield Finding("code", state, message, "" if state == OK else "see the findings of `health`")
 
 
 def _access_keys(client: Client) -> Iterator[Finding]:

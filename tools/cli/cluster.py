@@ -3,19 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
+from peer.errors import Unavailable
 from tools.cli import ringchange
 from tools.cli.candidates import objects, peers
+from tools.cli.cluster_text import CHUNK_TITLES, chunk_cells, upgrade
 from tools.cli.cluster_text import epoch as epoch_text
-from tools.cli.cluster_text import upgrade
 from tools.cli.common_options import connects, current, lists
-from tools.cli.output import Column, emit, emit_one, print_table, seconds_text, size_text
-from tools.cli.session import connect, split_target
+from tools.cli.exits import sentence
+from tools.cli.output import Column, emit, emit_one, print_table, seconds_text, size_text, write
+from tools.cli.session import connect, note, split_target
+
+if TYPE_CHECKING:
+    from peer.client.sync import Client
+    from peer.state.records import ObjectChunks
 
 Row = Mapping[str, Any]
+CHUNKS_SHOWN = 1000
 
 
 def share_text(share: Any) -> str:
@@ -76,7 +83,9 @@ def ring() -> None:
 
 
 @ring.command("show")
-@click.option("--partitions", is_flag=True, help="Every partition with its owners.")
+@click.option(
+    "--partitions", is_flag=True, help="Every partition with its owners, and the holders of its fragments."
+)
 @lists
 @connects
 def ring_show(partitions: bool) -> None:
@@ -85,12 +94,17 @@ def ring_show(partitions: bool) -> None:
         answer = client.ring()
     members = [str(member.get("name")) for member in answer.get("members", ())]
     owners: list[list[int]] = answer.get("owners", [])
+    holders: list[list[int | None]] = answer.get("holders", [])
     if partitions:
         rows = [{"partition": i, "owners": [members[m] for m in row]} for i, row in enumerate(owners)]
         columns = [
             Column("PARTITION", lambda row: str(row["partition"]), right=True),
             Column("OWNERS", lambda row: " ".join(row["owners"])),
         ]
+        for row, some in zip(rows, holders, strict=False):
+            row["holders"] = [None if one is None else members[one] for one in some]
+        if holders:
+            columns.append(Column("HOLDERS", lambda row: " ".join(one or "-" for one in row["holders"])))
         emit(rows, columns, lambda row: str(row["partition"]))
         return
     held = [sum(row.count(i) for row in owners) for i in range(len(members))]
@@ -99,6 +113,7 @@ def ring_show(partitions: bool) -> None:
         ("epoch", epoch_text(answer.get("epoch"))),
         ("partitions", f"{len(owners)} (power {answer.get('partition_power')})"),
         ("replicas", str(answer.get("replicas"))),
+        *([("code", answer["code"])] if "code" in answer else []),
         ("format level", str(answer.get("format_level", "?"))),
     ]
     if possible := upgrade(answer):
@@ -107,15 +122,15 @@ def ring_show(partitions: bool) -> None:
         emit_one(answer, epoch_text(answer.get("epoch")), lines)
         return
     emit_one(answer, "", lines)
-    total = sum(held) or 1
+    seats = [sum(i in row for row in holders) for i in range(len(members))]
+    shares = seats if holders else held
+    numbers = {"PARTITIONS": held, "FIRST": first} | ({"SEATS": seats} if holders else {})
     print_table(
+        [Column("MEMBER", str), *(Column(title, str, right=True) for title in (*numbers, "SHARE"))],
         [
-            Column("MEMBER", str),
-            Column("PARTITIONS", str, right=True),
-            Column("FIRST", str, right=True),
-            Column("SHARE", str, right=True),
+            [name, *(str(some[i]) for some in numbers.values()), share_text(shares[i] / (sum(shares) or 1))]
+            for i, name in enumerate(members)
         ],
-        [[name, str(held[i]), str(first[i]), share_text(held[i] / total)] for i, name in enumerate(members)],
     )
 
 
@@ -126,11 +141,14 @@ def ring_show(partitions: bool) -> None:
 def ring_lookup(target: str) -> None:
     """Show which peers own a key, in the order of the ring. The chunks of a large object may be on other peers.
 
-    Without KEY, show the owners of the bucket's first shard.
+    With a code, also show the fragments of its first 1,000 chunks, as INDEX:PEER. Without KEY, show the owners of
+    the bucket's first shard.
     """
     bucket, key = split_target(target)
     with connect() as client:
         found = client.lookup(bucket, key or None)
+        if key and found.get("coded") and current().output != "name":
+            found |= _object(client, bucket, key)
     if current().output in ("json", "jsonl"):
         emit_one(found, "", [])
         return
@@ -142,6 +160,38 @@ def ring_lookup(target: str) -> None:
         Column("API", lambda row: str(row.get("api_url") or "")),
     ]
     emit(found.get("owners", []), columns, lambda row: str(row.get("name")))
+    if current().output == "table" and "object" in found:
+        _show_chunks(found["object"])
+
+
+def _object(client: Client, bucket: str, key: str) -> Row:
+    """The field `object` of a lookup, with up to CHUNKS_SHOWN chunks. Empty, with a note, if its head cannot be read."""
+    try:
+        stored = client.lookup(bucket, key, chunks=True)["object"]
+        while stored and stored["next"] is not None and len(stored["chunks"]) < CHUNKS_SHOWN:
+            more = client.lookup(bucket, key, chunks=True, after=stored["next"])["object"]
+            if more is None or more["etag"] != stored["etag"]:
+                break
+            stored = more | {"chunks": stored["chunks"] + more["chunks"]}
+    except Unavailable as problem:
+        note(f"its chunks are not known: {sentence(problem)}")
+        return {}
+    return {"object": stored}
+
+
+def _show_chunks(stored: ObjectChunks | None) -> None:
+    write("")
+    if stored is None or not stored["chunks"]:
+        write(
+            "There is no such object."
+            if stored is None
+            else "Its bytes are kept beside its head, by the owners."
+        )
+        return
+    columns = [Column(title, str, right=title in CHUNK_TITLES[:3]) for title in CHUNK_TITLES]
+    print_table(columns, [chunk_cells(chunk) for chunk in stored["chunks"]])
+    if stored["next"] is not None:
+        note(f"the chunks from {stored['next']:,} on are not shown")
 
 
 @ring.command("history")
@@ -164,6 +214,7 @@ def ring_history() -> None:
     columns = [
         Column("EPOCH", epoch_text),
         Column("REPLICAS", lambda row: str(row["replicas"]), right=True),
+        *[Column("CODE", lambda row: row.get("code", ""))] * any("code" in row for row in rows),
         Column("CHANGED", changed),
         Column("MEMBERS", lambda row: " ".join(row["members"])),
     ]

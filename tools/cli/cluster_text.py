@@ -13,10 +13,22 @@ from peer.status.standing import DOWN
 from tools.cli.output import rate_text, seconds_text, size_text
 
 if TYPE_CHECKING:
-    from peer.state.records import Cluster, ClusterFacts, Machine, Node, Reason, Worker
+    from peer.state.records import (
+        Chunk,
+        ChunkCopy,
+        Cluster,
+        ClusterFacts,
+        Fragment,
+        Machine,
+        Node,
+        Reason,
+        Worker,
+    )
 
 TITLES = ("MACHINE, DISK", "PEER", "STATE", "USED", "CAPACITY", "SHARE", "API")
 """Of the columns of `by_machine`."""
+CHUNK_TITLES = ("CHUNK", "PARTITION", "SIZE", "STORED AS", "WHERE")
+"""Of the columns of `chunk_cells`."""
 
 
 def judged(answer: Mapping[str, object]) -> Cluster:
@@ -32,6 +44,54 @@ def verdict(cluster: Cluster) -> str:
 def redundancy(cluster: Cluster) -> str:
     """The sentence that says whether all objects have all replicas; "" if the peer does not report it."""
     return cluster["redundancy"]["message"] if "redundancy" in cluster else ""
+
+
+def coding(cluster: Cluster) -> str:
+    """What may fail under a code, and the progress of recoding; "" without a code."""
+    return cluster["coding"]["message"] if "coding" in cluster else ""
+
+
+def space(cluster: Cluster) -> str:
+    """The code, the space that it gives, and the bytes that wait for it; "" without a code."""
+    if "coding" not in cluster:
+        return ""
+    told = cluster["coding"]
+    used, usable, raw = (
+        size_text(one) for one in (told["used_bytes"], told["usable_bytes"], told["raw_bytes"])
+    )
+    parts = [f"code {told['code'] or 'off'}: {used} of {usable} usable space are taken ({raw} raw)"]
+    if told["copy_bytes"]:
+        parts.append(f"{size_text(told['copy_bytes'])} are still copies")
+    if told["moving_bytes"]:
+        parts.append(f"{size_text(told['moving_bytes'])} of fragments are misplaced")
+    return "; ".join(parts)
+
+
+def chunk_cells(chunk: Chunk) -> list[str]:
+    """The cells of a table with CHUNK_TITLES. Seats that no fragment has reached yet are left out beside copies."""
+    copies, fragments = chunk["copies"], chunk.get("fragments", [])
+    held = sum(bool(one["holds"]) for one in copies)
+    word = chunk["standing"]["word"] if "standing" in chunk else f"{held} cop{'y' if held == 1 else 'ies'}"
+    shown = [one for one in fragments if not held or (one["node"] and one["node"]["holds"])]
+    where = [
+        *(one["name"] + _lack(one) for one in copies if one["holds"] or held or not shown),
+        *map(_fragment, shown),
+    ]
+    return [str(chunk["index"]), str(chunk["partition"]), size_text(chunk["size"]), word, " ".join(where)]
+
+
+def _fragment(one: Fragment) -> str:
+    if (node := one["node"]) is None:
+        return f"{one['index']}:(vacant)"
+    return f"{one['index']}:{node['name']}" + (
+        f"(misplaced,k={one['k']})" if one["misplaced"] else _lack(node)
+    )
+
+
+def _lack(one: ChunkCopy) -> str:
+    if one["holds"] is None:
+        return "(silent)" if one["state"] == "alive" else f"({state(one['state'])})"
+    return "" if one["holds"] else "(missing)"
 
 
 def coded(one: Reason) -> str:
@@ -81,6 +141,7 @@ def summary(cluster: Cluster) -> Iterator[str]:
     later = {one["remedy"] for one in short["remedies"][1:] if "machine" not in one}
     later -= {one["remedy"] for one in short["remedies"][:1]}
     yield from (f"To do: {line}" for line in short["advice"] if line not in later)
+    yield from filter(None, [space(cluster)])
     yield f"{verdict(cluster)}, seen by {cluster['peer']['name']}"
     if (whole := redundancy(cluster)) and not short["title"]:
         yield whole
@@ -97,6 +158,8 @@ def everything(cluster: Cluster) -> Iterator[str]:
     yield from ("{question} {answer}: {because}.".format_map(one) for one in cluster["summary"]["answers"])
     if whole := redundancy(cluster):
         yield whole
+    if "coding" in cluster:
+        yield from (coding(cluster), f"C{space(cluster)[1:]}.")
     yield from (f"Reason: {coded(one)}" for one in cluster["reasons"])
     yield from (f"Warning: {coded(one)}" for one in cluster["warnings"])
     yield from (f"Note: {one['message']}" for one in cluster.get("notes", ()))

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from tools.cli.candidates import peers
-from tools.cli.cluster_text import judged, redundancy
+from tools.cli.cluster_text import coding, judged, redundancy
 from tools.cli.common_options import connects, current, lists
 from tools.cli.exits import PARTLY
 from tools.cli.output import Column, clean, emit, rate_text, seconds_text, size_text, write
@@ -47,8 +47,8 @@ def repair_status() -> int:
     """Show the workers of every peer that answers: queue, rate, time left and last error."""
     with connect() as client:
         answer = client.workers()
-        whole = redundancy(judged(client.cluster().raw)) if current().output == "table" else ""
-    if whole:
+        cluster = judged(client.cluster().raw) if current().output == "table" else None
+    if whole := cluster and f"{redundancy(cluster)} {coding(cluster)}".strip():
         write(clean(whole))
         write("")
     return _show(answer)

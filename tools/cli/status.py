@@ -173,8 +173,10 @@ def _ask(client: Client) -> tuple[str, dict[str, object], list[str]]:
     reasons, warnings = cluster["reasons"], cluster["warnings"]
     record: dict[str, object] = {"verdict": info.verdict, "tolerates": info.tolerates, "reasons": reasons}
     record |= {"warnings": warnings, "redundancy": info.raw.get("redundancy")}
+    record |= {"coding": cluster["coding"]} if "coding" in cluster else {}
     lines = [
         cluster_text.redundancy(cluster),
+        cluster_text.coding(cluster),
         *(reason["message"] for reason in (*reasons, *warnings)),
     ]
     return info.verdict, record, [line for line in lines if line]

@@ -1,4 +1,4 @@
-"""Waits until this pod, the machine ATOLL_ZONE, can stop without costing a majority, but at most SECONDS.
+"""Waits until this pod, the machine ATOLL_ZONE, can stop without making data unreadable, but at most SECONDS.
 
     python -m tools.container.may_stop SECONDS
 

@@ -70,7 +70,8 @@ def store(
     # Only the keys are read, so that a damaged summary does not keep an epoch from being installed.
     earlier = [known for known, _ in rows.scan(meta.TABLE, _HISTORY, key, 2 * HISTORY_KEPT)]
     names = [member.name for member in epoch.members]
-    summary = msgpack.packb((epoch.generation, epoch.number, epoch.kind, names, epoch.replicas))
+    code = () if epoch.code is None else (str(epoch.code),)
+    summary = msgpack.packb((epoch.generation, epoch.number, epoch.kind, names, epoch.replicas, *code))
     writes = [
         meta.write(_CURRENT, epoch.encode()),
         meta.write(key, bytes(summary)),
@@ -288,8 +289,8 @@ class Epochs:
         """Summaries of the last HISTORY_KEPT epochs that this peer has used, oldest first. They are kept over restarts.
         Raises Corrupt if one is damaged."""
         rows = meta.scan(self._rows, _HISTORY, 2 * HISTORY_KEPT)[-HISTORY_KEPT:]
-        fields = ("generation", "number", "kind", "members", "replicas")
-        return [cast(PastEpoch, dict(zip(fields, msgpack.unpackb(value), strict=True))) for value in rows]
+        fields = ("generation", "number", "kind", "members", "replicas", "code")
+        return [cast(PastEpoch, dict(zip(fields, msgpack.unpackb(value), strict=False))) for value in rows]
 
     async def catch_up(self, tag: int, first: str = "") -> None:
         """Fetch and install the epoch `tag` or a newer one. Ask the member `first`, then the others in turn until one

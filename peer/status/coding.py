@@ -1,0 +1,339 @@
+"""Judges a cluster with a code: what may still fail, by the seats, and what is being recoded. Pure.
+
+A holder counts only if it is known to lack nothing (`Snapshot.short`). While fragments may be misplaced, the seats do not
+say where the bytes are, and no margin is named.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection
+from functools import cached_property, lru_cache
+from typing import Final, Literal
+
+from peer.base.erasure import PLAIN
+from peer.base.remedies import names
+from peer.replication.quorum import Owners
+from peer.state.records import Coding, Reason
+from peer.state.report import WorkerReport
+from peer.status.members import Snapshot
+from peer.status.reasons import counted, span
+from peer.status.spread import Margin, Spread
+from peer.status.standing import ACT, FINE, MIND
+from ring.epoch import Epoch
+from ring.members import ACTIVE
+from ring.seats import Seats
+from ring.space import usable_bytes
+
+CODER: Final = "coder"
+"""The name of the worker."""
+USUAL_RATIO: Final = 2 / 3
+"""Data for each byte of fragments, where their code is no longer known."""
+
+
+class Seating:
+    """What follows from the tables of one epoch. Without a code, nothing is short of holders."""
+
+    def __init__(self, epoch: Epoch, owners_of: Callable[[int], Owners]) -> None:
+        self._epoch = epoch
+        self._zones = {member.id: member.zone for member in (*epoch.everybody, *epoch.members)}
+        self.k, self.width = (epoch.code.k, epoch.code.width) if epoch.code else (0, 0)
+        self._holders: dict[tuple[tuple[str, ...], ...], Counter[frozenset[str]]] = {}
+        for partition, row in enumerate(epoch.seats.rows if epoch.seats else ()):
+            self._holders.setdefault(owners_of(partition).sets, Counter())[frozenset(filter(None, row))] += 1
+        self.spread = Spread((one for some in self._holders.values() for one in some), self._zones, self.k)
+        self.as_copies = lru_cache(maxsize=2)(self._as_copies)
+
+    @cached_property
+    def copies(self) -> Spread:
+        """Of heads and short chunks, where one copy is enough: they are not lost, although they may not answer."""
+        return Spread((self._epoch.previous or self._epoch.table).all_owners, self._zones, 1)
+
+    @cached_property
+    def usable_bytes(self) -> int:
+        return usable_bytes(self._epoch)
+
+    def hit(self, owners: Owners, short: frozenset[str], absent: frozenset[str]) -> tuple[int, int]:
+        """Of the partitions with these owners: how many lack a holder, and how many have fewer than k living ones."""
+        lacking = unreadable = 0
+        for holders, so_many in self._holders.get(owners.sets, {}).items():
+            if len(holders) < self.width or not short.isdisjoint(holders):
+                lacking += so_many
+                unreadable += so_many * (len(holders - absent) < self.k)
+        return lacking, unreadable
+
+    def unreadable(self, absent: frozenset[str]) -> int:
+        if not self.k or self.spread.spare(absent) >= 0:
+            return 0
+        counts = (item for some in self._holders.values() for item in some.items())
+        return sum(so_many for holders, so_many in counts if len(holders - absent) < self.k)
+
+    def _as_copies(self, refusing: frozenset[str]) -> int:
+        """How many partitions cannot get enough fragments (FRAG-2) without these members."""
+        rows = self._epoch.seats.rows if self._epoch.seats else ()
+        somewhere = {row: partition for partition, row in enumerate(rows)}
+        fails = {
+            row: not self._epoch.enough(at, [i for i, one in enumerate(row) if one and one not in refusing])
+            for row, at in somewhere.items()
+        }
+        return sum(map(fails.__getitem__, rows))
+
+
+class Coded:
+    """One snapshot of a cluster that has a code, or fragments of a former one."""
+
+    def __init__(self, snapshot: Snapshot, seating: Seating) -> None:
+        self._snapshot = snapshot
+        self.seating = seating
+        self._code = snapshot.epoch.code
+        self.known = not snapshot.unsettled and not snapshot.hints_dropped
+        """Whether every fragment that is not known to be missing is in its seat."""
+
+    # --- what may fail
+
+    def tolerates(self, peers: int) -> int:
+        """How many peers may fail, if the heads allow `peers` and the margin is `known`."""
+        return max(0, min(peers, self.seating.spread.spare(self._snapshot.short))) if self._code else peers
+
+    def margin(self, heads: Margin) -> Margin:
+        """The machines that may fail, given those that the heads allow."""
+        if not self.known:
+            return Margin(min(0, heads.machines), frozenset(self._snapshot.machines))
+        seats = self.seating.spread.margin(self._snapshot.short) if self._code else heads
+        return Margin(min(heads.machines, seats.machines), heads.needed | seats.needed)
+
+    def safe_without(self, gone: Collection[str]) -> bool:
+        """Whether every chunk is known to keep k fragments if these members stop."""
+        snapshot, spread = self._snapshot, self.seating.spread
+        if spread.owners.isdisjoint(gone) and not any(map(snapshot.may_have_misplaced, gone)):
+            return not self.seating.unreadable(snapshot.non_voting)
+        return self.known and spread.spare(snapshot.short.union(gone)) >= 0
+
+    def _survives(self) -> tuple[int | None, int | None]:
+        """How many peers, and how many machines, may be lost for good."""
+        if not self.known:
+            return None, None
+        short = self._snapshot.short
+        spreads = [self.seating.copies, *([self.seating.spread] if self._code else [])]
+        return (
+            max(0, min(one.spare(short) for one in spreads)),
+            max(0, min(one.margin(short).machines for one in spreads)),
+        )
+
+    # --- reasons and warnings
+
+    def reasons(self) -> list[Reason]:
+        snapshot, found = self._snapshot, list[Reason]()
+        if unreadable := self.seating.unreadable(snapshot.non_voting):
+            message = (
+                f"the large objects of {counted(unreadable, 'partition')} cannot be read:"
+                f" fewer than {self.seating.k} of their {self.seating.width} holders live"
+            )
+            found.append({"code": "fragments_unreadable", "message": message})
+        if vacant := self._vacant():
+            message = (
+                f"{self._code} needs {self.seating.width} peers, and {len(self.seating.spread.owners)} hold fragments:"
+                f" {counted(vacant, 'seat')} {'is' if vacant == 1 else 'are'} vacant"
+            )
+            found.append({"code": "seats_vacant", "message": message})
+        if moving := self.moving():
+            found.append({"code": "fragments_moving", "message": moving})
+        return found
+
+    def moving(self) -> str:
+        """Why the seats do not say where all fragments are; "" if they do."""
+        snapshot = self._snapshot
+        if not snapshot.unsettled:
+            waits = snapshot.epoch.unsettled and not snapshot.short
+            return "the peers have yet to confirm that all fragments are in their places" if waits else ""
+        if misplaced := self._sum("misplaced"):
+            what = "moved or recoded" if self._code else "turned into copies"
+            return f"{counted(misplaced, 'fragment')} {'is' if misplaced == 1 else 'are'} still to be {what}"
+        if absent := snapshot.unsettled & snapshot.non_voting:
+            return f"fragments that were still to be moved may be only on {snapshot.named(absent)}"
+        return f"misplaced fragments are still being looked for on {snapshot.named(snapshot.unsettled)}"
+
+    def warnings(self) -> list[Reason]:
+        plain = [
+            one.name for one in self._snapshot.answering if self._snapshot.info(one.id).get("codec") == PLAIN
+        ]
+        message = "computes fragments in plain Python, some 30 times slower: it cannot use ISA-L"
+        return [{"code": "codec_slow", "node": name, "message": f"{name} {message}"} for name in plain]
+
+    def exposed(self, tolerates: int) -> list[Reason]:
+        """The warning that the seats let no machine fail. That the only machine may not fail is no warning."""
+        spread = self.seating.spread
+        if self._code is None or len(spread.machines) < 2:
+            return []
+        if crowded := sorted(machine for machine, held in spread.most.items() if held > self._code.m):
+            message = (
+                f"up to {max(spread.most.values())} of the {self._code.width} fragments lie on one machine"
+                f" ({names(crowded)}), and {self._code} makes up for {self._code.m};"
+                " if that machine fails, some data cannot be read"
+            )
+            remedy = "Add a machine, or choose a code that fits: `atoll ring set-code auto`."
+        elif self.known and tolerates and spread.margin(self._snapshot.short).machines <= 0:
+            message = "no machine may fail now, because fragments are missing on others"
+            remedy = "Do not stop any machine until all fragments are there again."
+        else:
+            return []
+        return [{"code": "no_machine_may_fail", "message": message, "remedy": remedy}]
+
+    # --- the record
+
+    def to_map(self, peers: int, machines: int | None) -> Coding:
+        """`peers` and `machines` may fail while clients go on; `machines` is None unless the cluster is shown by machine."""
+        snapshot, epoch, seating = self._snapshot, self._snapshot.epoch, self.seating
+        ratio = seating.k / seating.width if self._code else 1 / epoch.table.width
+        stored, copies, moving = self._stored(), self._sum("copy_bytes"), self._sum("fragment_bytes")
+        waiting = copies / epoch.table.width + moving * (ratio if self._code else USUAL_RATIO)
+        done = max(0, stored - copies - moving) * ratio
+        looked = all(snapshot.has_looked(one.id) for one in snapshot.living)
+        survives_disks, survives_machines = self._survives()
+        told: Coding = {
+            "code": str(self._code) if self._code else None,
+            "raw_bytes": sum(one.weight for one in epoch.members if one.state == ACTIVE),
+            "usable_bytes": seating.usable_bytes,
+            "used_bytes": round(stored * ratio),
+            "survives_disks": survives_disks,
+            "survives_machines": survives_machines,
+            "vacant": self._vacant(),
+            "unreadable": seating.unreadable(snapshot.non_voting),
+            "as_copies": seating.as_copies(snapshot.non_voting | snapshot.read_only | snapshot.full),
+            "copy_bytes": copies // epoch.table.width,
+            "moving_bytes": moving,
+            "done": looked and not (waiting or snapshot.unsettled or epoch.unsettled),
+            "part": int(1000 * done / (done + waiting)) / 1000 if waiting else None,
+            "left_s": self.left_s() if waiting else None,
+            "message": "",
+            "look": FINE,
+        }
+        sentences = [self._margin(told, peers, machines), self._new_data(told), self._progress(told)]
+        told["message"] = " ".join(filter(None, sentences))
+        told["look"] = ACT if told["unreadable"] else FINE if peers and not told["as_copies"] else MIND
+        return told
+
+    def left_s(self) -> float | None:
+        """Seconds that the slowest coder needs; None if one with work does not say, or if the work waits."""
+        if self._waits():
+            return None
+        times: list[float] = []
+        for member in self._snapshot.living:
+            if (coder := self._coder(member.id)) and coder["queue"]:
+                if not coder["rate"]:
+                    return None
+                times.append(coder["queue"] / coder["rate"])
+        return round(max(times), 1) if times else None
+
+    def _coder(self, member: str) -> WorkerReport | None:
+        return next(
+            (one for one in self._snapshot.healing(member).get("workers", ()) if one["name"] == CODER), None
+        )
+
+    def _waits(self) -> str:
+        """What holds the coders back, to follow "coding"; "" if nothing is known to."""
+        snapshot = self._snapshot
+        targets = self.seating.spread.owners if self._code else self.seating.copies.owners
+        if down := targets & (snapshot.non_voting | snapshot.read_only):
+            return f"waits for {snapshot.named(down)}"
+        if self._vacant():
+            return "waits for more peers"
+        coders = {one.id: coder for one in snapshot.answering if (coder := self._coder(one.id))}
+        if paused := [member for member, coder in coders.items() if coder["state"] == "paused"]:
+            return f"is paused on {snapshot.named(paused)}"
+        held_up = any(coder["last_error"] for coder in coders.values())
+        if (
+            held_up
+            and not any(coder["rate"] for coder in coders.values())
+            and (full := targets & snapshot.full)
+        ):
+            return f"waits for space on {snapshot.named(full)}"
+        return ""
+
+    def _vacant(self) -> int:
+        seats = self._snapshot.epoch.seats
+        return seats.vacant if seats else 0
+
+    def _sum(self, what: Literal["copy_bytes", "fragment_bytes", "misplaced"]) -> int:
+        reports = (self._snapshot.coding(member.id) for member in self._snapshot.living)
+        return sum(told[what] for told in reports if told)
+
+    def _stored(self) -> float:
+        """Bytes on all disks. A member that has never reported is taken to be as full as the others."""
+        members = self._snapshot.epoch.members
+        used = {one: self._snapshot.info(one.id).get("used_bytes") for one in members}
+        told = {one: value for one, value in used.items() if value is not None}
+        unknown = sum(one.weight for one in members if one not in told and one.state == ACTIVE)
+        return sum(told.values()) * (1 + unknown / max(1, sum(one.weight for one in told)))
+
+    # --- sentences
+
+    def _margin(self, told: Coding, peers: int, machines: int | None) -> str:
+        noun, survives = "peer" if machines is None else "disk", told["survives_disks"]
+        if told["unreadable"]:
+            return f"The large objects of {counted(told['unreadable'], 'partition')} cannot be read."
+        if survives is None:
+            down = not self._snapshot.non_voting.isdisjoint(self.seating.copies.owners)
+            return f"No further {noun} may fail." if down else "What may fail is not known yet."
+        may = _may_fail(peers, machines)
+        lost = counted(survives, noun if peers else f"more {noun}")
+        return f"{may}; bytes survive the loss of {lost}." if survives > peers else f"{may}."
+
+    def _new_data(self, told: Coding) -> str:
+        part = told["as_copies"] / self._snapshot.epoch.table.partitions
+        if part in (0, 1):
+            return "New data is stored as copies." if part else ""
+        return f"{percent(part)} of new data is stored as copies."
+
+    def _progress(self, told: Coding) -> str:
+        if told["part"] is None:
+            return (
+                ""
+                if told["done"] or not self.known or self._snapshot.short
+                else "The peers look for data to recode."
+            )
+        if not told["moving_bytes"]:
+            what = "is still copies, and is being coded"
+        else:
+            what = "is being moved or recoded" if self._code else "is being turned into copies"
+        if waits := self._waits():
+            what = "is still to be moved or recoded" if told["moving_bytes"] else "is still copies"
+            return f"{percent(1 - told['part'])} of the data {what}; coding {waits}."
+        left = "" if told["left_s"] is None else f"; {span(told['left_s'])} left"
+        return f"{percent(1 - told['part'])} of the data {what}{left}."
+
+
+def afterwards(wanted: Epoch, seats: Seats, dead: Collection[str], by_machine: bool) -> str:
+    """What may fail once the ring is `wanted` and all data is in its `seats`, if `dead` members are still dead."""
+    zones, code = {member.id: member.zone for member in wanted.members}, seats.code
+    holders = Spread((filter(None, row) for row in seats.rows), zones, code.k)
+    spreads = Spread.after(wanted), holders
+    peers = max(0, min(one.spare(dead) for one in spreads))
+    machines = max(0, min(one.margin(dead).machines for one in spreads)) if by_machine else None
+    keepers = (
+        counted(len(holders.machines), "machine") if by_machine else counted(len(holders.owners), "peer")
+    )
+    told = f"Afterwards large objects are stored as {code} on {keepers}"
+    if seats.vacant:
+        told += f", with only {len(holders.owners)} of their {code.width} fragments"
+    elif len(holders.machines) > 1 and (most := max(holders.most.values())) > code.m:
+        told += f", up to {most} fragments on one machine"
+    if down := [one.name for one in wanted.members if one.id in holders.owners and one.id in dead]:
+        return f"{told}. {_may_fail(peers, machines)} while {names(down)} {'are' if down[1:] else 'is'} down."
+    return f"{told}. {_may_fail(peers, machines).replace(' further', '')}."
+
+
+def _may_fail(peers: int, machines: int | None) -> str:
+    """`machines` is None unless the cluster is shown by machine."""
+    noun = "peer" if machines is None else "disk"
+    if not peers:
+        return f"No further {noun} may fail"
+    some = noun if peers == 1 else f"{peers} {noun}s"
+    if not machines:
+        return f"Any {some} may fail{'' if machines is None else ', but no machine'}"
+    return f"Any {some} or {'machine' if peers == 1 else counted(machines, 'machine')} may fail"
+
+
+def percent(part: float) -> str:
+    """A part above 0 in whole percent, which are 100 only if it is all."""
+    return "100 %" if part >= 1 else "Less than 1 %" if part < 0.005 else f"{min(99, round(100 * part))} %"
