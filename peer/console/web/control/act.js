@@ -15,8 +15,8 @@ import { bytesIn } from "./quota.js";
 /** @typedef {Record<string, any>} Told */
 /** @typedef {import("../core/dom.js").Child} Child */
 /** A change of the ring. `json`: the request, null while the input is incomplete. `command`: does the same in a shell.
- * `typed`: what the user must type first. `back`: undoes the change.
- * @typedef {{title: string, says: string, path: string, json: () => Told | null, command: () => string, does: string, content?: Child[], typed?: string, danger?: boolean, done: string, back?: () => Promise<unknown>}} Change */
+ * `typed`: what the user must type first. `back`: undoes the change. `final`: the request that follows from the plan.
+ * @typedef {{title: string, says: string, path: string, json: () => Told | null, command: () => string, does: string, content?: Child[], typed?: string, danger?: boolean, done: string, back?: () => Promise<unknown>, final?: (plan: Told) => Told}} Change */
 
 const NAMED_MOST = 6;
 const TYPING_MS = 300;
@@ -131,16 +131,46 @@ export function setReplicas() {
   const number = () => (/^\d+$/.test(wanted.value.trim()) ? Number(wanted.value) : 0);
   return change({
     title: "Number of copies",
-    says: "With 3 copies, all files stay available if one peer fails; with 5, if two fail.",
+    says: "With 3 copies, all files stay available if one peer fails; with 5, if two fail." +
+      (states.value.cluster?.coding?.code ? " Large chunks keep their code." : ""),
     path: "/v1/cluster/ring/replicas",
     json: () => (number() && number() !== before ? { replicas: number() } : null),
     content: [field("Copies", wanted, { type: "number", min: 1, max: 16, autofocus: true, onfocus: choose })],
     command: () => `atoll ring set-replicas ${number() || "NUMBER"}`,
     does: "Set it",
     get done() {
-      return `All data gets ${number()} ${number() === 1 ? "copy" : "copies"}`;
+      return `${states.value.cluster?.coding?.code ? "All that is not coded" : "All data"} gets ${copies(number())}`;
     },
     back: () => ask("/v1/cluster/ring/replicas", { method: "POST", json: { replicas: before } }),
+  });
+}
+
+/** Sets the erasure code of large chunks. */
+export function setCode() {
+  const before = states.value.cluster?.coding?.code ?? "off";
+  const wanted = signal(before === "off" ? "auto" : before);
+  const code = () => wanted.value.trim();
+  let set = "";
+  return change({
+    title: "Erasure code",
+    says: "Large chunks are stored as fragments, which take less space than copies. People go on working meanwhile.",
+    path: "/v1/cluster/ring/code",
+    json: () => (code() && code() !== before ? { code: code() } : null),
+    final: (plan) => ({ code: set = plan.outlook.after.code ?? "off" }), // what `auto` has shown
+    content: [
+      field(
+        "Code",
+        wanted,
+        { autofocus: true, autocomplete: "off", autocapitalize: "off", spellcheck: "false", onfocus: choose },
+        "auto, off, or data+parity fragments, such as 4+2.",
+      ),
+    ],
+    command: () => `atoll ring set-code ${quoted(code() || "CODE")}`,
+    does: "Set it",
+    get done() {
+      return set === "off" ? "Large chunks are stored as copies" : `Large chunks are stored as ${set}`;
+    },
+    back: () => ask("/v1/cluster/ring/code", { method: "POST", json: { code: before } }),
   });
 }
 
@@ -172,15 +202,16 @@ async function change(one) {
       show(h("div", {}), () => copyable("The same in a shell", one.command())),
     ];
   });
+  const make = () => ask(one.path, { method: "POST", json: one.final?.(plan.value?.told ?? {}) ?? one.json() ?? {} });
   try {
-    const done = await dialog(one.title, content, () => ask(one.path, { method: "POST", json: one.json() ?? {} }), {
+    const done = await dialog(one.title, content, make, {
       does: one.does,
       danger: one.danger ?? false,
       ready: () =>
         Boolean(plan.value?.told && !plan.value.told.outlook?.overfull) && (!one.typed || typed.value === one.typed),
     });
     if (!done) return;
-    const moves = done.copies ? `; about ${size(done.bytes)} move` : "";
+    const moves = moving(done) ? `; about ${size(done.bytes)} move` : "";
     const { back } = one;
     toast(one.done + moves, back ? { undo: () => back().then(() => toast("Undone"), fail) } : {});
   } finally {
@@ -205,7 +236,7 @@ function planned(one, plan) {
       async () => {
         const found = await ask(`${one.path}?plan=true`, { method: "POST", json }).then(
           (told) => ({ told }),
-          (error) => ({ wrong: error instanceof Error ? error.message : String(error) }),
+          (error) => ({ wrong: refusal(error) }),
         );
         if (number === asked) plan.value = found;
       },
@@ -217,6 +248,15 @@ function planned(one, plan) {
     clearTimeout(timer);
   });
 }
+
+/** @param {any} error */
+function refusal(error) {
+  if (error?.code === "NoSuchPath") return "The peer that answers runs an older version, which cannot do this.";
+  return error instanceof Error ? error.message : String(error);
+}
+
+/** Whether a change writes anything. @param {Told} told */
+const moving = (told) => Boolean(told.outlook?.after ? told.bytes : told.copies);
 
 /** What a planned change moves, what may fail meanwhile, and why it cannot be made.
  * @param {Change} one @param {{told?: Told, wrong?: string} | null} plan @returns {Child[]} */
@@ -232,20 +272,42 @@ function impact(one, plan) {
         ? "The peer that answers runs an older version, and does not say whether there is room."
         : "",
     };
+  const made = [told.copies ? copies(told.copies) : "", told.fragments ? counted(told.fragments, "fragment") : ""];
   return [
+    told.outlook?.after ? terms(told.outlook) : "",
     h(
       "p",
       {},
-      told.copies ? h("b", {}, `${size(told.bytes)} move`) : h("b", {}, "No data moves"),
-      told.copies
-        ? `: ${counted(told.copies, "copy").replace("copys", "copies")} of ${counted(told.partitions, "partition")}.`
-        : ".",
+      h("b", {}, moving(told) ? `${size(told.bytes)} move` : "No data moves"),
+      moving(told) ? `: ${made.filter(Boolean).join(" and ")} of ${counted(told.partitions, "partition")}.` : ".",
     ),
-    ...(told.copies ? [targets(told)] : []),
-    told.copies ? h("p", {}, question.replace("?", " meanwhile? "), h("b", {}, answer), ".") : "",
+    moving(told) ? targets(told) : "",
+    moving(told) && !one.final ? h("p", {}, question.replace("?", " meanwhile? "), h("b", {}, answer), ".") : "",
     afterwards ? h("p", {}, afterwards) : "",
     overfull ? h("p", { class: "wrong" }, overfull) : "",
   ];
+}
+
+/** @param {number} many */
+const copies = (many) => (many === 1 ? "1 copy" : `${count(many)} copies`);
+
+/** What the ring offers now and afterwards. @param {Told} outlook */
+function terms({ before, after, stored_bytes }) {
+  const row = (/** @type {string} */ title, /** @type {(one: Told) => string} */ said) =>
+    h("tr", {}, h("th", { scope: "row" }, title), h("td", {}, said(before)), h("td", {}, said(after)));
+  const heads = ["Now", "Afterwards"].map((title) => h("th", { scope: "col" }, title));
+  return h(
+    "table",
+    { class: "plain terms" },
+    h("thead", {}, h("tr", {}, h("th", { scope: "col" }, `${size(stored_bytes)} stored`), ...heads)),
+    h(
+      "tbody",
+      {},
+      row("Stored as", (one) => one.code ?? copies(one.replicas)),
+      row("Usable space", (one) => size(one.usable_bytes)),
+      row("Bytes survive losing", (one) => one.survives),
+    ),
+  );
 }
 
 /** How much data each peer would get, and how full it would be then, the fullest first. `part` is null if that is not

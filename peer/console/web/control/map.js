@@ -7,10 +7,23 @@ import { derived, ended, signal, untracked } from "../core/signal.js";
 import { ask } from "../link/api.js";
 import { states } from "../link/events.js";
 import { fail } from "../ui/toast.js";
-import { giveUp, mayAct, setReplicas } from "./act.js";
+import { giveUp, mayAct, setCode, setReplicas } from "./act.js";
 import { beliefs, inShort } from "./beliefs.js";
+import { coding } from "./coding.js";
 import { finder } from "./objects.js";
-import { DEGRADED, FULL, missing, MOVED, moved, MOVING, outline, ranked, UNAVAILABLE } from "./partitions.js";
+import {
+  DEGRADED,
+  FULL,
+  missing,
+  MOVED,
+  moved,
+  MOVING,
+  outline,
+  ranked,
+  THIN,
+  UNAVAILABLE,
+  UNREADABLE,
+} from "./partitions.js";
 import { standingOf } from "./judged.js";
 
 /** @typedef {Record<string, any>} Told */
@@ -21,9 +34,11 @@ const NARROW = matchMedia("(width < 760px)");
 const REASONS_MOST = 4;
 const EPOCHS_MOST = 12;
 
-/** The state of a run of partitions, in words. @param {Run} run @param {number} copies */
-function words({ kind, live }, copies) {
-  if (kind === FULL) return "with all copies";
+/** The state of a run of partitions, in words. @param {Run} run @param {Told} ring */
+function words({ kind, live }, { replicas: copies, holders }) {
+  if (kind === FULL) return holders ? "with all owners and holders" : "with all copies";
+  if (kind === THIN) return `with ${live} of ${holders[0].length} fragments`;
+  if (kind === UNREADABLE) return `unreadable, with ${live} of ${holders[0].length} fragments`;
   if (kind === MOVED) return "moved, waiting for the change to end";
   if (kind === MOVING) return "moving to new owners";
   if (kind === DEGRADED) return `with ${live} of ${Math.max(copies, live)} copies`;
@@ -33,7 +48,8 @@ function words({ kind, live }, copies) {
 }
 
 /** @param {Run} run */
-const lookOf = (run) => ["full", "moved", "moving", "degraded", "unavailable", "unknown"][run.kind];
+const lookOf = (run) =>
+  ["full", "moved", "moving", "degraded", "degraded", "unavailable", "unavailable", "unknown"][run.kind];
 
 /** @param {{value: Told | undefined}} ring @param {() => Told[]} nodes */
 function map(ring, nodes) {
@@ -53,12 +69,16 @@ function map(ring, nodes) {
     const partition = found.value?.order[at.value];
     if (partition === undefined || !ring.value) return "Point at a partition to see its peers.";
     const peers = new Map(nodes().map((one) => [one.id, one]));
-    const names = ring.value.owners[partition].map((/** @type {number} */ owner) => {
+    const named = (/** @type {number | null} */ owner) => {
+      if (owner === null) return "nobody";
       const member = ring.value?.members[owner];
       const { word, look } = standingOf(peers.get(member.id) ?? { state: "unknown" });
       return look === "fine" ? member.name : `${member.name} (${word})`;
-    });
-    return `Partition ${count(partition)}: ${names.join(", ")}`;
+    };
+    const [owners, holders] = [ring.value.owners, ring.value.holders].map((rows) =>
+      rows?.[partition].map(named).join(", ")
+    );
+    return `Partition ${count(partition)}: ${owners}${holders ? `; fragments on ${holders}` : ""}`;
   };
   const point = (/** @type {PointerEvent} */ event) => {
     const box = /** @type {Element} */ (event.currentTarget).getBoundingClientRect();
@@ -135,9 +155,8 @@ function map(ring, nodes) {
     },
   );
   const legend = () => {
-    const copies = ring.value?.replicas ?? 0;
     return (found.value?.runs ?? []).map((run) =>
-      h("li", { class: lookOf(run) }, h("b", {}, count(run.count)), ` ${words(run, copies)}`)
+      h("li", { class: lookOf(run) }, h("b", {}, count(run.count)), ` ${words(run, ring.value ?? {})}`)
     );
   };
   return [
@@ -157,7 +176,9 @@ function reasons(ring, nodes) {
         "li",
         {},
         h("a", { href: to("~control", "peers", peer.name) }, peer.name),
-        ` is ${standingOf(peer).word}: its copies of ${counted(many, "partition")} do not count.`,
+        ` is ${standingOf(peer).word}: its ${ring.holders ? "copies and fragments" : "copies"} of ${
+          counted(many, "partition")
+        } do not count.`,
       )
     ),
     rest > 0 ? h("li", {}, `The same holds for ${counted(rest, "more peer")}.`) : "",
@@ -225,6 +246,7 @@ function changes(before, after) {
     ...said(beyond(before.members, after.members), "left"),
     ...(before.replicas === after.replicas ? [] : [`${after.replicas} copies instead of ${before.replicas}`]),
   ];
+  if (before.code !== after.code) found.push(after.code ? `the code ${after.code}` : "no code any more");
   return found.length ? found : ["data was distributed again"];
 }
 
@@ -233,7 +255,9 @@ function ring() {
   const nodes = () => states.value.cluster?.nodes ?? [];
   const title =
     () => (told.value
-      ? `${counted(told.value.owners.length, "partition")}, ${told.value.replicas} copies each`
+      ? `${counted(told.value.owners.length, "partition")}, ${told.value.replicas} copies ${
+        told.value.code ? `or ${told.value.code} fragments` : "each"
+      }`
       : "Ring");
   // The map is drawn again only when the state of a peer changes, not with each new figure.
   const standing = derived(() =>
@@ -256,9 +280,15 @@ function ring() {
         ),
       ),
       mayAct()
-        ? h("div", { class: "acts" }, h("button", { onclick: () => setReplicas().catch(fail) }, "Number of copies…"))
+        ? h(
+          "div",
+          { class: "acts" },
+          h("button", { onclick: () => setReplicas().catch(fail) }, "Number of copies…"),
+          h("button", { onclick: () => setCode().catch(fail) }, "Erasure code…"),
+        )
         : "",
     ),
+    coding(),
     show(h("section", { class: "changing" }), () => (told.value ? changing(told.value) : [])),
     h("section", { class: "map-part" }, ...map(told, steady), show(h("ul", { class: "reasons" }), why)),
     mayAct() ? h("section", {}, h("h2", {}, "Where is an object stored?"), finder()) : "",

@@ -1,4 +1,4 @@
-/** Where an object is stored: its head and its chunks, with their copies on peers. */
+/** Where an object is stored: its head and its chunks, with their copies or fragments on peers. */
 
 import { h, show } from "../core/dom.js";
 import { count, counted, size } from "../core/format.js";
@@ -46,26 +46,53 @@ function copyWord(copy) {
   return word === "alive" ? ["mind", "not known"] : [look === "act" ? look : "mind", word];
 }
 
-/** @param {Told[]} copies */
-const lacks = (copies) => copies.filter((one) => one.holds === true).length < (states.value.cluster?.replicas ?? 3);
+/** Whether a chunk, or a head with its `copies`, lacks something. The peer judges those with fragments.
+ * @param {Told} chunk */
+function lacks({ copies, standing }) {
+  if (standing) return ["mind", "act"].includes(standing.look);
+  return copies.filter((/** @type {Told} */ one) => one.holds === true).length < (states.value.cluster?.replicas ?? 3);
+}
 
-/** @param {string} title @param {string} more @param {Told[]} copies */
-function row(title, more, copies) {
-  const copy = (/** @type {Told} */ one) => {
-    const [look, words] = copyWord(one);
-    return h(
-      "li",
-      {},
-      h("a", { href: to("~control", "peers", one.name) }, one.name),
-      " ",
-      h("span", { class: `state ${look}` }, words),
-    );
-  };
+/** What one peer has, or should have. @param {Told | null} peer Null for a vacant seat. @param {string} what */
+function kept(peer, what) {
+  const [look, words] = peer ? copyWord(peer) : ["act", "has no holder"];
+  return h(
+    "li",
+    {},
+    what ? h("small", { class: "soft" }, what) : "",
+    peer ? h("a", { href: to("~control", "peers", peer.name) }, peer.name) : "",
+    " ",
+    h("span", { class: `state ${look}` }, words),
+  );
+}
+
+/** @param {Told} fragment */
+function named({ k, index, misplaced }) {
+  const name = index < k ? `data ${index + 1}` : `parity ${index - k + 1}`;
+  return misplaced ? `${name}, to be moved or recoded` : name;
+}
+
+/** @param {string} title @param {string} more @param {Told} chunk */
+function row(title, more, chunk) {
+  const { copies, fragments = [], standing } = chunk;
+  // While a chunk is still copies, its empty seats are no fault.
+  const shown = fragments.filter((/** @type {Told} */ one) =>
+    one.node?.holds || untracked(() => !copies.length || lacks(chunk))
+  );
   return h(
     "tr",
-    { class: untracked(() => lacks(copies)) ? "lacks" : "" },
-    h("th", { scope: "row" }, title, h("small", { class: "soft" }, more)),
-    h("td", {}, h("ul", { class: "copies" }, ...copies.map(copy))),
+    { class: untracked(() => lacks(chunk)) ? "lacks" : "" },
+    h("th", { scope: "row" }, title, h("small", { class: "soft" }, standing ? `${more}, ${standing.word}` : more)),
+    h(
+      "td",
+      {},
+      h(
+        "ul",
+        { class: "copies" },
+        ...copies.map((/** @type {Told} */ one) => kept(one, standing ? "copy" : "")),
+        ...shown.map((/** @type {Told} */ one) => kept(one.node, named(one))),
+      ),
+    ),
   );
 }
 
@@ -100,18 +127,20 @@ function way(bucket, key) {
     if (!told) return "Asking its owners…";
     if (!told.object) return "There is no such object. These peers would have it.";
     const { chunks, next, size: bytes } = told.object;
-    const poor = chunks.filter((/** @type {Told} */ one) => lacks(one.copies)).length + (lacks(told.owners) ? 1 : 0);
+    const poor = chunks.filter(lacks).length + (lacks({ copies: told.owners }) ? 1 : 0);
+    const coded = chunks.some((/** @type {Told} */ one) => one.fragments);
     const looked = next === null ? "" : ` Looked at the first ${count(chunks.length)} chunks so far.`;
     const parts = chunks.length
       ? `${size(bytes)} in ${counted(chunks.length, "chunk")}`
       : `${size(bytes)}, stored with its head`;
-    if (!poor) return `${parts}. Every copy is there.${looked}`;
-    return `${parts}. ${count(poor)} of ${count(chunks.length + 1)} ${poor === 1 ? "lacks" : "lack"} a copy.${looked}`;
+    if (!poor) return `${parts}. Every copy ${coded ? "and fragment " : ""}is there.${looked}`;
+    const lack = `${poor === 1 ? "lacks" : "lack"} a copy${coded ? " or a fragment" : ""}`;
+    return `${parts}. ${count(poor)} of ${count(chunks.length + 1)} ${lack}.${looked}`;
   };
   const rows = () => {
     const told = found.value;
     if (!told) return "";
-    const chunks = (told.object?.chunks ?? []).filter((/** @type {Told} */ one) => !only.value || lacks(one.copies));
+    const chunks = (told.object?.chunks ?? []).filter((/** @type {Told} */ one) => !only.value || lacks(one));
     const rest = chunks.length - SHOWN;
     return [
       h(
@@ -120,9 +149,9 @@ function way(bucket, key) {
         h(
           "tbody",
           {},
-          row(told.object ? "Head" : "Its place", `partition ${count(told.partition)}`, told.owners),
+          row(told.object ? "Head" : "Its place", `partition ${count(told.partition)}`, { copies: told.owners }),
           ...chunks.slice(0, SHOWN).map((/** @type {Told} */ one) =>
-            row(`Chunk ${count(one.index + 1)}`, size(one.size), one.copies)
+            row(`Chunk ${count(one.index + 1)}`, size(one.size), one)
           ),
         ),
       ),
@@ -137,7 +166,7 @@ function way(bucket, key) {
   const toggle = (/** @type {Event} */ event) => {
     only.value = /** @type {HTMLInputElement} */ (event.target).checked;
   };
-  const has_poor = () => (found.value?.object?.chunks ?? []).some((/** @type {Told} */ one) => lacks(one.copies));
+  const has_poor = () => (found.value?.object?.chunks ?? []).some(lacks);
   return [
     h("p", { class: "lead", "aria-live": "polite", hidden: () => Boolean(wrong.value) }, said),
     h("p", { class: "wrong", role: "alert", hidden: () => !wrong.value }, () => wrong.value),
@@ -145,7 +174,7 @@ function way(bucket, key) {
       "label",
       { class: "choice", hidden: () => !has_poor() },
       h("input", { type: "checkbox", onchange: toggle }),
-      "Only what lacks a copy",
+      () => `Only what lacks a copy${states.value.cluster?.coding ? " or a fragment" : ""}`,
     ),
     h(
       "div",

@@ -10,6 +10,7 @@ import { derived, signal, untracked } from "../core/signal.js";
 import { heardAt, journal, paused, states } from "../link/events.js";
 import { fail } from "../ui/toast.js";
 import { mayAct, remove } from "./act.js";
+import { coding } from "./coding.js";
 import { byMachine, folded, LOOKS, sentence, told } from "./folding.js";
 import { addButton, backButtons, dev } from "./lab.js";
 import { whole } from "./machines.js";
@@ -66,6 +67,7 @@ function verdict() {
       h("p", {}, toldNow),
     ),
     h("ol", { class: () => (isOld() ? "answers old" : "answers") }, ...QUESTIONS.map(answer)),
+    h("div", { class: () => (isOld() ? "coded old" : "coded") }, coding()),
     todo(),
     h("p", { class: "soft advice", hidden: () => !besides() }, besides),
   );

@@ -7,8 +7,10 @@ import { isDown } from "./judged.js";
 
 /** @typedef {Record<string, any>} Told */
 /** Classes of partitions, the worst last. In MOVED and MOVING no copy is missing. A new owner must still fetch a MOVING
- * partition. A MOVED one waits for the end of the change. */
-export const [FULL, MOVED, MOVING, DEGRADED, UNAVAILABLE, UNKNOWN] = /** @type {const} */ ([0, 1, 2, 3, 4, 5]);
+ * partition. A MOVED one waits for the end of the change. THIN and UNREADABLE are DEGRADED and UNAVAILABLE for
+ * fragments. */
+export const [FULL, MOVED, MOVING, DEGRADED, THIN, UNAVAILABLE, UNREADABLE, UNKNOWN] =
+  /** @type {const} */ ([0, 1, 2, 3, 4, 5, 6, 7]);
 const LIVE_MOST = 31;
 
 /** Partitions with the same state, which lie side by side on the map.
@@ -32,6 +34,14 @@ function rankOf(owners, whole, votes) {
   return rank(live === owners.length ? FULL : DEGRADED, live);
 }
 
+/** The rank of a partition by its holders, of which `k` restore a chunk; 0 if all are whole.
+ * @param {(number | null)[]} holders @param {number} k @param {boolean[]} whole @param {boolean[]} votes */
+function rankOfSeats(holders, k, whole, votes) {
+  const among = (/** @type {boolean[]} */ marks) => holders.filter((one) => one !== null && marks[one]).length;
+  const live = among(whole);
+  return live === holders.length ? 0 : rank(among(votes) < k ? UNREADABLE : THIN, live);
+}
+
 /** Returns a function that tells whether a bitmap contains a partition.
  * @param {string | undefined} bitmap In base64; partition p is bit p & 7 of byte p >> 3. */
 function pendingIn(bitmap) {
@@ -50,6 +60,7 @@ export function ranked(ring, nodes) {
   );
   const is_pending = pendingIn(ring.pending);
   const total = ring.owners.length;
+  const k = parseInt(ring.code ?? "0");
   const ranks = new Uint8Array(total);
   const counts = new Uint32Array(256);
   for (let at = 0; at < total; at += 1) {
@@ -60,6 +71,7 @@ export function ranked(ring, nodes) {
       found = Math.max(found, rankOf(before, whole, votes), rank(MOVED, owners.length));
     }
     if (is_pending(at)) found = Math.max(found, rank(MOVING, owners.length));
+    if (ring.holders) found = Math.max(found, rankOfSeats(ring.holders[at], k, whole, votes));
     ranks[at] = found;
     counts[found] = (counts[found] ?? 0) + 1;
   }
@@ -103,12 +115,16 @@ export function moved(ring) {
   return { all, done: all - left };
 }
 
-/** The members whose copies do not count, each with the number of partitions that it owns, the highest first.
+/** The members whose copies do not count, each with the number of partitions that it owns or has a seat in,
+ * the highest first.
  * @param {Told} ring @param {Told[]} nodes */
 export function missing(ring, nodes) {
   const known = new Map(nodes.map((node) => [node.id, node]));
   const counts = new Uint32Array(ring.members.length);
-  for (const owners of ring.owners) for (const owner of owners) counts[owner] = (counts[owner] ?? 0) + 1;
+  ring.owners.forEach((/** @type {number[]} */ owners, /** @type {number} */ at) => {
+    const all = ring.holders ? new Set([...owners, ...ring.holders[at]]) : owners;
+    for (const one of all) if (one !== null) counts[one] = (counts[one] ?? 0) + 1;
+  });
   return ring.members
     .map((/** @type {Told} */ one, /** @type {number} */ at) => ({
       peer: known.get(one.id) ?? { ...one, state: "unknown" },

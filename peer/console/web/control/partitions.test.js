@@ -1,4 +1,16 @@
-import { DEGRADED, FULL, missing, MOVED, moved, MOVING, outline, ranked, UNAVAILABLE } from "./partitions.js";
+import {
+  DEGRADED,
+  FULL,
+  missing,
+  MOVED,
+  moved,
+  MOVING,
+  outline,
+  ranked,
+  THIN,
+  UNAVAILABLE,
+  UNREADABLE,
+} from "./partitions.js";
 
 /** @param {unknown} seen @param {unknown} wanted */
 function same(seen, wanted) {
@@ -33,6 +45,14 @@ Deno.test("during a ring change the worse of old and new owners counts, and move
   same(moved(ring), { all: 2, done: 1 });
   same(moved({ members, owners }), null);
   same(ranked(ring, nodes({ c: "dead" })).runs.map((one) => [one.kind, one.count]), [[DEGRADED, 4]]);
+});
+
+Deno.test("under a code a partition also needs its holders, and a vacant seat counts as a dead one", () => {
+  const ring = { members, owners, code: "3+1", holders: owners.map((_, at) => [0, 1, 2, at ? 3 : null]) };
+  same(ranked(ring, nodes()).runs, [{ kind: THIN, live: 3, count: 1 }, { kind: FULL, live: 3, count: 3 }]);
+  const dead = nodes({ a: "dead" });
+  same(ranked(ring, dead).runs, [{ kind: UNREADABLE, live: 2, count: 1 }, { kind: THIN, live: 3, count: 3 }]);
+  same(missing(ring, dead)[0].count, 4);
 });
 
 Deno.test("the outline of a run of partitions encloses exactly its cells", () => {

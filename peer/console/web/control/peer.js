@@ -125,7 +125,12 @@ function inFull(peer) {
       ]),
       group("Ring", [
         fact("Share", () => share(peer.value)),
-        fact("Partitions", () => `copies of ${count(peer.value.partitions)}`),
+        fact(
+          "Partitions",
+          () =>
+            `copies of ${count(peer.value.partitions)}` +
+            (peer.value.seats ? `, fragments of ${count(peer.value.seats)}` : ""),
+        ),
         fact("Whole", () => (peer.value.whole ? "yes, its copies count" : "no, it may lack something")),
         fact("Epoch", () => (peer.value.epoch ?? ["?"]).join(".")),
         fact("Clock", () => clock(peer.value)),

@@ -201,7 +201,7 @@ function summed() {
       machines().length ? `on ${counted(zones, "machine")}` : `in ${counted(zones, "zone")}`
     }`,
     ill.size ? [...ill].map(([word, many]) => `${count(many)} ${word}`).join(", ") : "all alive",
-    `${size(used)} of ${size(room)} used, copies included`,
+    `${size(used)} of ${size(room)} used, copies ${states.value.cluster?.coding ? "and parity " : ""}included`,
     versions.size > 1 ? `versions ${[...versions].sort().join(", ")}` : "",
   ];
   return `${parts.filter(Boolean).join("; ")}.`;

@@ -1,0 +1,59 @@
+"""The control room of a cluster with an erasure code, in a real browser."""
+
+from __future__ import annotations
+
+import json
+import random
+from pathlib import Path
+
+import pytest
+
+from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.cluster_world import ClusterWorld
+from tests.support.console_steps import PASSWORD, enter
+
+pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
+
+
+@pytest.mark.full
+def test_an_operator_sets_a_code_and_follows_the_coding(tmp_path: Path) -> None:
+    """Goal: a code that does not fit shows its reason and cannot be confirmed; `auto` shows its choice with the plan.
+    Then the page shows space and progress, an object's fragments, and what a dead peer means."""
+    with ClusterWorld(tmp_path, 3, options=["--capacity", "1GB"]) as world, world.client() as client:
+        operator = {"name": "olga", "password": PASSWORD, "role": "operator"}
+        assert world.call("POST", "/v1/users", json.dumps(operator).encode()).status == 201
+        client.create_bucket("films")
+        client.put("films", "a", random.Random(1).randbytes(3_000_000))
+        client.command_workers("pause", "coder")
+        with browsers() as browser, page_of(browser, f"{world.api_url()}/admin") as page:
+            enter(page, "olga")
+            assert not page.locator(".coding").is_visible()
+            page.keyboard.press("3")
+            page.get_by_role("button", name="Erasure code").click()
+            field, confirm = page.get_by_role("textbox", name="Code"), page.get_by_role("button", name="Set it")
+            for typed, cause in (("4+2", "needs 6 active peers"), ("EC:2", "names only the parity")):
+                field.fill(typed)
+                until(page, cause, "dialog")
+                assert confirm.is_disabled()
+            field.fill("auto")
+            plan = until(page, "Usable space", "dialog")
+            assert "3 copies\t2+1" in plan and "1.0 GB\t2.0 GB" in plan and "2 disks\t1 disk" in plan
+            assert not (found := violations(page)), found
+            confirm.click()
+            until(page, "stored as 2+1", ".toasts")
+
+            facts = until(page, "3.0 MB to code", ".coding")
+            assert "0 % done" in facts and "2.0 GB" in facts and "The disks have 3.0 GB" in facts
+            client.command_workers("resume", "coder")
+            page.keyboard.press("1")
+            until(page, "All coded", ".coding")
+            until(page, "1 disk", ".coding")
+            assert not (found := violations(page)), found
+
+            world.kill(2)
+            until(page, "No further disk", ".coding")
+            page.keyboard.press("3")
+            until(page, "256 with 2 of 3 fragments", ".legend")
+            page.evaluate("location.hash = '#/~control/objects/films/a'")
+            chunk = until(page, "2 of 3 fragments", ".page").partition("Chunk 1")[2]
+            assert all(name in chunk for name in ("data 1", "data 2", "parity 1")) and chunk.count("has it") == 2
