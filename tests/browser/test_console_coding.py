@@ -30,7 +30,10 @@ def test_an_operator_sets_a_code_and_follows_the_coding(tmp_path: Path) -> None:
             assert not page.locator(".coding").is_visible()
             page.keyboard.press("3")
             page.get_by_role("button", name="Erasure code").click()
-            field, confirm = page.get_by_role("textbox", name="Code"), page.get_by_role("button", name="Set it")
+            field, confirm = (
+                page.get_by_role("textbox", name="Code"),
+                page.get_by_role("button", name="Set it"),
+            )
             for typed, cause in (("4+2", "needs 6 active peers"), ("EC:2", "names only the parity")):
                 field.fill(typed)
                 until(page, cause, "dialog")
@@ -56,4 +59,6 @@ def test_an_operator_sets_a_code_and_follows_the_coding(tmp_path: Path) -> None:
             until(page, "256 with 2 of 3 fragments", ".legend")
             page.evaluate("location.hash = '#/~control/objects/films/a'")
             chunk = until(page, "2 of 3 fragments", ".page").partition("Chunk 1")[2]
-            assert all(name in chunk for name in ("data 1", "data 2", "parity 1")) and chunk.count("has it") == 2
+            assert (
+                all(name in chunk for name in ("data 1", "data 2", "parity 1")) and chunk.count("has it") == 2
+            )

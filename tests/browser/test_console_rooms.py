@@ -5,21 +5,10 @@ from __future__ import annotations
 import json
 
 import pytest
-from playwright.sync_api import Page
 
 from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
-
-PASSWORD = "correct horse battery"
-
-
-def enter(page: Page, name: str) -> None:
-    """Sign in and wait for the control room."""
-    until(page, "Sign in")
-    page.get_by_label("Name or e-mail").fill(name)
-    page.get_by_label("Password").fill(PASSWORD)
-    page.keyboard.press("Enter")
-    until(page, "May another peer fail?")
+from tests.support.console_steps import PASSWORD, enter
 
 
 @pytest.mark.skipif(not CHROMIUM, reason=MISSING)

@@ -24,6 +24,15 @@ def register(page: Page, name: str) -> None:
     load_rest(page)
 
 
+def enter(page: Page, name: str) -> None:
+    """Sign in and wait for the control room."""
+    until(page, "Sign in")
+    page.get_by_label("Name or e-mail").fill(name)
+    page.get_by_label("Password").fill(PASSWORD)
+    page.keyboard.press("Enter")
+    until(page, "May another peer fail?")
+
+
 def upload(page: Page, *files: Path) -> None:
     """Choose files in the dialog of the button Upload."""
     with page.expect_file_chooser() as chooser:

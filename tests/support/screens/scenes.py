@@ -173,7 +173,9 @@ SCENES: Final = (
         costly=True,
     ),
     Scene("ring", OPERATOR, f"{ROOM}/ring", "with all copies"),
-    Scene("ring-code", OPERATOR, f"{ROOM}/ring", "with all copies", click("Erasure code", "Usable space"), costly=True),
+    Scene(
+        "ring-code", OPERATOR, f"{ROOM}/ring", "Epochs", click("Erasure code", "Usable space"), costly=True
+    ),
     Scene("beliefs", OPERATOR, f"{ROOM}/ring/beliefs", "peers agree", costly=True),
     Scene("object", OPERATOR, f"{ROOM}/objects/{LOFOTEN}{SUNRISE}", "Every copy is there"),
     Scene("repair", OPERATOR, f"{ROOM}/repair", "Comparing copies"),
