@@ -13,9 +13,9 @@ order.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import product
+from itertools import pairwise, product
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,47 +169,58 @@ class Draft:
             if leaver >= 0:
                 self.exchange(partition, leaver, taker)
 
-    def relay(self, sources: Sequence[int], sinks: Sequence[int], *, free_only: bool) -> bool:
+    def relay(self, sources: Sequence[int], sinks: Sequence[int], *, free_only: bool, most: int = 1) -> bool:
         """Move one replica's worth of load from a source to a sink, along the shortest chain of exchanges.
 
         In a chain each member hands one partition to the next, so that only the load of its two ends changes. This works
         where `give` cannot: when the sink owns the source's partitions already, or zones forbid the exchange. The search
         is breadth first. With `free_only`, the chain copies no additional data. Return whether a chain was found; if
-        not, nothing has changed.
+        not, nothing has changed. Up to `most` replicas take the way over the same members, which saves as many searches.
         """
-        allowed = self.free if free_only else self.movable
-        wanted, excluded = set(sinks), set(sources)
+        wanted = set(sinks)
         # member -> (the member that gives to it, the partition)
         reached_by: dict[int, tuple[int, int]] = {}
-        unreached = [m for m in range(len(self.places)) if m not in excluded]
+        unreached = set(range(len(self.places))).difference(sources)
         frontier = list(sources)
         while frontier and unreached:
             following: list[int] = []
             for giver in frontier:
-                for partition in self.places[giver]:
-                    takers = [
-                        m
-                        for m in self._candidates(partition, giver, unreached)
-                        if allowed(partition, giver, m) and self.fits(partition, giver, m)
-                    ]
-                    if not takers or self._used(giver, partition, reached_by):
+                for partition, takers in self._offers(giver, unreached, free_only):
+                    if self._used(giver, partition, reached_by):
                         continue
                     for taker in takers:
                         reached_by[taker] = (giver, partition)
                         if taker in wanted:
-                            self._hand_on(taker, reached_by)
+                            self._repeat(self._hand_on(taker, reached_by), most - 1, free_only)
                             return True
                     following.extend(takers)
-                    unreached = [m for m in unreached if m not in reached_by]
+                    unreached.difference_update(takers)
             frontier = following
         return False
 
-    def _candidates(self, partition: int, giver: int, unreached: list[int]) -> list[int]:
-        """The members of `unreached` to which DRAFT-2 lets `giver` hand its place: all, or only the member that is away."""
-        away = self.away[partition]
-        if giver in self.fresh[partition] or away is None:
-            return unreached
-        return [away] if away in unreached else []
+    def _offers(self, giver: int, unreached: set[int], free_only: bool) -> Iterator[tuple[int, list[int]]]:
+        """Each partition that `giver` may hand on, with those of `unreached` that may take it, ascending. The caller may
+        shrink `unreached` meanwhile. This is `free` or `movable`, and `fits`, for many members at once: `relay` spends
+        its time here."""
+        zone_of, high, fresh, away, rows = self.goal.zone_of, self.goal.high, self.fresh, self.away, self.rows
+        zone = zone_of[giver]
+        low = self.goal.low[zone]
+        for partition in self.places[giver]:
+            if giver in fresh[partition] or (away[partition] is None and not free_only):
+                takers = unreached.difference(rows[partition])
+            elif (back := away[partition]) is not None and back in unreached:
+                takers = {back}.difference(rows[partition])
+            else:
+                continue
+            if takers:
+                zones = [zone_of[member] for member in rows[partition]]
+                may_leave = zones.count(zone) > low
+                if found := [
+                    m
+                    for m in takers
+                    if (to := zone_of[m]) == zone or (may_leave and zones.count(to) < high[to])
+                ]:
+                    yield partition, sorted(found)
 
     def _used(self, member: int, partition: int, reached_by: dict[int, tuple[int, int]]) -> bool:
         """Whether the chain that ends at `member` contains an exchange in this partition already."""
@@ -219,9 +230,34 @@ class Draft:
                 return True
         return False
 
-    def _hand_on(self, taker: int, reached_by: dict[int, tuple[int, int]]) -> None:
-        """Make the exchanges of the chain that ends at `taker`."""
+    def _hand_on(self, taker: int, reached_by: dict[int, tuple[int, int]]) -> list[int]:
+        """Make the exchanges of the chain that ends at `taker`. Return its members, from the source on."""
+        chain = [taker]
         while taker in reached_by:
             giver, partition = reached_by[taker]
             self.exchange(partition, giver, taker)
-            taker = giver
+            chain.append(taker := giver)
+        return chain[::-1]
+
+    def _repeat(self, chain: Sequence[int], most: int, free_only: bool) -> None:
+        """Hand up to `most` more replicas along these members, while the first has a surplus and the last a lack."""
+        times = min(most, self.surplus[chain[0]], -self.surplus[chain[-1]])
+        if times <= 0:
+            return
+        allowed = self.free if free_only else self.movable
+        links = [(giver, taker, iter(list(self.places[giver]))) for giver, taker in pairwise(chain)]
+        for _ in range(times):
+            found: dict[int, tuple[int, int]] = {}
+            for giver, taker, untried in links:
+                for partition in untried:
+                    if (
+                        partition not in found
+                        and allowed(partition, giver, taker)
+                        and self.fits(partition, giver, taker)
+                    ):
+                        found[partition] = giver, taker
+                        break
+                else:
+                    return
+            for partition, (giver, taker) in found.items():
+                self.exchange(partition, giver, taker)

@@ -89,6 +89,8 @@ class _Step:
         self.index = {member_id: at for at, member_id in enumerate(self.ids)}
         self.replicas, self.power = replicas, len(before).bit_length() - 1
         self.width = min(replicas, len(members))
+        # Wide rows on unequal disks need thousands of chains; a search for each would take many seconds.
+        self.at_once = len(before) if zone_most else 1
         self.circle = Circle(members)
         rows = [[self.index[owner] for owner in row if owner in self.index] for row in before]
         held = [0] * len(members)
@@ -215,7 +217,7 @@ class _Step:
         """Bring two members one replica closer to their targets without copying additional data. Return whether that was
         possible."""
         over, under = self._off_target()
-        return bool(over) and self.draft.relay(over, under, free_only=True)
+        return bool(over) and self.draft.relay(over, under, free_only=True, most=self.at_once)
 
     def _relay_live(self) -> bool:
         """Move one replica's worth of load from or to a member that is outside its tolerance, even if that copies data.
@@ -223,9 +225,10 @@ class _Step:
         draft, goal = self.draft, self.goal
         over, under = self._off_target()
         for member, places in enumerate(draft.places):
-            if len(places) > goal.most[member] and draft.relay([member], under, free_only=False):
+            excess, lack = len(places) - goal.most[member], goal.least[member] - len(places)
+            if excess > 0 and draft.relay([member], under, free_only=False, most=min(excess, self.at_once)):
                 return True
-            if len(places) < goal.least[member] and draft.relay(over, [member], free_only=False):
+            if lack > 0 and draft.relay(over, [member], free_only=False, most=min(lack, self.at_once)):
                 return True
         return False
 
