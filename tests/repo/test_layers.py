@@ -129,7 +129,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "ring",
         "gossip",
     ),
-    "tools.sim.ring_table": ("ring",),
+    "tools.sim.ring_table": ("ring", "tools.sim.space_table"),
+    "tools.sim.space_table": ("ring",),
     "tools.chaos": ("tools", "peer.client", "peer.recovery", "peer.errors"),
     "tools.cli.recover": ("tools.cli", "peer.recovery", "peer.errors", "peer.base.system"),
     "tools.cli.peer_command": (

@@ -20,6 +20,8 @@ WITH_ACCOUNTS = "aed6d1a407fb9b2929046bc2a9ea858d01c8281c"
 """Version 0.7.0, which has accounts, versions and encryption."""
 BEFORE_SERVE = "c7f98ed72b8a34bef96c85701b91dc52b371c351"
 """Version 0.8.0, the last one of format level 3."""
+BEFORE_CODES = "c9f7560a79daccee81983b6c19c981ea5c0465d9"
+"""Version 0.9.0, the last one of format level 4."""
 BEFORE_RELEASE = "ccb484d3d04211d1cbdab27499bd5e0459b2eca8"
 """A version before the first release. It heals data, but has no TLS, journals or views."""
 VERSION = re.compile(r'^__version__ = "([^"]+)"$', re.MULTILINE)

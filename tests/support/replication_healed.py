@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 from peer.replication.healing.eviction import Eviction
-from peer.replication.healing.transition import Transition
+from peer.replication.healing.transition import Holding, Transition
 from peer.replication.workers import Workers
 from tests.support.replication_world import Peer, World
 
@@ -22,6 +22,7 @@ class Healed:
         self.workers: dict[str, Eviction] = {}
         self.all: dict[str, Workers] = {}
         self.to_fetch: Callable[[Collection[str]], int] = lambda gone: 0
+        self.holding: dict[str, Holding] = {}  # member -> its fragments, if it has any
         for peer in world.peers:
             self.heal(peer)
 
@@ -29,7 +30,12 @@ class Healed:
         """Start the workers of a peer that complete changes of the ring and remove dead members."""
         workers = self.all[peer.id] = Workers(peer.env, peer.rows, peer.replica.throttle)
         peer.replica.may_be_alive = self.seen
-        transition = Transition(peer.replica, peer.rows, lambda gone: self.to_fetch(gone))
+        transition = Transition(
+            peer.replica,
+            peer.rows,
+            lambda gone: self.to_fetch(gone),
+            holding=lambda: self.holding.get(peer.id, Holding()),
+        )
         peer.on_epoch = lambda epoch: transition.wake()
         workers.add(transition)
         eviction = self.workers[peer.id] = Eviction(peer.replica, self.seen, self.after_s)

@@ -8,6 +8,8 @@ from typing import Any
 
 from hypothesis import strategies as st
 
+from ring.changes import with_code
+from ring.code import CODES_LEVEL, Code
 from ring.epoch import MACHINES_LEVEL, Epoch
 from ring.members import Member
 from ring.placement import place, tolerated
@@ -134,3 +136,9 @@ def ring_of(cluster: Sequence[Member], replicas: int = 3, **changes: Any) -> Epo
     """A final epoch with these members, balanced."""
     fields = {"members": tuple(cluster), "table": place(None, cluster, replicas, POWER), "replicas": replicas}
     return epoch(**(fields | {"format_level": MACHINES_LEVEL} | changes))
+
+
+def coded_ring(cluster: Sequence[Member], code: str | None, replicas: int = 3, **changes: Any) -> Epoch:
+    """`ring_of` at the level of codes, with this code."""
+    plain = ring_of(cluster, replicas, **({"format_level": CODES_LEVEL} | changes))
+    return plain if code is None else with_code(plain, Code.parse(code))

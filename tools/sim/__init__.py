@@ -16,6 +16,7 @@ Runs:
     hours, background      the progress of long runs, from a thread
     gossip_sim, gossip_world, gossip_air    gossip alone, with thousands of members
     ring_table       figures of the ring
+    space_table      what typical clusters hold with a code
 
 Clients and faults:
     workload         clients that remember every answer

@@ -28,11 +28,11 @@ from ring.members import Member
 from ring.placement import place, tolerated
 from ring.shares import fair_shares
 from ring.table import MAX_REPLICAS, Table, moved
+from tools.sim.space_table import HEADINGS, TERABYTE, space_rows
 
 SIZES = (3, 10, 30, 100, 300)
 ZONES = (1, 3, 5)
 WEIGHTS = ("equal", "uneven")
-TERABYTE = 10**12
 WIDTH = 120
 
 
@@ -173,6 +173,9 @@ def _cells(row: Row) -> list[str]:
 @click.option(
     "--seed", type=int, default=1, show_default=True, help="Ids and uneven weights are drawn from it."
 )
+@click.option(
+    "--space", is_flag=True, help="Show instead what typical clusters hold with an erasure code, in TB."
+)
 def ring_table(
     sizes: tuple[int, ...],
     zones: tuple[int, ...],
@@ -180,9 +183,20 @@ def ring_table(
     replicas: int,
     partition_power: int,
     seed: int,
+    space: bool = False,
 ) -> None:
     """Measure the given sizes, numbers of zones and kinds of weights; by default SIZES, ZONES and WEIGHTS. Prints a
     table, then raises ClickException if a ring is not balanced."""
+    # A pipe has no width, and a terminal may be too narrow. Long lines are better than truncated numbers.
+    console = Console(width=max(WIDTH, Console().width))
+    if space:
+        if sizes or zones or weights:
+            raise click.UsageError("--space has its own clusters; leave out --size, --zones and --weights")
+        sheet = Sheet(*HEADINGS, box=box.SIMPLE_HEAD)
+        for cells in space_rows(replicas, partition_power):
+            sheet.add_row(*cells)
+        console.print(sheet)
+        return
     sheet = _sheet(replicas, partition_power)
     balanced = True
     for size in sizes or SIZES:
@@ -194,8 +208,7 @@ def ring_table(
                 balanced = balanced and row.balanced
                 sheet.add_row(*_cells(row))
         sheet.add_section()
-    # A pipe has no width, and a terminal may be too narrow. Long lines are better than truncated numbers.
-    Console(width=max(WIDTH, Console().width)).print(sheet)
+    console.print(sheet)
     if not balanced:
         raise click.ClickException("a member is outside 2 % and one partition of its fair share")
 

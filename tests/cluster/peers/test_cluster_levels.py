@@ -12,7 +12,7 @@ import pytest
 from peer.replication.agreement.levels import READS, needs
 from tests.support.cluster_steps import is_refused
 from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import BEFORE_SERVE, RELEASED, earlier_code, replace_code, runs
+from tests.support.earlier import BEFORE_CODES, BEFORE_SERVE, RELEASED, earlier_code, replace_code, runs
 from tests.support.waiting import wait_until
 
 
@@ -24,8 +24,12 @@ def database_format(world: ClusterWorld, peer: int) -> int:
 
 @pytest.mark.parametrize(
     ("commit", "level"),
-    [(RELEASED, 1), pytest.param(BEFORE_SERVE, 3, marks=pytest.mark.full)],
-    ids=["0.2.0", "0.8.0"],
+    [
+        (RELEASED, 1),
+        pytest.param(BEFORE_SERVE, 3, marks=pytest.mark.full),
+        pytest.param(BEFORE_CODES, 4, marks=pytest.mark.full),
+    ],
+    ids=["0.2.0", "0.8.0", "0.9.0"],
 )
 def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(
     tmp_path: Path, commit: str, level: int
@@ -34,6 +38,7 @@ def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(
     refused while a member runs the earlier version. After it no peer of the earlier version can start, neither as a new
     member nor on its former directory."""
     earlier = earlier_code(tmp_path / "earlier", commit)
+    newest = needs(READS).database
     world = ClusterWorld(tmp_path / "peers", 4, options=["--partition-power", "8"])
     with closing(world):
         for peer, code in ((0, earlier), (1, None)):  # the current version joins the earlier one
@@ -59,9 +64,11 @@ def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(
         planned = json.loads(world.atoll("ring", "upgrade", "--plan", "-o", "json").stdout)
         assert (planned["applied"], planned["copies"]) == (False, 0)
         assert [database_format(world, peer) for peer in range(3)] == [needs(level).database] * 3
+        uncoded = world.atoll("ring", "set-code", "2+1", "--yes")
+        assert uncoded.returncode == 6 and "run `atoll ring upgrade` first" in uncoded.stderr
         assert world.atoll("ring", "upgrade", "--yes").returncode == 0
         for peer in range(3):
-            wait_until(lambda peer=peer: database_format(world, peer) == 6, "its database is upgraded")  # type: ignore[misc]
+            wait_until(lambda peer=peer: database_format(world, peer) == newest, "its database is upgraded")  # type: ignore[misc]
             assert world.json_of("/v1/cluster/ring", peer=peer)["format_level"] == READS
         assert world.atoll("ring", "upgrade", "--yes").returncode == 0, "said twice is once"
 
@@ -69,7 +76,7 @@ def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(
             world, 3, earlier, "runs an old version of Atoll, which cannot read what this cluster stores"
         )
         world.stop(2)
-        is_refused(world, 2, earlier, "format 6, this one reads 3")
+        is_refused(world, 2, earlier, f"format {newest}, this one reads 3")
         world.code = None
         for peer in (2, 3):
             world.start(peer)

@@ -3,8 +3,11 @@ within the limits."""
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
+from tests import ROOT
 from tools.sim.ring_table import main, measure
 
 
@@ -40,3 +43,17 @@ def test_an_invalid_option_exits_with_code_2_and_is_named(capsys: pytest.Capture
     """Goal: an invalid option ends the command with exit code 2 and an error that names the option."""
     assert main(["--size", "1"]) == 2
     assert "--size" in capsys.readouterr().err
+
+
+def test_the_documented_table_of_space_is_what_the_command_prints(capsys: pytest.CaptureFixture[str]) -> None:
+    """Goal: erasure.md has the table of `--space`, in which a new disk moves at most 1.2 times its share."""
+    assert main(["--space"]) == 0
+    printed = [
+        re.split(" {2,}", line.strip()) for line in capsys.readouterr().out.splitlines() if "×" in line
+    ]
+    page = (ROOT / "docs/internals/erasure.md").read_text().partition("atoll sim ring --space")[2]
+    table = re.search(r"(^\|.*\n)+", page, re.MULTILINE)
+    assert (
+        table and [line.strip("| ").split(" | ") for line in table[0].splitlines() if "×" in line] == printed
+    )
+    assert len(printed) == 6 and all(1 <= float(row[-1]) <= 1.2 for row in printed[1:])
