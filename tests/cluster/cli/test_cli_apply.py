@@ -18,6 +18,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from peer.client import Client, Denied, NotFound, Unavailable
+from peer.replication.agreement.levels import READS
 from tests import ROOT
 from tests.support.cli_runner import Atoll, Ran
 from tests.support.cluster_world import PATIENCE_S, ClusterWorld
@@ -413,6 +414,6 @@ def test_a_cluster_of_0_8_0_takes_given_keys_after_its_upgrade(
             if name == "old":
                 replace_code(world, 0, None)
         assert desk.atoll("ring", "upgrade", "--yes").code == 0
-        wait_until(lambda: world.json_of("/v1/cluster/ring")["format_level"] == 4, "it has format level 4")
+        wait_until(lambda: world.json_of("/v1/cluster/ring")["format_level"] == READS, "it is upgraded")
         assert desk.apply(SMALL).code == 0
         assert boto(world, key=(desk("key"), SECRET)).list_buckets()["Buckets"][0]["Name"] == desk("one")

@@ -7,6 +7,7 @@ owners, and the rows on no other peer.
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 
 import pytest
@@ -22,6 +23,7 @@ from tests.support.ring_changes import (
     audit,
     check_old,
     filled,
+    held,
     node_of,
     paused,
     ring_state,
@@ -178,3 +180,26 @@ def test_a_join_completes_although_each_peer_is_killed_in_the_joint_epoch(tmp_pa
             wait_settled(world, [0, 1, 2, 3], 4)
         check_old(world, 1)
         audit(world, [0, 1, 2, 3])
+
+
+@pytest.mark.full
+def test_a_removed_holder_stays_until_it_has_handed_over_its_fragments(tmp_path: Path) -> None:
+    """Goal (FRAG-7, SEAT-5): afterwards the three others have every fragment, and any two of them serve all objects."""
+    large = {f"large/{number}": content(number, 600_000) for number in range(24)}
+    with filled(tmp_path, 4, objects=0, first=4) as world:
+        world.set_code("2+1")
+        with world.client(0) as client:
+            for key, data in large.items():
+                client.put(BUCKET, key, data)
+        with paused(world, "coder", "peer-2"):
+            assert world.atoll("node", "remove", "peer-2", "--confirm", "peer-2").returncode == 0
+            wait_until(lambda: world.json_of("/v1/cluster")["epoch"]["kind"] == "final", "final", CHANGE_S)
+            time.sleep(4 * IDLE_S)  # time for a removal that must not happen
+            assert node_of(world, "peer-2") and held(world, 1, "fragments")
+        wait_until(lambda: not world.running(1), "the removed peer ends", CHANGE_S)
+        assert not held(world, 1, "fragments")
+        wait_settled(world, [0, 2, 3], 3)
+        assert [sum(map(len, held(world, peer, "fragments").values())) for peer in (0, 2, 3)] == [24] * 3
+        world.kill(3)
+        with world.client(0, pin=True) as client:
+            assert {key: client.get(BUCKET, key).read() for key in large} == large

@@ -15,7 +15,7 @@ import pytest
 
 from peer.client import Client
 from peer.errors import NotFound
-from peer.replication.agreement.levels import READS
+from peer.replication.agreement.levels import READS, needs
 from tests.support.cli_watching import watching
 from tests.support.cluster_steps import is_refused
 from tests.support.cluster_tools import MIB, Writer, content
@@ -125,7 +125,7 @@ def test_a_rolling_upgrade_under_load_loses_no_acknowledged_write(
             check_watch(watch, tmp_path / "watch")
         assert reader.failure is None, f"a read failed: {reader.failure!r}"
         assert world.stop(0) == 0
-        is_refused(world, 0, earlier, "format 6, this one reads 3")
+        is_refused(world, 0, earlier, f"format {needs(READS).database}, this one reads 3")
         world.code = None
         world.restart(0)
         for peer in (0, 1):
