@@ -17,7 +17,7 @@ from tui.workers import of_peer
 
 if TYPE_CHECKING:
     from peer.client import AsyncClient, AtollError
-    from peer.state.records import RingChange, Workers
+    from peer.state.records import Gain, RingChange, Workers
 
 LISTED_MOST = 8
 """Most peers that are listed with what they would receive, or with why the action failed there."""
@@ -103,11 +103,18 @@ def impact(
     leaving = [one.id for one in peer.members or (peer,)] if peer is not None and leaves else []
     plan = plans.judged(reading.change(answer), nodes, replicas, leaving)
     dead = peer is not None and peer.standing["down"]
-    lines = [action.dead if dead and action.dead else action.says, "", *_moves(plan)]
+    says = action.dead if dead and action.dead else action.says
+    if cluster is not None and "coding" in cluster.told:
+        says = says.replace("copied from replicas on", "rebuilt from")
+    lines = [says, "", *_moves(plan)]
     if overfull := plan["outlook"]["overfull"]:
         lines.append(clean(overfull))
     if cluster is not None:
         lines += ["", f"Now {cluster.look.word.lower()}: {cluster.summary['tolerance']}."]
+    if (before := plan["outlook"].get("before")) and (after := plan["outlook"].get("after")):
+        lines.append(
+            f"Usable space goes from {size_words(before.get('usable_bytes'))} to {size_words(after.get('usable_bytes'))}."
+        )
     if afterwards := plan["outlook"]["afterwards"]:
         lines.append(afterwards)
     return lines
@@ -115,22 +122,26 @@ def impact(
 
 def _moves(plan: RingChange) -> list[str]:
     """How much the plan moves, and which peers would receive the most."""
-    if not (copies := plan.get("copies")):
+    if not (plan.get("copies") or plan.get("fragments")):
         return ["Nothing has to move."]
+    keeper = "owner or holder" if "fragments" in plan else "owner"
     lines = [
-        f"{plan.get('partitions', 0):,} partitions get a new owner: {copies:,} copies, about"
+        f"{plan.get('partitions', 0):,} partitions get a new {keeper}: {_gained(plan)}, about"
         f" {size_words(plan.get('bytes'))}, are made."
     ]
     gains = sorted(plan["nodes"], key=lambda gain: -gain.get("bytes", 0))
     for gain in gains[:LISTED_MOST]:
         part = plan["outlook"]["fills"].get(gain["id"])
         then = "" if part is None else f" (then {part * 100:.0f} % full)"
-        lines.append(
-            f"  {clean(gain['name'])}: {gain.get('copies', 0):,} copies, {size_words(gain.get('bytes'))}{then}"
-        )
+        lines.append(f"  {clean(gain['name'])}: {_gained(gain)}, {size_words(gain.get('bytes'))}{then}")
     if len(gains) > LISTED_MOST:
         lines.append(f"  and {len(gains) - LISTED_MOST} more peers")
     return lines
+
+
+def _gained(gain: Gain | RingChange) -> str:
+    fragments = f" and {gain['fragments']:,} seats" if "fragments" in gain else ""
+    return f"{gain.get('copies', 0):,} copies{fragments}"
 
 
 def _waiting(repair: Workers | None, peer: Peer | None) -> list[str]:
@@ -158,7 +169,11 @@ def outcome(action: Action, peer: Peer | None, answer: object) -> tuple[str, str
     words = title(action, peer)
     if action.ring:
         change = reading.change(answer)
-        moving = f": about {size_words(change.get('bytes'))} move now" if change.get("copies") else ""
+        moving = (
+            f": about {size_words(change.get('bytes'))} move now"
+            if change.get("copies") or change.get("fragments")
+            else ""
+        )
         return f"{words}: accepted{moving}", "good"
     if failed := [f"{one['node']}: {one['message']}" for one in reading.workers(answer)["failed"]]:
         return f"{words}: done, but not on {clean('; '.join(failed[:LISTED_MOST]))}", "error"

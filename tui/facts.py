@@ -4,21 +4,26 @@ widget."""
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 from rich.text import Text
 from textual.widgets import Static
 
 from peer.status.standing import space_of
+from tui.clean import clean
 from tui.model import DASH, Cluster, colour_of, partition_words, size_words
 from tui.spark import bar, peak, sparkline
 from tui.state import State
 from tui.workers import in_short
 
+if TYPE_CHECKING:
+    from peer.state.records import Coding
+
 LABEL = 11
 BAR_MOST = 24
 NUMBERS = 24
 """Columns for the newest value and the peak."""
-KEEP = ("requests/s", "stored", "repair", "backlog", "partitions", "bytes/s", "errors/s", "fullest")
+KEEP = ("requests/s", "code", "stored", "repair", "backlog", "partitions", "bytes/s", "errors/s", "fullest")
 """The lines by importance: where there is no room for all, the last ones are left out."""
 
 
@@ -41,6 +46,8 @@ def fact_lines(state: State, width: int, *, unicode: bool) -> dict[str, Text]:
     sparklines. Sums include only peers whose numbers are known."""
     found: dict[str, Text] = {}
     if state.cluster is not None:
+        if coding := state.cluster.told.get("coding"):
+            found["code"] = _code(coding)
         found["stored"] = _stored(state.cluster, width, unicode=unicode)
         found["fullest"] = _fullest(state.cluster)
         found["partitions"] = _partitions(state.cluster)
@@ -80,6 +87,15 @@ def _stored(cluster: Cluster, width: int, *, unicode: bool) -> Text:
         words = words[1:]
     text.append(words)
     return text.append(missing, style="yellow")
+
+
+def _code(coding: Coding) -> Text:
+    """The code, and how much of the usable space is taken. The line below it has the bytes on the disks."""
+    used, usable = coding.get("used_bytes"), coding.get("usable_bytes")
+    text = Text(f"{clean(coding['code'] or 'off')}: {size_words(used)} of {size_words(usable)} usable")
+    if (part := coding["part"]) is not None:
+        text.append(f", {_percent(part)} done", style="cyan")
+    return text
 
 
 def _fullest(cluster: Cluster) -> Text:

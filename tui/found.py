@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from tui.clean import clean_name
 from tui.heatmap import CHUNK, KEY
-from tui.model import DASH, LOOKS, Peer, size_words
+from tui.model import DASH, LOOKS, Peer, colour_of, size_words
 from tui.rows import Cell, Column
 
 if TYPE_CHECKING:
@@ -64,6 +64,8 @@ class FoundRow:
     peers: Mapping[str, Peer]
     unicode: bool
     exists: bool
+    coded: Chunk | None = None
+    """The chunk, if it has or should have fragments."""
 
 
 def rows_of(found: Lookup, peers: Mapping[str, Peer], *, unicode: bool) -> list[FoundRow]:
@@ -76,14 +78,32 @@ def rows_of(found: Lookup, peers: Mapping[str, Peer], *, unicode: bool) -> list[
     for chunk in chunks_of(found):
         what = f"chunk {_number(chunk.get('index'))}"
         where, size = chunk.get("partition"), chunk.get("size")
-        rows.append(FoundRow(f"{what} {chunk['name']}", what, where, size, chunk["copies"], *rest))
+        coded = chunk if "standing" in chunk and "fragments" in chunk else None
+        rows.append(FoundRow(f"{what} {chunk['name']}", what, where, size, chunk["copies"], *rest, coded))
     return rows
 
 
 def _copies(row: FoundRow) -> Cell:
     """The cell "who has it": the row's holders, coloured if the object exists."""
+    if row.coded is not None:
+        return _fragments(row.coded, row)
     words = "  ".join(_holder(one, row) for one in row.holders) or DASH
     return words, _colour(row) if row.exists else ""
+
+
+def _fragments(chunk: Chunk, row: FoundRow) -> Cell:
+    """The peer's judgement, the copies, and each fragment as INDEX:PEER; beside copies only those that exist."""
+    copies = [one["name"] for one in row.holders if one.get("holds")]
+    words = [f"{chunk['standing']['word']}:", *copies]
+    for one in chunk["fragments"]:
+        node = one["node"]
+        holds = node and node.get("holds")
+        mark = (
+            "(misplaced)" if one.get("misplaced") else "" if holds else "(?)" if holds is None else "(lacks)"
+        )
+        if holds or not copies:
+            words.append(f"{_number(one.get('index'))}:{node['name'] + mark if node else 'vacant'}")
+    return " ".join(words), colour_of(chunk["standing"]["look"])
 
 
 def _holder(one: Owner | ChunkCopy, row: FoundRow) -> str:

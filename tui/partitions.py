@@ -4,7 +4,8 @@ computed again when the state of a peer changes.
 A rank is one byte that holds a partition's health class and its number of live replicas. A greater rank is worse.
 
 HEAT-1  A partition is never ranked better than it is. What was not reported is UNKNOWN. An owner counts as a live replica
-    only if a peer says that it lives. In a change of the ring the worse of the two sets of owners counts.
+    only if a peer says that it lives. In a change of the ring the worse of the two sets of owners counts. With a code
+    the holders of fragments can make its class worse.
 """
 
 from __future__ import annotations
@@ -63,6 +64,9 @@ class Table:
     now: Owners
     before: Owners | None
     changed: frozenset[int] = frozenset()
+    seats: Owners | None = None
+    """With a code: the holders of fragments, of which `k` are needed."""
+    k: int = 0
 
     @property
     def partitions(self) -> int:
@@ -85,6 +89,14 @@ class Table:
             self.members[index] for index in row if isinstance(index, int) and 0 <= index < len(self.members)
         ]
 
+    def holders(self, partition: int) -> list[tuple[str, str] | None]:
+        """(id, name) of the holder of each of the partition's fragments, None for a vacant seat; [] without a code."""
+        row = _row(self.seats.rows[partition]) if self.seats is not None else ()
+        return [
+            self.members[one] if isinstance(one, int) and 0 <= one < len(self.members) else None
+            for one in row
+        ]
+
 
 def table_of(ring: Ring, known: Table | None = None) -> Table:
     """The answer of `GET /v1/cluster/ring` as data. Returns `known` itself if epoch, members and owners are
@@ -98,11 +110,24 @@ def table_of(ring: Ring, known: Table | None = None) -> Table:
             return known
     ids = [member for member, _ in members]
     now = _owners(rows, ids)
+    seats, k = _seats(ring, ids)
     if len(rows_before) != len(rows):
-        return Table(number, kind, members, now, None)
+        return Table(number, kind, members, now, None, seats=seats, k=k)
     pairs = enumerate(zip(rows, rows_before, strict=True))
     changed = frozenset(partition for partition, pair in pairs if _differ(*pair))
-    return Table(number, kind, members, now, _owners(rows_before, ids), changed)
+    return Table(number, kind, members, now, _owners(rows_before, ids), changed, seats, k)
+
+
+def _seats(ring: Ring, ids: Sequence[str]) -> tuple[Owners | None, int]:
+    """The holders, and k. An entry that names no member counts as a vacant seat."""
+    rows, k = ring.get("holders", ()), ring.get("code", "").partition("+")[0]
+    if not rows or len(rows) != len(ring["owners"]) or not k.isdecimal():
+        return None, 0
+    held = [array("I") for _ in ids]
+    for partition, row in enumerate(rows):
+        for index in {one for one in _row(row) if isinstance(one, int) and 0 <= one < len(ids)}:
+            held[index].append(partition)
+    return Owners(rows, len(_row(rows[0])), dict(zip(ids, held, strict=True)), ()), int(k)
 
 
 def _differ(one: object, other: object) -> bool:
@@ -183,6 +208,11 @@ def ranks_of(table: Table, standing: Standing) -> bytes:
         former = _ranks(table.before, standing)
         for partition in table.changed:
             ranks[partition] = _at_least(MOVED, max(ranks[partition], former[partition]))
+    if table.seats is not None:
+        counts = zip(_count(table.seats, standing.voting), _count(table.seats, standing.whole), strict=True)
+        for partition, (living, whole) in enumerate(counts):
+            if whole < table.seats.width:
+                ranks[partition] = _at_least(UNAVAILABLE if living < table.k else DEGRADED, ranks[partition])
     return bytes(ranks)
 
 

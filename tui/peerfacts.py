@@ -45,6 +45,7 @@ FACTS: Mapping[str, str] = {
     "share": "share",
     "owned_fair": "fair share",
     "partitions": "partitions",
+    "seats": "seats",
     "peer_address": "peers",
     "api_url": "API",
     "s3_url": "S3",

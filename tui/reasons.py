@@ -10,6 +10,7 @@ from rich.text import Text
 from textual.widgets import Static
 
 from tui.clean import one_line
+from tui.model import colour_of
 from tui.state import State
 
 if TYPE_CHECKING:
@@ -77,6 +78,8 @@ def reason_lines(state: State, width: int, *, unicode: bool, room: int = ROOM) -
     advice = sorted(cluster.summary["advice"], key=later.__contains__)  # a pause must not be crowded out
     hints = [_hint(f"{arrow} {one_line(hint)}", width) for hint in advice]
     copies = _redundancy(cluster.told["redundancy"], width)
+    if coding := cluster.told.get("coding"):
+        copies += [(piece, colour_of(coding["look"])) for piece in _rows(one_line(coding["message"]), width)]
     lines = [*copies, *_bounded(wrong, width, rows=ROWS_EACH), *chain(*hints[:HINTS])]
     if len(lines) > room:
         lines = [*copies, *_bounded(wrong, width, rows=1), *chain(*hints[:1])]
@@ -93,10 +96,15 @@ def _hint(words: str, width: int) -> list[Line]:
 
 def _redundancy(redundancy: Redundancy, width: int) -> list[Line]:
     """The API's sentence on whether all copies exist, on at most ROWS_EACH rows; nothing if it was not reported."""
-    pieces = wrap(redundancy["message"], width)
-    if len(pieces) > ROWS_EACH:
-        pieces = [pieces[0], _cut(" ".join(pieces[1:]), width)]
-    return [(piece, "green" if redundancy.get("whole") else "yellow") for piece in pieces]
+    return [
+        (piece, "green" if redundancy.get("whole") else "yellow")
+        for piece in _rows(redundancy["message"], width)
+    ]
+
+
+def _rows(words: str, width: int) -> list[str]:
+    pieces = wrap(words, width)
+    return [pieces[0], _cut(" ".join(pieces[1:]), width)] if len(pieces) > ROWS_EACH else pieces
 
 
 def _bounded(wrong: list[Wrong], width: int, *, rows: int) -> list[Line]:

@@ -38,6 +38,8 @@ owners live and count as a copy; a cell is as bad as its worst partition.
 In a change of the ring: ~ moving is what some new owner has still to fetch,
 + moved what waits for the end of the change; every copy is there.
 ! unavailable: no majority of its owners lives    ? its owners are not known
+With a code a partition is also degraded if a holder of its fragments is
+missing, and unavailable if fewer than k of them live.
 Arrows move the cursor, comma and full stop by one partition."""
 
 

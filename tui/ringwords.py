@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from rich.text import Text
@@ -112,6 +112,9 @@ def about(
     else:
         text.append("\nowners ")
     _append_owners(text, table.owners(partition), peers, unicode=unicode)
+    if holders := table.holders(partition):
+        text.append("\nseats  ")
+        text.append_text(_seats(holders, table.k, peers, unicode=unicode))
     first, last = hash_range(partition, table.power)
     where = f"\nhash {first} to {last}"
     if len(under.cell) > 1:
@@ -128,6 +131,20 @@ def _state(rank: int, table: Table) -> str:
         return "its owners are not known"
     width = max(table.now.width, live_of(rank))
     return f"{live_of(rank)} of {width} replicas live: {CLASSES[class_of(rank)]}"
+
+
+def _seats(
+    holders: Sequence[tuple[str, str] | None], k: int, peers: Mapping[str, Peer], *, unicode: bool
+) -> Text:
+    """The holder of each fragment by its index, and how many of them live."""
+    text, living = Text(style="not bold"), 0
+    for index, holder in enumerate(holders):
+        peer = peers.get(holder[0]) if holder else None
+        look = peer.look if peer is not None else LOOKS["unknown"]
+        living += peer is not None and not peer.standing["down"]
+        name = clean(holder[1], unicode=unicode) if holder else "vacant"
+        text.append(f"{index}{look.glyph if unicode else look.plain}{name} ", style=look.colour)
+    return text.append(f"({living} of {len(holders)} live, {k} needed)")
 
 
 def _append_owners(
