@@ -9,16 +9,20 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions have lost their majority"
+          summary: "{{ $value }} partitions have lost their majority, or too many fragments"
           description: Requests for their keys fail with 503. Bring the missing peers back; then no acknowledged write is lost.
           runbook: docs/troubleshoot.md#a-lost-majority
       - alert: AtollNoFailureTolerated
-        expr: min by (job) (atoll_ring_tolerated_failures) < 1 and on (job) max by (job) (atoll_ring_partitions{state="unavailable"}) == 0
+        # While fragments move, the margin is 0 because it is not known. That alone is no alarm.
+        expr: |
+          min by (job) (atoll_ring_tolerated_failures) < 1 and on (job) max by (job) (atoll_ring_partitions{state="unavailable"}) == 0
+            unless on (job) (atoll_cluster_conditions{code="fragments_moving"}
+              unless on (job) atoll_cluster_conditions{code="no_failures_tolerated"})
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: One more failure would make part of the cluster unavailable
-          description: For ten minutes some partition has had no more than a majority of its copies. `atoll status` says why.
+          description: For ten minutes some partition has had no copy or fragment to spare. `atoll status` says why.
           runbook: docs/troubleshoot.md#health-codes
       - alert: AtollNoMachineMayFail
         expr: max by (job) (atoll_cluster_conditions{code="no_machine_may_fail"}) > 0
@@ -26,7 +30,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The failure of one machine would make part of the cluster unavailable
-          description: Copies share a machine, or some are missing. `atoll status` says which, and what to do.
+          description: Copies or fragments share a machine, or some are missing. `atoll status` says which, and what to do.
           runbook: docs/troubleshoot.md#health-codes
       - alert: AtollDiskOutOfUse
         expr: max by (job, code) (atoll_cluster_conditions{code=~"disk_failed|disk_not_mounted|disk_waiting"}) > 0
@@ -37,7 +41,11 @@ groups:
           description: It stays so after their copies were made anew. `atoll status` names machine, path and remedy.
           runbook: docs/troubleshoot.md#a-dead-peer
       - alert: AtollDegraded
-        expr: max by (job) (atoll_cluster_verdict{verdict="degraded"}) > 0
+        # Recoding may take days; AtollCodingStalled watches it.
+        expr: |
+          max by (job) (atoll_cluster_verdict{verdict="degraded"}) > 0
+            unless on (job) (atoll_cluster_conditions{code="fragments_moving"}
+              unless on (job) atoll_cluster_conditions{kind="reason",code!~"fragments_moving|chunks_moving"})
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -229,6 +237,37 @@ groups:
           summary: "{{ or $labels.peer_name $labels.instance }} has kept hints for others for an hour"
           description: All peers are alive, but one does not fetch the writes that it missed. See `atoll repair status`.
           runbook: docs/troubleshoot.md#background-repair
+
+  - name: atoll-coding
+    rules:
+      - alert: AtollCodingStalled
+        expr: |
+          sum by (job) (atoll_coder_waiting_bytes) > 0
+            and on (job) sum by (job) (increase(atoll_worker_items_total{worker="coder"}[30m])) == 0
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanize1024 }}B have waited for two hours to be coded or moved"
+          description: A holder is down or full, a seat is vacant, or the coder is paused. `atoll status` says which.
+          runbook: docs/troubleshoot.md#background-repair
+      - alert: AtollStoredAsCopies
+        expr: |
+          sum by (job) (rate(atoll_chunk_events_total{event="puts_as_copies"}[10m]))
+            / sum by (job) (rate(atoll_chunk_events_total{event=~"coded_puts|puts_as_copies"}[10m])) > 0.1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of new large chunks are stored as copies, not as fragments"
+          description: They take more space until they are coded. Look for a disk that is down, full or slow.
+          runbook: docs/troubleshoot.md#where-to-look
+      - alert: AtollCodecSlow
+        expr: max by (job) (atoll_cluster_conditions{code="codec_slow"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A peer computes fragments in plain Python
+          description: Puts and repairs through it are slow. Its log says why it cannot use ISA-L.
+          runbook: docs/troubleshoot.md#health-codes
 
   - name: atoll-surroundings
     rules:

@@ -7,6 +7,7 @@ from typing import Final, get_args
 
 from peer.errors import Unavailable
 from peer.membership.service import Membership
+from peer.metrics import coding
 from peer.metrics.families import Families, counters, each, gauge, gauges, one_of
 from peer.replication.replica import Replica
 from peer.state.records import Health, State, Verdict
@@ -30,6 +31,7 @@ def families(replica: Replica, membership: Membership | None, view: ClusterView)
         return
     yield from _ring(replica)
     yield from _verdict(verdict)
+    yield from coding.of_cluster(replica.epoch.code, verdict.get("coding"))
 
 
 def _gossip(replica: Replica, membership: Membership | None) -> Families:
@@ -100,13 +102,13 @@ def _verdict(verdict: Health) -> Families:
     """Metrics of the cluster's health as this peer sees it."""
     yield gauges(
         "atoll_ring_partitions",
-        "Partitions by their copies: all of them are there (full), a majority is (degraded), or less (unavailable).",
+        "Partitions by their copies and fragments: all are there (full), enough are (degraded), or too few (unavailable).",
         ["state"],
         each({state: verdict["partitions"][state] for state in PARTITIONS}),
     )
     yield gauge(
         "atoll_ring_tolerated_failures",
-        "How many more peers may fail before some partition loses its majority.",
+        "How many more peers may fail before some partition loses its majority, or k holders; 0 during recoding.",
         verdict["tolerates"],
     )
     yield gauges(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from peer.metrics import coding
 from peer.metrics.families import Families, counter, counters, each, gauge, gauges
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.healing.service import Healing
@@ -17,7 +18,9 @@ def families(replica: Replica, chunks: Chunks, healing: Healing) -> Families:
     """Metrics of background workers, hints, missing copies, and operations on registers and chunks."""
     yield from of_workers(healing.workers.statuses())
     yield from _hints(chunks.hints)
-    yield from _lacking(healing.info())
+    told = healing.info()
+    yield from _lacking(told)
+    yield from coding.of_peer(told, chunks.store.fragments.counts)
     for part, counts in (
         ("register", replica.registers.counts),
         ("scan", replica.scans.counts),
@@ -118,7 +121,7 @@ def _lacking(told: HealingReport) -> Families:
     )
     yield gauge(
         "atoll_repair_damaged_chunks",
-        "Chunks of which this peer has only a damaged copy, or none.",
+        "Chunks of which this peer has only a damaged copy or fragment, or none.",
         told["damaged"],
     )
     yield gauge("atoll_repair_damaged_rows", "Damaged rows of metadata on this peer.", told["damaged_rows"])

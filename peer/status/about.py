@@ -69,7 +69,10 @@ def watched(sources: Sources) -> Report:
             **replica.registers.counts,
             **replica.scans.counts,
             **chunks.counts,
-            **chunks.store.counts,
+            **{
+                name: count + chunks.store.fragments.counts[name]
+                for name, count in chunks.store.counts.items()
+            },
             "damaged_rows": replica.acceptor.damaged,
             "epoch_tag": tag_of(replica.epoch),
         },

@@ -46,10 +46,12 @@ VALUES: dict[tuple[str, str], tuple[str, ...]] = {
 LABELS = {
     "atoll_cluster_conditions": {"kind", "code"},
     "atoll_http_requests_total": {"api", "operation", "code"},
+    "atoll_coding_space_bytes": {"space"},
+    "atoll_coding_survived_losses": {"of"},
 }
 """The labels of families that may have no sample yet."""
-LATER = ("atoll_cluster_conditions", "atoll_http_requests_total", "atoll_tls_")
-"""Families whose samples appear only with a condition, the first answer with a status, or a certificate."""
+LATER = ("atoll_cluster_conditions", "atoll_http_requests_total", "atoll_tls_", "atoll_coding_")
+"""Families whose samples appear only with a condition, the first answer with a status, a certificate, or a code."""
 
 
 @pytest.fixture(scope="module")
@@ -228,5 +230,75 @@ def test_promtool_accepts_the_rules_and_the_example(tmp_path: Path) -> None:
     (tmp_path / "atoll.key").write_text("ACCESS:SECRET\n")
     done = subprocess.run(
         [promtool, "check", "config", EXAMPLE.name], cwd=tmp_path, capture_output=True, text=True, timeout=60
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+DEGRADED = {
+    'atoll_cluster_verdict{verdict="degraded"}': "1+0x40",
+    "atoll_ring_tolerated_failures{}": "0+0x40",
+    'atoll_ring_partitions{state="unavailable"}': "0+0x40",
+}
+STEADY = "1+0x40"
+WAITING = {'atoll_coder_waiting_bytes{form="copies"}': "5000+0x40"}
+CODED = 'atoll_worker_items_total{worker="coder"}'
+
+
+def conditions(kind: str, *codes: str) -> dict[str, str]:
+    return {f'atoll_cluster_conditions{{kind="{kind}",code="{code}"}}': STEADY for code in codes}
+
+
+def puts(coded: int, copies: int) -> dict[str, str]:
+    counts = {"coded_puts": coded, "puts_as_copies": copies}
+    return {
+        f'atoll_chunk_events_total{{event="{event}"}}': f"0+{count}x40" for event, count in counts.items()
+    }
+
+
+RECODING = DEGRADED | conditions("reason", "fragments_moving", "chunks_moving")
+STORIES: list[tuple[dict[str, str], list[str]]] = [
+    (RECODING | WAITING | {CODED: "0+9x40"}, []),
+    (RECODING | WAITING | {CODED: "9+0x40"}, ["AtollCodingStalled"]),
+    (
+        RECODING | conditions("reason", "peer_down") | conditions("warning", "no_failures_tolerated"),
+        ["AtollDegraded", "AtollNoFailureTolerated"],
+    ),
+    (DEGRADED | conditions("reason", "chunks_moving"), ["AtollDegraded", "AtollNoFailureTolerated"]),
+    (puts(100, 1), []),
+    (puts(0, 0), []),
+    (puts(50, 50), ["AtollStoredAsCopies"]),
+    (conditions("warning", "codec_slow"), ["AtollCodecSlow"]),
+]
+"""Series with a sample every five minutes, and the alerts that fire after three hours."""
+
+
+def test_recoding_alone_raises_no_alert_and_its_troubles_do(tmp_path: Path) -> None:
+    """Goal: Prometheus raises exactly the alerts of each of STORIES."""
+    promtool = shutil.which("promtool")
+    if promtool is None:
+        pytest.skip("promtool is not here; `apt-get install prometheus` brings it")
+    tests = [
+        {
+            "interval": "5m",
+            "input_series": [
+                {"series": name.replace("{", '{job="atoll",'), "values": values}
+                for name, values in series.items()
+            ],
+            "promql_expr_test": [
+                {
+                    "expr": 'count by (alertname) (ALERTS{alertstate="firing"})',
+                    "eval_time": "3h",
+                    "exp_samples": [{"labels": f'{{alertname="{name}"}}', "value": 1} for name in firing],
+                }
+            ],
+        }
+        for series, firing in STORIES
+    ]
+    story = tmp_path / "stories.yaml"
+    story.write_text(
+        yaml.safe_dump({"rule_files": [str(ALERTS)], "evaluation_interval": "5m", "tests": tests})
+    )
+    done = subprocess.run(
+        [promtool, "test", "rules", str(story)], capture_output=True, text=True, timeout=120
     )
     assert done.returncode == 0, done.stdout + done.stderr
