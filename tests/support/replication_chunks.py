@@ -21,11 +21,13 @@ from peer.replication import fields
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import LIVE, chunk_key, decode_chunk_row, named_extents
 from peer.replication.chunks.store import ChunkStore, answer_to
-from peer.replication.env import Write, answer_later
+from peer.replication.env import Env, Write, answer_later
+from peer.replication.fragments import holder
+from peer.replication.fragments.names import fragment_name
 from peer.replication.hints import Hints
 from peer.replication.messages import ABSTAIN, DECODERS, FAILED, MISSING, OK
-from peer.rpc.bulksocket import LONGEST_S
-from peer.storage.records import Extent
+from peer.rpc.bulksocket import LEND, LONGEST_S
+from peer.storage.records import TRAILER_BYTES, Extent, lay_out, unpack_trailer
 from tests.support.pools import OverwritingPool
 from tests.support.replication_world import POWER, Peer, Scenario, World, simulate
 from tests.support.waiting import until
@@ -65,6 +67,8 @@ class Record:
     name: bytes
     data: bytearray
     state: str = "synced"
+    sum: bytes = b""
+    """Of a fragment."""
 
 
 class MemoryFiles:
@@ -82,15 +86,17 @@ class MemoryFiles:
     def name_of(self, buffer: Buffer, length: int, done: Callable[[bytes], None]) -> None:
         self._later(0.001, lambda: done(name_of(bytes(buffer.payload(length)))))
 
-    def append(self, buffer: Buffer, length: int, name: bytes, done: Callable[[Any], None]) -> None:
+    def append(
+        self, buffer: Buffer, length: int, name: bytes, done: Callable[[Any], None], *, leeway: float = 0
+    ) -> None:
         def act() -> None:
             if self.full:
                 return done(Full("the simulated files are full"))
             data = bytes(buffer.payload(length))
-            assert name_of(data) == name, "the buffer was reused before its bytes were written"
+            assert name_of(data) == name[-32:], "the buffer was reused before its bytes were written"
             self._next += 1
             extent = Extent(1, self._next << 20, length)
-            self.records[extent] = Record(name, bytearray(data))
+            self.records[extent] = Record(name[:34], bytearray(data), sum=name[34:])
             return done(extent)
 
         self._later(self.append_s, act)
@@ -101,8 +107,9 @@ class MemoryFiles:
             if record is None or record.state in ("abandoned", "unnamed"):
                 return done(NotFound("the extent is gone"))
             buffer.payload(len(record.data))[:] = record.data
-            if name_of(bytes(record.data)) != name:
+            if record.name != name or name_of(bytes(record.data)) != (record.sum or name):
                 return done(Corrupt("the bytes do not match their name"))
+            lay_out(buffer.record, name + record.sum, len(record.data))
             return done(len(record.data))
 
         self._later(self.read_s, act)
@@ -177,12 +184,28 @@ class WatchedRows:
         self, writes: Sequence[Write], done: Callable[[AtollError | None], None], least_format: int = 0
     ) -> None:
         for table, key, row in writes:
-            if table == "chunks" and row is not None:
+            if table in ("chunks", "fragments") and row is not None:
                 state, extent = decode_chunk_row(key, row)
                 assert state != LIVE or self._files.records[extent].state == "synced", (
                     "CHUNK-1: named before it was synced"
                 )
         self._rows.commit(writes, done, least_format)
+
+
+class Lingering(Transfer):
+    """A transfer into a view whose thread writes once more after it was cancelled, as BULK-1 allows."""
+
+    def __init__(self, done: Callable[[Any], None], env: Env, into: memoryview) -> None:
+        super().__init__(done)
+        self._env, self._into = env, into
+
+    def cancel(self) -> None:
+        def end() -> None:
+            if not self.ended:
+                self._into[:] = b"\xdd" * len(self._into)
+                Transfer.cancel(self)
+
+        self._env.call_later(0.01, end)
 
 
 class SimBulk:
@@ -191,16 +214,18 @@ class SimBulk:
     def __init__(self, store: Store) -> None:
         self._store = store
         self.on_progress: Callable[[str], None] = lambda member: None
+        self.headers: list[tuple[Any, ...]] = []
         self.link_s = 0.0
         """The duration of each transfer. Its bytes move steadily, until `stuck_at_s` if that is earlier."""
         self.stuck_at_s = float("inf")
 
     def call(
-        self, member_id: str, header: tuple[Any, ...], payload: memoryview | None, into: Buffer | None,
+        self, member_id: str, header: tuple[Any, ...], payload: memoryview | None, into: Buffer | memoryview | None,
         silence_s: float, done: Callable[[Any], None],
     ) -> Transfer:  # fmt: skip
         peer = self._store.peer
-        transfer = Transfer(done)
+        transfer = Lingering(done, peer.env, into) if isinstance(into, memoryview) else Transfer(done)
+        self.headers.append(header)
         self._move(transfer, member_id, silence_s)
 
         def send() -> None:
@@ -214,7 +239,7 @@ class SimBulk:
                 return transfer.end(reply)
             answer, data = reply
             if into is not None and data is not None:
-                into.payload(len(data))[:] = data
+                (into.payload() if isinstance(into, Buffer) else into)[: len(data)] = data
             return transfer.end((answer, len(data or b"")))
 
         if self.link_s < self.stuck_at_s:
@@ -232,13 +257,14 @@ class SimBulk:
 
     def serve(self, message: Bulk, reply: Callable[[Any], None]) -> None:
         header, data = message.header, message.data
-        if header[0] == "put":
+        if header[0] in ("put", holder.PUT_FRAGMENT):
             answer_later(self._store.peer.env, partial(self._put, header, data), reply, "bulk put")
         else:
-            self._get(header[2], reply)
+            name = header[2] if len(header) == 3 else fragment_name(*header[2:])
+            self._get(name, reply, lend=header[0] == LEND and len(header) > 3)
 
     async def _put(self, header: list[Any], data: bytes, reply: Callable[[Any], None]) -> None:
-        _, tag, name, attempt, back, *instead_of = header
+        tag = header[1]
         store = self._store
         replica = store.peer.replica
         if tag > replica.tag:
@@ -247,22 +273,40 @@ class SimBulk:
             return reply(((ABSTAIN, "its identity is not confirmed yet"), None))
         with store.replica_pool.take_blocking(0) as lease:
             lease.fill(data)
-            return store.chunks.store.put(
-                lease, name, attempt, back, lambda error: reply((answer_to(error), None)),
-                instead_of="".join(instead_of), tag=tag,
-            )  # fmt: skip
+            more: dict[str, Any]
+            if header[0] == "put":
+                name, attempt, back, more = (
+                    header[2],
+                    header[3],
+                    header[4],
+                    {"instead_of": "".join(header[5:6])},
+                )
+            else:
+                put = holder.decode_put(header)
+                name = holder.complete(put, lease, replica.epoch)
+                attempt, back, more = put.attempt, put.back, {"sum": put.sum}
+            return store.chunks.store.of(name).put(
+                lease, name, attempt, back, lambda error: reply((answer_to(error), None)), tag=tag, **more
+            )
 
-    def _get(self, name: bytes, reply: Callable[[Any], None]) -> None:
+    def _get(self, name: bytes, reply: Callable[[Any], None], *, lend: bool = False) -> None:
         store = self._store
-        extent = store.chunks.store.find(name)
+        extent = store.chunks.store.of(name).find(name)
         if extent is None:
             return reply(((MISSING,), None))
 
+        if lend:
+            record = store.files.records[extent]
+            length = unpack_trailer(bytes(record.data)).length
+            return reply(((OK, length, record.sum), bytes(record.data[:-TRAILER_BYTES])))
+
         def read(lease: Lease, result: int | AtollError) -> None:
+            if isinstance(result, int) and len(name) > 32:
+                return reply((holder.strip(lease, result), store.garble(bytes(lease.data))))
             if isinstance(result, int):
                 return reply(((OK,), store.garble(bytes(lease.select(result)))))
             if isinstance(result, Corrupt):
-                store.chunks.store.quarantine(name, extent)
+                store.chunks.store.of(name).quarantine(name, extent)
             return reply(((FAILED, "Corrupt", "damaged here"), None))
 
         with store.replica_pool.take_blocking(0) as lease:
@@ -280,9 +324,12 @@ class Store:
         self.replica_pool = BufferPool(POOL * 4, name="replica", chunk_bytes=CHUNK_BYTES)
         self.bulk = SimBulk(self)
         self.garble: Callable[[bytes], bytes] = bytes
+        self.siblings: set[str] = set()
         hints = Hints(peer.env, self.rows, CAPACITY)
         store = ChunkStore(peer.env, self.rows, self.files, peer.replica, self.replica_pool, hints)
-        self.chunks = Chunks(peer.env, peer.replica, store, self.bulk, self.pool, self.replica_pool)
+        self.chunks = Chunks(
+            peer.env, peer.replica, store, self.bulk, self.pool, self.replica_pool, lambda: self.siblings
+        )
         peer.replica.serve(Bulk, self.bulk.serve, votes=False)
 
     async def put(self, data: bytes, attempt: bytes = b"attempt1", back: bytes = b"back") -> bytes:
@@ -318,8 +365,12 @@ class Store:
         return [row[len(key) :] for row in self.peer.disk.tables["refs"] if row.startswith(key)]
 
     @property
+    def pools(self) -> list[BufferPool]:
+        return [self.pool, self.replica_pool, *self.chunks.fragments.pools]
+
+    @property
     def lent(self) -> int:
-        return self.pool.stats.lent + self.replica_pool.stats.lent
+        return sum(pool.stats.lent for pool in self.pools)
 
     @property
     def released(self) -> int:
@@ -338,7 +389,7 @@ def owners_first(stores: tuple[Store, ...], name: bytes) -> list[Store]:
     return sorted(stores, key=lambda store: (store.peer.id not in owners, store.peer.id))
 
 
-def simulate_stores(scenario: Scenario, peers: int = 3, *, founded: bool = True) -> None:
+def simulate_stores(scenario: Scenario, peers: int = 3, *, founded: bool = True, disks: int = 1) -> None:
     """Run `scenario(world, *stores)`. Then check that all buffers are back and every extent is named or released."""
 
     async def run(world: World, *members: Peer) -> None:
@@ -351,7 +402,7 @@ def simulate_stores(scenario: Scenario, peers: int = 3, *, founded: bool = True)
             states = {record.state for record in store.files.records.values()}
             assert states <= {"named", "abandoned", "unnamed"}, "an extent was forgotten"
 
-    simulate(run, peers, founded=founded)
+    simulate(run, peers, founded=founded, disks=disks)
 
 
 def damaged_at_a_start(store: Store) -> int:

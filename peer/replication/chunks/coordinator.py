@@ -29,6 +29,7 @@ from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Env, Reply, Work, here
 from peer.replication.fragments.coordinator import Fragments
 from peer.replication.fragments.holder import Holder
+from peer.replication.fragments.names import fragment_name
 from peer.replication.fragments.search import part_of
 from peer.replication.fragments.seating import Seating
 from peer.replication.messages import OK, REPAIR
@@ -102,9 +103,10 @@ class Chunks:
         return name
 
     async def _store(self, lease: Lease, name: bytes, attempt: bytes, back: bytes) -> None:
-        """Take over `lease`, and store a chunk as fragments, or else as copies."""
+        """Take over `lease`, and store a chunk as fragments, or else as copies. If these meet a newer epoch, which
+        may have another code, begin once more."""
         ring = self._ring
-        if ring.epoch.seats is None:
+        if ring.epoch.seats is None and lease.length <= LEAST_BYTES:
             return await Put(self._shared, name, attempt, back).run(lease)
         with lease:
             for last in (False, True):
@@ -233,19 +235,26 @@ class Chunks:
         return self._ring.send(owner, message, REPAIR_S, lambda _: self._repairing.discard(one))
 
     def on_repair(self, message: messages.Repair, reply: Reply) -> None:
-        """Handle another peer's notice that this peer lacks a good copy of a chunk, and answer OK at once. After any
-        running commit of the chunk's row, call `on_bad_copy`, which has the chunk's partition compared with
-        `message.source` soon."""
+        """Handle another peer's notice that this peer lacks a good copy or fragment of a chunk, and answer OK at once.
+        The chunk's partition is then compared with `message.source` soon."""
         self.store.settled(message.name, lambda: self._lacks(message.name, message.source))
         reply((OK,))
 
     def _lacks(self, name: bytes, source: str) -> None:
         """Have this peer's fragment of a chunk repaired, or its copy, or both."""
         seating = None if self._ring.epoch.seats is None else Seating(self._shared, name)
-        if seating is not None and seating.lacks_own() and source in seating.row.values():
-            self.on_bad_fragment(name, source)
         if seating is None or self._me in self.owners_of(name):
             self.on_bad_copy(name, source)
+        if seating is None or seating.own is None or source not in seating.row.values():
+            return
+
+        def repair() -> None:
+            if seating.lacks_own():
+                self.on_bad_fragment(name, source)
+            else:
+                self.fragments.doubt(name)
+
+        self.store.fragments.settled(fragment_name(seating.k, seating.own, name), repair)
 
     def _drop_delivered(self, reference: bytes) -> None:
         """Delete a reference that was kept here for an owner which now has it, and the chunk if it has no other

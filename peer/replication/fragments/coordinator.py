@@ -6,6 +6,7 @@ receives replicas. So neither the requests of one peer nor peers that send to ea
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 
@@ -39,6 +40,7 @@ class Fragments:
         self._shared = shared
         self._store = shared.store.fragments
         self._repair = repair
+        self._checking = False
         self._pool = BufferPool(CODER_BUFFERS, name="coder", chunk_bytes=chunk_bytes)
         self.pools = (shared.parity_pool, self._pool)
         """They make no buffer before it is needed."""
@@ -83,6 +85,20 @@ class Fragments:
 
     def read(self, name: bytes, pool: BufferPool, hedge_s: float | None, also: Sequence[str] = ()) -> Read:
         return Read(self._shared, name, pool, hedge_s, self._repair, also)
+
+    def doubt(self, name: bytes) -> None:
+        """Read a chunk soon whose fragment here has the right sum, but was of no use to another peer."""
+
+        async def check() -> None:
+            try:
+                with contextlib.suppress(AtollError):
+                    (await self.read(name, self._pool, None).run()).release()
+            finally:
+                self._checking = False
+
+        if not self._checking:
+            self._checking = True
+            self._shared.env.spawn(check(), "check of a fragment")
 
     # --- for the coder and repair
 

@@ -15,7 +15,7 @@ from blake3 import blake3
 
 from peer.base.buffers import PAGE_BYTES, Lease
 from peer.base.erasure import combine, fragment_bytes
-from peer.errors import AtollError, Corrupt, Refused
+from peer.errors import AtollError, Corrupt, NotFound, Refused
 from peer.replication.chunks.get import READ_S, TAKE_S
 from peer.replication.chunks.shared import Shared, error_of, silent_ones
 from peer.replication.env import Cancellable, Signal
@@ -238,7 +238,7 @@ class Gather:
         if isinstance(result, _Fetched):
             self._shared.heard.note(source.member)
             if self._length not in (0, result.length) or len(result.view) > self._stride:
-                result = Corrupt("its fragment is of a chunk with another length")
+                result = NotFound("its fragment is of a chunk with another length")
         if self._over:
             return
         if isinstance(result, _Fetched):

@@ -10,7 +10,7 @@ FRAG-6  A chunk counts as lost only after SEARCHES searches in a row, under one 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any
 
@@ -21,7 +21,7 @@ from peer.replication.chunks.shared import Shared, error_of, has_none, summary_o
 from peer.replication.chunks.store import OtherEpoch
 from peer.replication.env import Signal
 from peer.replication.fragments.get import Gather, Source
-from peer.replication.fragments.names import COPY
+from peer.replication.fragments.names import COPY, fragment_name
 from peer.replication.fragments.seating import Seating
 from peer.replication.messages import LOCATE, OK
 from ring.code import MAX_DATA, MAX_PARITY
@@ -239,32 +239,37 @@ class Read:
     ) -> Lease | None:  # fmt: skip
         """Read from these sources, around those that fail. After None at least one more has failed, or too few are
         left."""
-        gather = partial(self._gather, k, sources, length, wanted)
-        lease = await gather(())
+        lease = await self._gather(k, sources, length, wanted)
         if lease is not None or not self.used:
             return lease
-        suspects = self.used  # their sums are right, and the name is not
-        for suspect in suspects:
-            if (lease := await gather([suspect])) is not None:
-                suspects = [suspect]
-                break
-        for suspect in suspects:
-            log.error(
-                "fragment %d of chunk %s on %s does not fit the others",
-                suspect.number,
-                self._name.hex(),
-                suspect.member,
-            )
-            self._failures[suspect] = Corrupt("its fragment does not fit the others")
         self._shared.counts["corrupt"] += 1
-        return lease
+        suspects, wrong = self.used, Corrupt("its fragment does not fit the others")
+
+        def without(suspect: Source) -> list[Source]:
+            return [one for one in dict.fromkeys((*suspects, *sources())) if one != suspect]
+
+        for suspect in suspects:  # their sums are right, and the name is not
+            if (lease := await self._gather(k, partial(without, suspect), length, wanted)) is not None:
+                with lease:
+                    if set(suspects) - set(self.used) == {suspect}:
+                        self._failures[suspect] = wrong
+                        self._discard(suspect)
+                    return lease.hand_on()
+        self._failures |= dict.fromkeys(suspects, wrong)
+        return None
+
+    def _discard(self, wrong: Source) -> None:
+        """Quarantine a fragment that proved wrong, if it is this peer's. Another peer gets REPAIR, and then reads it."""
+        log.error("fragment %d of chunk %s on %s is wrong", wrong.number, self._name.hex(), wrong.member)
+        store, name = self._shared.store.fragments, fragment_name(wrong.k, wrong.number, self._name)
+        if wrong.member == self._shared.me and (extent := store.find(name)) is not None:
+            store.quarantine(name, extent)
 
     async def _gather(
-        self, k: int, sources: Callable[[], Sequence[Source]], length: int, wanted: range | None,
-        without: Collection[Source],
-    ) -> Lease | None:  # fmt: skip
+        self, k: int, sources: Callable[[], Sequence[Source]], length: int, wanted: range | None
+    ) -> Lease | None:
         def left() -> list[Source]:
-            return [one for one in sources() if one not in self._failures and one not in without]
+            return [one for one in sources() if one not in self._failures]
 
         while True:
             gather = Gather(self._shared, self._name, k, left, self._hedge_s, length, wanted, self._lenders)
@@ -281,12 +286,8 @@ class Read:
         self._lenders = self._lenders - gather.doubted
         for source, error in gather.failures.items():
             if source.member in gather.silent:
-                self._silent[source.member] = error
-            if (
-                source.member in gather.silent
-                or source.member not in gather.doubted
-                or isinstance(error, NotFound)
-            ):
+                self._silent[source.member] = self._failures[source] = error
+            elif source.member not in gather.doubted or isinstance(error, NotFound):
                 self._failures[source] = error
 
     # --- read repair
@@ -299,11 +300,12 @@ class Read:
     def _repair_among(self, due: dict[str, Source]) -> None:
         """If one of these members has served what is `due` from it, tell those that lack theirs."""
         source = next((one.member for one in self.used if one.k == 1 or due.get(one.member) == one), None)
+        if source is None:
+            return
         held = {} if self._survey is None else self._survey.held
-        for member, one in due.items() if source is not None else ():
+        for member, one in due.items():
             failure = self._failures.get(one)
             if has_none(failure) if failure else member in held and one[1:] not in held[member]:
-                assert source is not None
                 self._repair(member, self._name, source)
 
 

@@ -1,0 +1,288 @@
+"""Goal (P5, FRAG-6): a get is right while any k fragments or a copy exist, and reads no more than it needs."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+
+import pytest
+
+from peer.errors import Corrupt, Unavailable
+from peer.replication.chunks.get import HEDGE_READ_S
+from peer.replication.fragments.names import fragment_name
+from peer.replication.messages import LOCATE, Repair
+from tests.support.replication_chunks import BULK, Store, name_of
+from tests.support.replication_fragments import (
+    DATA,
+    NAME,
+    attempts,
+    believe_dead,
+    by_seat,
+    discard,
+    held,
+    set_code,
+    simulate_coded,
+)  # fmt: skip
+from tests.support.replication_world import World, error_of
+
+SIZE = 12_544
+"""Of a fragment of DATA, with k = 4."""
+
+
+async def stored(stores: tuple[Store, ...]) -> None:
+    await stores[0].put(DATA)
+    await asyncio.sleep(1)
+    stores[0].bulk.headers.clear()
+
+
+async def read(store: Store, wanted: range | None = None) -> bytes:
+    with await store.chunks.get(NAME, len(DATA), wanted) as lease:
+        return bytes(lease.data)
+
+
+def fetched(store: Store) -> list[int]:
+    """The indexes of the fragments that a store has asked for since the last call."""
+    indexes = sorted(header[3] for header in store.bulk.headers)
+    store.bulk.headers.clear()
+    return indexes
+
+
+def repairs_on(stores: tuple[Store, ...]) -> list[int]:
+    """A list that gets the position of each store that is told to repair its fragment."""
+    told: list[int] = []
+    for at, store in enumerate(stores):
+        store.peer.replica.serve(Repair, store.chunks.on_repair)
+        store.chunks.on_bad_fragment = lambda name, source, at=at: told.append(at)  # type: ignore[misc]
+    return told
+
+
+def test_a_whole_chunk_takes_k_fragments_with_this_peers_own() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        await stored(stores)
+        for through, others in ((1, [0, 2, 3]), (5, [0, 1, 2]), (6, [0, 1, 2, 3])):
+            assert await read(stores[through]) == DATA
+            assert (fetched(stores[through]), stores[through].chunks.counts["searches"]) == (others, 0)
+
+    simulate_coded(scenario)
+
+
+def test_a_range_takes_only_the_fragments_that_cover_it() -> None:
+    cases = {
+        range(SIZE + 5, SIZE + 4101): [1], range(SIZE): [0], range(SIZE - 1, SIZE + 1): [0, 1],
+        range(len(DATA) - 1, len(DATA)): [3], range(SIZE, len(DATA)): [1, 2, 3], range(1, len(DATA)): [0, 1, 2, 3],
+    }  # fmt: skip
+
+    async def scenario(world: World, *stores: Store) -> None:
+        await stored(stores)
+        for (wanted, indexes), through in itertools.product(cases.items(), (1, 6)):
+            assert await read(stores[through], wanted) == DATA[wanted.start : wanted.stop]
+            assert fetched(stores[through]) == [index for index in indexes if index != through]
+
+    simulate_coded(scenario)
+
+
+@pytest.mark.parametrize("code", ["2+2", "3+2"])
+def test_any_m_holders_may_be_dead(code: str) -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        await stored(stores)
+        for dead in itertools.combinations(stores, 2):
+            believe_dead(world, *dead)
+            began = world.now
+            for store in (one for one in stores if one not in dead):
+                assert (await read(store), await read(store, range(7, 99))) == (DATA, DATA[7:99])
+                assert await store.get(NAME) == DATA
+            assert world.now - began < HEDGE_READ_S
+            world.join_up()
+            world.network.given_up.clear()
+
+    simulate_coded(scenario, code, 5)
+
+
+@pytest.mark.parametrize("wanted", [range(len(DATA)), range(SIZE, SIZE + 9)], ids=["whole", "range"])
+def test_a_late_holder_costs_one_hedge_and_its_transfer_spoils_nothing(wanted: range) -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        await stored(stores)
+        world.isolate(stores[1].peer)
+        began = world.now
+        with await stores[6].chunks.get(NAME, len(DATA), wanted) as lease:
+            assert HEDGE_READ_S < world.now - began < 2 * HEDGE_READ_S
+            await asyncio.sleep(0.1)
+            assert lease.data == DATA[wanted.start : wanted.stop], "BULK-1"
+        began = world.now
+        assert await read(stores[6], wanted) == DATA[wanted.start : wanted.stop]
+        assert world.now - began < HEDGE_READ_S
+
+    simulate_coded(scenario)
+
+
+@pytest.mark.parametrize("wanted", [range(len(DATA)), range(SIZE, 2 * SIZE)], ids=["whole", "range"])
+@pytest.mark.parametrize("fault", ["missing", "rotten", "own", "lent", "garbled"])
+def test_a_bad_fragment_is_not_served_and_its_holder_is_told(fault: str, wanted: range) -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        await stored(stores)
+        told, reader = repairs_on(stores), stores[1 if fault == "own" else 6]
+        if fault == "missing":
+            await discard(stores[1], 4, 1)
+        elif fault == "garbled":
+            stores[1].garble = lambda data: data[::-1]
+        else:
+            stores[1].files.rot(fragment_name(4, 1, NAME))
+        if fault == "lent":
+            reader.siblings = {store.peer.id for store in stores}
+        assert await read(reader, wanted) == DATA[wanted.start : wanted.stop]
+        await asyncio.sleep(1)
+        assert (told, held(stores)[1]) == (([], [(4, 1)]) if fault == "garbled" else ([1], []))
+
+    simulate_coded(scenario)
+
+
+def test_a_wrong_fragment_with_a_right_sum_is_found_by_the_name_and_discarded() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        await stored(stores)
+        told = repairs_on(stores)
+        for record in stores[2].files.records.values():
+            record.data[0] ^= 1
+            record.sum = name_of(bytes(record.data))
+        assert await read(stores[6]) == DATA
+        await asyncio.sleep(1)
+        assert (told, [len(one) for one in held(stores)]) == ([2], [1, 1, 0, 1, 1, 1, 0])
+
+    simulate_coded(scenario)
+
+
+def test_another_length_than_the_heads_is_an_error() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        await stored(stores)
+        for length in (len(DATA) - 1, len(DATA) + 4000):
+            error = await error_of(stores[0].chunks.get(NAME, length, range(5)))
+            assert isinstance(error, Corrupt)
+            assert "another length" in str(error)
+        await asyncio.sleep(1)
+        assert all(held(stores[:6]))
+
+    simulate_coded(scenario)
+
+
+@pytest.mark.parametrize(("before", "after"), [(None, "4+2"), ("4+2", None), ("4+2", "3+2"), ("2+1", "4+3")])
+def test_a_chunk_is_found_in_the_form_of_an_earlier_epoch(before: str | None, after: str | None) -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        await set_code(stores, before)
+        await stored(stores)
+        told = repairs_on(stores)
+        await set_code(stores, after)
+        believe_dead(world, stores[0])
+        for store in stores[1:]:
+            assert (await read(store), await read(store, range(40_000, 40_100))) == (
+                DATA,
+                DATA[40_000:40_100],
+            )
+            with await store.chunks.pull(NAME) as lease:
+                assert lease.data == DATA
+        assert told == []
+
+    simulate_coded(scenario)
+
+
+def test_a_peer_that_has_not_heard_of_the_code_finds_the_fragments() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        await set_code(stores, None)
+        await set_code(stores[:6], "4+2")
+        await stores[0].put(DATA)
+        assert await stores[6].get(NAME) == DATA
+
+    simulate_coded(scenario)
+
+
+def test_two_fragments_on_this_peer_both_count() -> None:
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        await stored((a, b, c))
+        await a.chunks.fragments.rebuild(fragment_name(2, 2, NAME), b"attempt1", b"back")
+        believe_dead(world, b, c)
+        assert await read(a) == DATA
+
+    simulate_coded(scenario, "2+1", 3)
+
+
+def test_a_chunk_is_lost_only_if_every_member_says_so() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        await stored(stores)
+        for index in (0, 3, 5):
+            await discard(stores[index], 4, index)
+        assert isinstance(await error_of(read(stores[1])), Corrupt)
+        world.isolate(stores[6].peer)
+        began = world.now
+        error = await error_of(read(stores[1]))
+        assert isinstance(error, Unavailable)
+        assert stores[6].peer.id in str(error)
+        assert world.now - began < 5
+
+    simulate_coded(scenario)
+
+
+def test_too_many_silent_holders_end_a_get_in_time() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        await stored(stores)
+        for store in (stores[0], stores[4], stores[5]):
+            world.isolate(store.peer)
+        began = world.now
+        assert isinstance(await error_of(read(stores[1])), Unavailable)
+        assert world.now - began < 5.5
+
+    simulate_coded(scenario)
+
+
+def test_a_search_that_misses_moving_bytes_is_repeated() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        await set_code(stores, None)
+        await stored(stores)
+        await set_code(stores, "2+2")
+        owners = [store for store in stores if store.holds(NAME)]
+        late, reader = owners[0], next(store for store in stores if store not in owners)
+        for owner in owners[1:]:
+            await discard(owner, 1, 0)
+        with world.late(2, LOCATE, to=late.peer):  # the holders are asked before the move, the owner after it
+            reading = asyncio.ensure_future(reader.get(NAME))
+            await asyncio.sleep(1)
+            with (await late.chunks.fragments.whole(NAME))[0] as lease:
+                await late.chunks.fragments.spread(lease, NAME, b"attempt1", b"back", range(4))
+            await discard(late, 1, 0)
+            assert await reading == DATA
+
+    simulate_coded(scenario)
+
+
+def test_a_cancelled_get_gives_its_buffers_back() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        await stored(stores)
+        with world.lost(BULK):
+            reading = asyncio.ensure_future(read(stores[5]))
+            await asyncio.sleep(1)
+            reading.cancel()
+            await asyncio.sleep(0.1)
+            assert stores[5].lent == 0
+
+    simulate_coded(scenario)
+
+
+# --- for repair and the coder
+
+
+@pytest.mark.parametrize("index", [1, 5])
+def test_a_fragment_is_rebuilt_by_a_copy_if_there_is_one_and_else_from_k_others(index: int) -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        await stored(stores)
+        name, holder, other = fragment_name(4, index, NAME), stores[index], stores[6]
+        (original,) = (bytes(record.data) for record in holder.files.records.values())
+        assert await other.chunks.fragments.rebuild(name, b"attempt1", b"back") == SIZE
+        await discard(holder, 4, index)
+        assert await other.chunks.fragments.forward(name, b"attempt2", b"back")
+        assert attempts(holder, 4, index) == [b"attempt2"]
+        await discard(holder, 4, index)
+        await discard(other, 4, index)
+        assert await holder.chunks.fragments.rebuild(name, b"attempt3", b"back") == len(DATA)
+        assert [bytes(record.data) for record in holder.files.records.values()] == [original] * 3
+        assert await other.chunks.fragments.locate(NAME) == {
+            store.peer.id: found for store, found in zip(by_seat(stores), held(stores), strict=True)
+        }
+
+    simulate_coded(scenario)
