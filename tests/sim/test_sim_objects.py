@@ -28,8 +28,11 @@ FOUND_BUGS = {
     74: "a digest that was dropped while a pull waited ended anti-entropy",
 }
 """With three peers, a bucket without versions, puts in one piece, and nothing that expires."""
-SLOW = ("expired_by_age_alone",)
-"""Controls that need many whole runs to be noticed."""
+SLOW = (
+    "expired_by_age_alone", "confirm_bytes_only", "leave_with_fragments", "extents_chunks_only", "seats_in_joint",
+    "fragment_remove_unchecked", "fragment_orphan_hasty", "fragment_held_by_owners", "references_k_only",
+)  # fmt: skip
+"""Controls that need many whole runs, or long ones, to be noticed."""
 RARE = (
     "removed by itself", "removal held back", "came back removed", "chunk corrupt", "bad_references", "overload refused",
     "adopted", "rebuilt", "kept", "bad_rows", "strays", "events settled",
@@ -46,7 +49,7 @@ def test_referenced_data_survives_faults_and_all_garbage_is_collected() -> None:
     Meanwhile three to twelve peers join, leave and die. No object loses a byte, and in the end the owners hold exactly what
     heads and histories name, and no other peer holds anything."""
     totals = object_totals()
-    for result in run_seeds(range(SEEDS), run_object_seed, ObjectOptions()):
+    for result in run_seeds(range(SEEDS), run_object_seed, ObjectOptions(coding=0.0)):
         totals.add(result)
     assert not totals.bad, explain(totals)
     assert totals.seeds == SEEDS
@@ -78,7 +81,7 @@ def test_expiry_removes_old_objects_and_spares_those_that_replaced_them() -> Non
     of expired ones are removed."""
     expired = 0
     for seed in range(few(1, 3)):
-        world = ObjectWorld(seed, ObjectOptions(peers=3, **EXPIRING))
+        world = ObjectWorld(seed, ObjectOptions(peers=3, coding=0.0, **EXPIRING))
         result = world.run()
         assert not result.problems, f"seed {seed}: {result.problems[:3]}"
         expired += sum(op.outcome == linear.OK for op in world.expiry.operations)
@@ -88,7 +91,9 @@ def test_expiry_removes_old_objects_and_spares_those_that_replaced_them() -> Non
 @pytest.mark.parametrize("seed", FOUND_BUGS)
 def test_found_bugs_stay_fixed(seed: int) -> None:
     """Goal: seeds that once found a bug pass."""
-    result = run_object_seed(seed, ObjectOptions(peers=3, versions=0.0, in_parts=0.0, expiring=0.0))
+    result = run_object_seed(
+        seed, ObjectOptions(peers=3, versions=0.0, in_parts=0.0, expiring=0.0, coding=0.0)
+    )
     assert not result.problems, f"{FOUND_BUGS[seed]}: {result.problems[:3]}"
 
 

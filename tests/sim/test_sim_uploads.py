@@ -7,7 +7,7 @@ import pytest
 from tests.support.effort import only
 from tools.sim.object_world import ObjectOptions, run_object_seed
 
-OPTIONS = ObjectOptions(in_parts=0.5, operations=60, faulty_s=20.0)
+OPTIONS = ObjectOptions(in_parts=0.5, operations=60, faulty_s=20.0, coding=0.0)
 
 
 @pytest.mark.parametrize("seed", only([4], [6, range(100, 140)]), ids=str)

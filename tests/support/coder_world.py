@@ -47,7 +47,7 @@ class Coding:
     def __init__(self, peers: int, unsafe: frozenset[str]) -> None:
         options = ObjectOptions(
             peers=peers, versions=0, expiring=0, notifying=0, evict_after_s=0, calm_s=3 * SELDOM_S, unsafe=unsafe,
-            grace_s=2.0, pass_every_s=SELDOM_S, purge_s=SELDOM_S, scrub_s=10 * SELDOM_S, upkeep_s=SELDOM_S,
+            grace_s=2.0, pass_every_s=SELDOM_S, purge_s=SELDOM_S, scrub_s=10 * SELDOM_S, upkeep_s=SELDOM_S, coding=0,
         )  # fmt: skip
         self.world = ObjectWorld(0, options)
         self.cluster = self.world.cluster

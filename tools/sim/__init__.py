@@ -25,15 +25,19 @@ Clients and faults:
     faults           what goes wrong, drawn from the seed
     ringfaults       changes of the ring as faults
     machinefaults    faults of whole machines with several peers
+    codefaults       an erasure code is set and changed; drained members, disks at their floor
     striking         the base of these: which peer a fault may strike, and for how long
-    schedules, ringschedules, ringmachines    directed runs, for violations that random faults seldom cause
+    schedules, ringschedules, ringmachines, codeschedules    directed runs, for violations that random faults seldom cause
     survival         which data may be destroyed without breaking a promise
 
 Judges:
     linear           the history of one key is linearizable (P3)
     versioned        the history of one key with versions is linearizable (P3)
     listing          a page of a listing agrees with the keys' histories (P4)
-    object_end       after all faults, owners hold exactly what heads name
+    object_end       after all faults, owners and holders have exactly what heads name
+    margins          with a code: no acknowledgement or deletion leaves less redundancy than promised (P2)
+    wholeness        with a code: status says "whole" only if it is so (P7)
+    holdings         which copies and fragments the disks hold
     damage           how much of a disk is damaged
     controls, object_controls, version_controls    remove one safeguard at a time, and show that the judges notice
 

@@ -36,7 +36,7 @@ from ring.members import LEAVING
 from tools.sim import spell
 from tools.sim.disk import DiskTraits, SimDisk, SimRows
 from tools.sim.env import SimEnv
-from tools.sim.founding import founding_epoch, member
+from tools.sim.founding import REPLICAS, founding_epoch, member
 from tools.sim.loop import VirtualLoop
 from tools.sim.network import SimNetwork, Weather
 from tools.sim.story import Story
@@ -87,6 +87,8 @@ class SimPeer:
         self.evicted = False  # removed automatically, while it was dead
         # It once ran on an old copy of its disk, so others may refuse it on the right one, too.
         self.doubtful = False
+        self.destroyed: set[bytes] = set()
+        """The keys of the references that faults have destroyed on its disk."""
         self._requests: dict[asyncio.Future[Any], None] = {}
 
     @property
@@ -346,6 +348,8 @@ class Cluster:
         self.evict_after_s = 0.0  # seconds after which a dead member is removed automatically; 0: never
         # Whether anti-entropy runs; directed schedules need differences that it would repair.
         self.sweeping = True
+        self.coding = False  # whether an erasure code may be set
+        self.least_parity = REPLICAS - 1  # the fewest losses that a whole chunk was meant to survive so far
         self.names: dict[str, str] = {}
         self.peers: list[SimPeer] = []
         for _ in range(peers * disks):
@@ -399,7 +403,7 @@ class Cluster:
         """Add and return a new machine with a new member id and the chunk bytes of `gone`, but no rows. The caller
         starts it."""
         peer = self.add(gone.member.zone if self.disks > 1 else "")
-        peer.disk.extents = dict(gone.disk.extents)
+        peer.disk.extents, peer.disk.sums = dict(gone.disk.extents), dict(gone.disk.sums)
         peer.disk.newest_segment = gone.disk.newest_segment
         return peer
 

@@ -91,7 +91,9 @@ def _run(results: Iterable[Outcome], count: int, totals: Totals, stderr: Console
 
 def _of(totals: Totals, disks: int) -> Totals:
     return (
-        replace(totals, expected_faults=(*totals.expected_faults, *MACHINE_FAULTS)) if disks > 1 else totals
+        replace(totals, expected_faults=dict.fromkeys((*totals.expected_faults, *MACHINE_FAULTS)))
+        if disks > 1
+        else totals
     )
 
 
@@ -306,7 +308,7 @@ def objects(
     jobs: int,
 ) -> None:  # fmt: skip
     """Whole objects with shared chunks, under random faults, while the ring changes and garbage is collected; every answer
-    is checked."""
+    is checked. In half of the seeds an erasure code is set and changed."""
     stdout, stderr = _consoles()
     options = ObjectOptions(peers=peers) if hours is None else long_options(hours, peers or LONG_PEERS)
     options = replace(options, disks=disks)

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from blake3 import blake3
-
 from peer.errors import Corrupt
-from peer.replication.chunks.rows import decode_chunk_row, decode_reference
+from peer.replication.chunks.rows import BOTH, decode_chunk_row, decode_reference
 from peer.replication.value import decode_row, decode_side
 from tools.sim.disk import SimDisk
 
@@ -25,18 +23,14 @@ def damaged_rows(disk: SimDisk) -> int:
 
 
 def damaged(disk: SimDisk) -> int:
-    """How many registers, references and chunks are damaged. A chunk counts if its row is damaged, or if its bytes are
-    wrong or missing."""
-    tables = disk.tables
-    count = damaged_rows(disk) + sum(
-        _fails(decode_reference, key, row) for key, row in tables["refs"].items()
-    )
-    for key, row in tables["chunks"].items():
-        if _fails(decode_chunk_row, key, row):
-            count += 1
-            continue
-        held = disk.extents.get(decode_chunk_row(key, row)[1], b"")
-        count += blake3(held).digest() != key[2:]
+    """How many registers, references, copies and fragments are damaged. The latter two count if their row is damaged, or
+    if their bytes are wrong or missing."""
+    count = damaged_rows(disk)
+    for tables in BOTH:
+        count += sum(_fails(decode_reference, key, row) for key, row in disk.tables[tables.refs].items())
+        for key, row in disk.tables[tables.chunks].items():
+            extent = None if _fails(decode_chunk_row, key, row) else decode_chunk_row(key, row)[1]
+            count += extent is None or extent not in disk.extents or disk.name_in(extent) != key[2:]
     return count
 
 

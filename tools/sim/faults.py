@@ -14,8 +14,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from tools.sim.cluster import Cluster, SimPeer
+from tools.sim.codefaults import CODE_FAULTS, CodeFaults
 from tools.sim.disk import DiskTraits
-from tools.sim.machinefaults import MACHINE_FAULTS, MachineFaults
+from tools.sim.machinefaults import MACHINE_FAULTS
 from tools.sim.network import Weather
 from tools.sim.striking import Striking
 
@@ -70,7 +71,7 @@ class Nemesis(Striking):
         self.climate = climate
         self.running = True
         self.raise_gates: Callable[[], Awaitable[None]] | None = None
-        self.ring = MachineFaults(self)
+        self.ring = CodeFaults(self)
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
@@ -81,6 +82,7 @@ class Nemesis(Striking):
         drawn = {k: w for k, w in self.climate.weights.items() if not (alone and k in BETWEEN_PEERS)}
         drawn |= AWAY if self.cluster.evict_after_s and "peer removed" in drawn else {}
         drawn |= MACHINE_FAULTS if self.cluster.disks > 1 else {}
+        drawn |= CODE_FAULTS if self.cluster.coding else {}
         kinds, weights = list(drawn), list(drawn.values())
         actions: dict[str, Callable[[], Coroutine[Any, Any, None]]] = {
             "bad weather": self.bad_weather,
@@ -128,7 +130,7 @@ class Nemesis(Striking):
         that another fault is swapping or removing (`wrong_disk`) is not started."""
         self.cluster.network.heal()
         for peer in self.cluster.peers:
-            peer.disk.full = False
+            peer.disk.full = peer.disk.at_floor = False
             if peer.env is not None and peer.env.paused:
                 peer.env.resume()
             if not peer.running and not self.holds_back(peer):
@@ -363,7 +365,8 @@ class Nemesis(Striking):
         """On a random machine, flip a bit in one row of registers, inline bytes, chunks or references, if
         `Survival.rot_row` allows it. Does nothing in runs without chunks, without a `spare` machine, or while
         `wrong_disk` is set."""
-        peer, table = self.peer(), self.rng.choice(["rows", "side", "chunks", "refs"])
+        tables = ["rows", "side", "chunks", "refs", *["fragments", "fragment_refs"] * 2 * self.cluster.coding]
+        peer, table = self.peer(), self.rng.choice(tables)
         if self.survival is not None and self.spare and self.wrong_disk is None:
             key = self.survival.rot_row(peer, table, self.rng)
             if key is not None:
@@ -377,8 +380,8 @@ class Nemesis(Striking):
         if self.spare and peer.running and self.wrong_disk is None and self.survives(peer):
             self.note("lost rows of chunks", peer, "and restarts")
             peer.crash()
-            for table in ("chunks", "refs"):
-                peer.disk.tables[table].clear()
+            assert self.survival is not None
+            self.survival.lose_rows(peer)
             await self._start_after(peer, self.short_s(2))
 
     async def gates_raised(self) -> None:

@@ -73,7 +73,7 @@ class MachineFaults(RingFaults):
         zone = f"new-{len(cluster.names)}"
         peers = [cluster.add(zone) for _ in range(cluster.disks)]
         self._n.note("machine joins", None, zone)
-        await self._change(partial(admitted, arrivals=[Arrival(peer.member) for peer in peers]))
+        await self.change(partial(admitted, arrivals=[Arrival(peer.member) for peer in peers]))
         for peer in peers:
             await asyncio.sleep(self._n.short_s(1 + 2 * cluster.evict_after_s))
             self._start([peer])
@@ -86,12 +86,12 @@ class MachineFaults(RingFaults):
         ids, leave = [peer.id for peer in peers], self._n.survival is not None and self._n.rng.random() < 0.5
         self._busy = True
         self._n.note("machine drains", None, peers[0].member.zone + " and leaves" * leave)
-        if await self._change(lambda base: drained(base, *ids, leave=leave)):
+        if await self.change(lambda base: drained(base, *ids, leave=leave)):
             if leave:
                 await self._n.until(lambda: all(peer.removed for peer in peers), 3 * PATIENCE_S)
             else:
                 await asyncio.sleep(self._n.short_s(3))
-                await self._change(lambda base: undrained(base, *ids))
+                await self.change(lambda base: undrained(base, *ids))
         self._busy = False
 
     async def machine_is_removed(self) -> None:

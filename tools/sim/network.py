@@ -80,6 +80,7 @@ class SimNetwork:
         self.given_up: set[tuple[str, str]] = set()
         # Directed schedules: (from, to, kind of request) -> None, or extra delay in seconds, < 0 to lose it.
         self.rule: Callable[[str, str, Any], float | None] | None = None
+        self.answer_rule: Callable[[str, str, Any], float | None] | None = None  # the same for the answers
         self._calls: dict[_Call, None] = {}
 
     def link(self, member: str, env: SimEnv) -> SimLink:
@@ -128,7 +129,7 @@ class SimNetwork:
         """Reset the weather, and remove all cuts, the `rule` and the false suspicions in `doubted`. `given_up` is left
         to `Belief`."""
         self.weather = Weather()
-        self.rule = None
+        self.rule = self.answer_rule = None
         self.cut.clear()
         self.doubted.clear()
 
@@ -192,7 +193,12 @@ class SimNetwork:
             if isinstance(answer, AtollError):
                 self._later(self.weather.delay_s, self._end, call, answer)
             elif not env.dead:
-                self._carry(target, sender, _pack(answer), partial(self._answered, call))
+                carry = partial(self._carry, target, sender, _pack(answer), partial(self._answered, call))
+                delay_s = self.answer_rule and self.answer_rule(sender, target, _unpack(data)[0])
+                if delay_s is None:
+                    carry()
+                elif delay_s >= 0:
+                    self._later(delay_s, carry)
 
         handler(sender, _unpack(data), reply)
 

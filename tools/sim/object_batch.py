@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from tools.sim.batch import EXPECTED_FAULTS as OF_REGISTERS
 from tools.sim.batch import Totals
+from tools.sim.codefaults import CODE_FAULTS
 from tools.sim.faults import CHUNK_FAULTS
 from tools.sim.object_world import LEFT_OUT
 
@@ -14,6 +15,12 @@ EXPECTED_FAULTS = (
     "peer leaves",
     "peer returns",
     "evicted peer returns",
+    *CODE_FAULTS,
+    "code: off",
+    "code: another k",
+    "code: another m",
+    "seats vacant",
+    "machine removed",
 )
 EXPECTED_SAFEGUARDS = {
     "conflict refused": "a request was refused because of a promise or a newer ballot",
@@ -61,8 +68,19 @@ EXPECTED_SAFEGUARDS = {
     "events refused": "a target refused an event, and got it later",
     "events settled": "the coordinator of a change was silent, so its event was settled by the head",
 }
+CODE_SAFEGUARDS = {
+    "chunk coded_puts": "a put stored enough fragments",
+    "chunk puts_as_copies": "a put stored copies, because too few holders took fragments",
+    "chunk decoded": "a read used parity",
+    "chunk searches": "a read asked where a chunk is",
+    "coder encoded": "a coder made fragments of a copy, or of another code",
+    "coder forwarded": "a coder sent a fragment to the new holder of its seat",
+    "coder copied": "a coder made copies of fragments",
+    "fragments quarantined": "a damaged fragment stopped counting",
+    "said whole": "status said that every object is whole, and the disks were compared with that",
+}
 
 
 def object_totals() -> Totals:
     """Empty totals that expect the faults and safeguards of object runs."""
-    return Totals(expected_faults=EXPECTED_FAULTS, expected_safeguards=EXPECTED_SAFEGUARDS)
+    return Totals(expected_faults=EXPECTED_FAULTS, expected_safeguards=EXPECTED_SAFEGUARDS | CODE_SAFEGUARDS)

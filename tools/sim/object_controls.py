@@ -11,7 +11,7 @@ from typing import Any
 from peer.replication.keys import OBJECT
 from peer.replication.messages import ACCEPT
 from peer.replication.replica import Replica
-from tools.sim import linear
+from tools.sim import codeschedules, linear
 from tools.sim.cluster import SimPeer
 from tools.sim.expiry import BY_AGE_ALONE
 from tools.sim.object_world import ObjectOptions, ObjectWorld, Schedule, run_object_seed
@@ -30,11 +30,14 @@ class ObjectControl:
     # Options that remove the safeguard; if empty, `unsafe` does.
     without: dict[str, Any] = field(default_factory=dict)
     given: dict[str, Any] = field(default_factory=dict)  # options of the runs with and without the safeguard
+    shows: tuple[str, ...] = ("P2", "P3", "P5")  # how the problems begin that count
 
     def run(self, seed: int, unsafe: bool) -> Result:
         """Run one seed: without the safeguard if `unsafe`, otherwise with it."""
         taken = self.without or {"unsafe": frozenset({self.name})}
-        options = ObjectOptions(schedule=self.schedule, peers=self.peers, **{"versions": 0.0, **self.given})
+        options = ObjectOptions(
+            schedule=self.schedule, peers=self.peers, **{"versions": 0.0, "coding": 0.0, **self.given}
+        )
         return run_object_seed(seed, replace(options, **taken) if unsafe else options)
 
 
@@ -233,6 +236,53 @@ EXPIRING: dict[str, Any] = {"day_s": 1.0, "keys": 6}
 
 VERSIONS: dict[str, Any] = {"versions": 1.0, "calm_s": 90.0}
 
+CODED: dict[str, Any] = {"coding": 1.0, "calm_s": 200.0}
+
+
+def _coded(
+    name: str, breaks: str, schedule: Schedule, peers: int = 3, *, unsafe: str = "", disks: int = 1
+) -> ObjectControl:
+    without = {"unsafe": frozenset({unsafe or name})}
+    return ObjectControl(
+        name, breaks, 2, schedule, peers, without, CODED | {"disks": disks}, ("P2", "FRAG", "not readable")
+    )
+
+
+CODE_CONTROLS = (
+    _coded("fragments_k_only", "a put is acknowledged with no fragment to spare", codeschedules.put_without_a_holder),
+    _coded(
+        "references_k_only", "a server-side copy is acknowledged with no fragment to spare",
+        codeschedules.referred_without_a_holder, unsafe="fragments_k_only",
+    ),
+    _coded(
+        "fragments_no_zones", "an acknowledged chunk is lost with one machine", codeschedules.put_without_a_holder, disks=2
+    ),
+    _coded("fragments_add_up", "a copy and a fragment on one disk count as two", codeschedules.only_one_has_room),
+    _coded("fragments_any_seat", "holders confirm fragments that they lack", codeschedules.every_index_changes),
+    _coded("coder_enough", "copies are deleted before all fragments exist", codeschedules.coded_without_a_holder, 4),
+    _coded("confirm_bytes_only", "a reference is deleted with its copy", codeschedules.shared_chunk_coded),
+    _coded(
+        "coder_any_reference", "a copy is deleted although it was referenced again", codeschedules.reference_beside_deletion
+    ),
+    _coded(
+        "coder_any_epoch", "copies and fragments are deleted for each other", codeschedules.code_off_beside_deletion, 4
+    ),
+    _coded("copy_refetched", "owners fetch the copies that they have just deleted", codeschedules.one_owner_keeps_its_copy),
+    _coded("search_once", "a chunk that is being coded counts as lost", codeschedules.coded_under_a_search, 5),
+    _coded("leave_with_fragments", "peers leave with the only fragments", codeschedules.all_holders_leave, 6),
+    _coded("extents_chunks_only", "fragments are freed as bytes without a row", codeschedules.restarted_with_fragments),
+    _coded("seats_in_joint", "an abort removes peers that hold fragments", codeschedules.put_during_an_aborted_join),
+    _coded(
+        "fragment_remove_unchecked", "a fragment is removed although it was referenced again",
+        codeschedules.put_beside_an_orphan, unsafe="remove_unchecked",
+    ),
+    _coded("fragment_orphan_hasty", "adopted fragments are deleted", codeschedules.adopted_while_misplaced, 5),
+    _coded(
+        "fragment_held_by_owners", "adopted fragments are deleted because the owners know nothing of them",
+        codeschedules.adopted_while_misplaced, 5,
+    ),
+)  # fmt: skip
+
 OBJECT_CONTROLS = {
     control.name: control
     for control in (
@@ -284,15 +334,16 @@ OBJECT_CONTROLS = {
             "no_grace", "bytes are removed while a client reads their object", 20, schedule=read_beside_deletion,
             without={"grace_s": 0.0},
         ),
+        *CODE_CONTROLS,
     )
 }  # fmt: skip
 
 
 def hunt(control: ObjectControl) -> tuple[int, str] | None:
     """The first seed that noticed the missing safeguard, and the problem it reported. None if none of the first
-    `control.seeds` seeds did. Only violations of P2, P3 and P5 count."""
+    `control.seeds` seeds did."""
     for seed in range(control.seeds):
         for problem in control.run(seed, unsafe=True).problems:
-            if problem.startswith(("P2", "P3", "P5")):
+            if problem.startswith(control.shows):
                 return seed, problem
     return None

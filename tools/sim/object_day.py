@@ -30,6 +30,7 @@ def long_options(hours: float, peers: int = PEERS) -> ObjectOptions:
     return ObjectOptions(
         peers=peers,
         expiring=0.0,
+        coding=0.0,
         operations=0,
         clients=CLIENTS,
         keys=KEYS,

@@ -1,10 +1,13 @@
-"""Checks the final state: every owner holds exactly what the heads name, and no other peer holds anything."""
+"""Checks the final state: the disks hold exactly what the heads name, in the form and places that the epoch asks for."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
+from blake3 import blake3
+
+from peer.base.erasure import combine
 from peer.errors import AtollError
 from peer.objects.heads import KEPT, Head, Unsettled, decode_head
 from peer.objects.history import copy_of
@@ -13,13 +16,24 @@ from peer.objects.naming import rows_naming
 from peer.objects.parts import PartRecord
 from peer.objects.weights import weigh
 from peer.replication import messages
-from peer.replication.chunks.rows import LIVE, NAME_END, chunk_partition, decode_chunk_row, split_names
+from peer.replication.chunks.rows import (
+    BOTH,
+    FRAGMENTS,
+    LIVE,
+    chunk_key,
+    chunk_partition,
+    copy_key,
+    decode_chunk_row,
+    split_names,
+)
 from peer.replication.copying.digests import LEAVES, entry_of, leaf_of
 from peer.replication.keys import HISTORY, OBJECT, PART, PREFIX_BYTES, partition_in, unescaped
 from peer.replication.registers.sums import Totals
 from peer.replication.value import BALLOT_SLICE, decode_row, is_tombstone, payload_of
+from peer.storage.records import TRAILER_BYTES, unpack_trailer
 from ring.epoch import Epoch
 from tools.sim.damage import damaged
+from tools.sim.holdings import Form, good_records, length_of, places, split_key
 
 if TYPE_CHECKING:
     from tools.sim.cluster import Cluster, SimPeer
@@ -41,7 +55,7 @@ class Ending:
         """What has not reached its final state yet; empty if everything has. The checks run in stages, and only the
         first stage that fails is reported."""
         newest = self._cluster.newest()
-        if newest is None or newest.kind != "final":
+        if newest is None or newest.kind != "final" or newest.unsettled:
             return ["the ring is changing"]
         members = self._members()
         for peer in members:
@@ -58,8 +72,10 @@ class Ending:
                     wanted.setdefault(name, set()).add(head.attempt)
         except AtollError as error:
             return [f"a manifest cannot be read: {error}"]
+        placed = self._placed(newest, wanted)
         for peer in self._cluster.peers:
-            wrong += self._chunks(peer, store, wanted) + self._left(peer, self._stores[peer.name])
+            wrong += self._chunks(peer, placed, wanted) + self._left(peer, self._stores[peer.name])
+        wrong = wrong or self._decoded()
         return wrong or self._digests(members) or self._sums(members) or await self._usage(store)
 
     def _members(self) -> list[SimPeer]:
@@ -124,15 +140,39 @@ class Ending:
 
     # --- what lies on the disks
 
-    def _chunks(self, peer: SimPeer, store: Store, wanted: Wanted) -> list[str]:
-        """How the peer's chunks, references and extents differ from its share of `wanted`; empty if nothing is missing
-        or left over. `wanted` maps each chunk that heads name to their attempts. `store` may be any peer's: it only
-        supplies the owners."""
-        wrong = []
-        mine = {name for name in wanted if peer.id in store.chunks.owners_of(name)}
-        held = {key[2:]: decode_chunk_row(key, row) for key, row in peer.disk.tables["chunks"].items()}
-        references = {(key[2:NAME_END], key[NAME_END:]) for key in peer.disk.tables["refs"]}
-        expected = {(name, attempt) for name in mine for attempt in wanted[name]}
+    def _placed(self, newest: Epoch, wanted: Wanted) -> dict[str | None, set[tuple[bytes, Form]]]:
+        """Member -> the copies and fragments that it is to hold."""
+        lengths = {
+            split_key(key)[0]: length_of(peer.disk, extent)
+            for peer in self._cluster.peers
+            for tables in BOTH
+            for key, extent in good_records(peer.disk, tables).items()
+        }
+        placed: dict[str | None, set[tuple[bytes, Form]]] = {}
+        for name in wanted:
+            partition = chunk_partition(chunk_key(name, newest.partition_power))
+            for member, form in places(newest, partition, newest.coded(lengths.get(name, 0))):
+                placed.setdefault(member, set()).add((name, form))
+        return placed
+
+    @staticmethod
+    def _chunks(
+        peer: SimPeer, placed: Mapping[str | None, set[tuple[bytes, Form]]], wanted: Wanted
+    ) -> list[str]:
+        """How the peer's copies, fragments, references and extents differ from its share; empty if nothing is missing or
+        left over."""
+        wrong, disk, mine = [], peer.disk, placed.get(peer.id, set())
+        held = {
+            split_key(key): decode_chunk_row(key, row)
+            for one in BOTH
+            for key, row in disk.tables[one.chunks].items()
+        }
+        references = {
+            (split_key(key[: one.name_end]), key[one.name_end :])
+            for one in BOTH
+            for key in disk.tables[one.refs]
+        }
+        expected = {(record, attempt) for record in mine for attempt in wanted[record[0]]}
         for what, ours, right in (("chunks", set(held), mine), ("references", references, expected)):
             if ours != right:
                 wrong.append(
@@ -143,6 +183,28 @@ class Ending:
         stray = len(peer.disk.extents) - len(held)
         if stray:
             wrong.append(f"{peer.name} has {stray} extents that no row names")
+        return wrong
+
+    def _decoded(self) -> list[str]:
+        """A message for each chunk whose last k fragments, which include all parity, do not restore it. Every fragment
+        must be in its seat."""
+        payloads: dict[bytes, dict[int, bytes]] = {}
+        for peer in self._cluster.peers:
+            for key, extent in good_records(peer.disk, FRAGMENTS).items():
+                name, (_, index) = split_key(key)
+                payloads.setdefault(name, {})[index] = peer.disk.extents[extent]
+        wrong = []
+        for name, of_chunk in payloads.items():
+            _, k, _, length = unpack_trailer(of_chunk[0])
+            have = {at: memoryview(of_chunk[at][:-TRAILER_BYTES]) for at in sorted(of_chunk)[-k:]}
+            want = {
+                at: memoryview(bytearray(len(of_chunk[0]) - TRAILER_BYTES))
+                for at in range(k)
+                if at not in have
+            }
+            combine(k, have, want)
+            if blake3(b"".join((have | want)[at] for at in range(k))[:length]).digest() != name:
+                wrong.append(f"the parity of chunk {name.hex()[:8]} is wrong")
         return wrong
 
     @staticmethod
@@ -182,7 +244,15 @@ class Ending:
             assert peer.replica is not None
             rows = ((key, row[BALLOT_SLICE]) for key, row in peer.disk.tables["rows"].items())
             references = ((key, b"") for key in peer.disk.tables["refs"])
-            for side, found in ((messages.REGISTERS, rows), (messages.CHUNKS, references)):
+            seated = (
+                (copy_key(key, FRAGMENTS), b"")
+                for key in peer.disk.tables[FRAGMENTS.refs]  # no misplaced one is left by now
+            )
+            for side, found in (
+                (messages.REGISTERS, rows),
+                (messages.CHUNKS, references),
+                (messages.FRAGMENTS, seated),
+            ):
                 digests, leaves = peer.replica.copies.dataset(side).digests, dict[int, list[int]]()
                 for key, version in found:
                     partition = partition_in(key) if side == messages.REGISTERS else chunk_partition(key)

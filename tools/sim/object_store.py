@@ -30,6 +30,7 @@ from tools.sim.bulk import SimBulk
 from tools.sim.cluster import SimPeer, believes_alive
 from tools.sim.expiry import BY_AGE_ALONE, Expiry, JudgedUpkeep
 from tools.sim.extents import SimExtents
+from tools.sim.margins import Margins
 from tools.sim.notified import Receiver
 from tools.sim.survival import Survival
 
@@ -53,24 +54,31 @@ class Store:
     """The chunks, workers and objects of one process."""
 
     def __init__(
-        self, peer: SimPeer, options: StoreOptions, expiry: Expiry, receiver: Receiver | None
+        self,
+        peer: SimPeer,
+        options: StoreOptions,
+        expiry: Expiry,
+        receiver: Receiver | None,
+        margins: Margins | None = None,
     ) -> None:
         """Build all parts on the peer's replica, and set the peer's `hints` and `on_epoch`. `begin` starts the workers."""
         assert peer.env is not None and peer.replica is not None and peer.rows is not None
         env, replica, rows = peer.env, peer.replica, peer.rows
-        self.peer = peer
+        self.peer, self._margins = peer, margins
         self.adopting = is_adopting(rows)
         named = list(named_extents(rows))
         self.files = SimExtents(peer, [extent for _, extent in named])
         self.pool = BufferPool(16, name="client", chunk_bytes=4096)
         replica_pool = BufferPool(64, name="replica", chunk_bytes=4096)
-        self.pools = self.pool, replica_pool
         bulk = SimBulk(peer, replica_pool)
         unsafe, hints = options.unsafe, Hints(env, rows, 1 << 40)
         peer.hints = hints
         store = ChunkStore(env, rows, self.files, replica, replica_pool, hints, unsafe)
         self.chunks = Chunks(env, replica, store, bulk, self.pool, replica_pool)
+        self.pools = self.pool, replica_pool, *self.chunks.fragments.pools
         bulk.listen(store)
+        if margins is not None:
+            margins.watch(peer, self.chunks)
         healing = HealingOptions(
             garbage_after_s=options.grace_s,
             garbage_every_s=options.pass_every_s,
@@ -114,6 +122,13 @@ class Store:
             self.peer.cluster.failures.append(
                 f"P6 broken: {self.peer.name} left with the only copy of {alone} chunks"
             )
+        cluster = self.peer.cluster
+        if (
+            self._margins is not None
+            and not isinstance(why, Evicted)
+            and not (self.peer.removed or cluster.evict_after_s)
+        ):
+            self._margins.leaves(self.peer)
         self.peer.removed, self.peer.evicted = True, isinstance(why, Evicted)
         self.peer.stop(str(why))
 
@@ -130,7 +145,22 @@ class Store:
         found |= {f"hints {name}": count for name, count in healing.handoff.detail.items() if count}
         if self.sender is not None:
             found |= {f"events {name}": count for name, count in self.sender.detail.items() if count}
-        named = ("fallbacks", "read_repairs", "hedges", "corrupt", "missed")
+        for word, group in (
+            ("coder", healing.coder.detail),
+            ("fragments", self.chunks.store.fragments.counts),
+        ):
+            found |= {f"{word} {name}": count for name, count in group.items() if count}
+        named = (
+            "fallbacks",
+            "read_repairs",
+            "hedges",
+            "corrupt",
+            "missed",
+            "coded_puts",
+            "puts_as_copies",
+            "decoded",
+            "searches",
+        )
         return found | {
             f"chunk {name}": self.chunks.counts[name] for name in named if self.chunks.counts[name]
         }

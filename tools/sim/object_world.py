@@ -28,8 +28,10 @@ from tools.sim.belief import Belief
 from tools.sim.cluster import Cluster, Gone, NotServing, SimPeer
 from tools.sim.expiry import Expiry
 from tools.sim.faults import CHUNK_FAULTS, FAULTS, Climate, Nemesis
+from tools.sim.founding import REPLICAS
 from tools.sim.linear import Op
 from tools.sim.loop import Crashed, Deadlock, Stuck, VirtualLoop
+from tools.sim.margins import Margins
 from tools.sim.notified import RULE, Receiver
 from tools.sim.object_end import BUCKET, Ending
 from tools.sim.object_store import Body, Store, StoreOptions
@@ -38,11 +40,14 @@ from tools.sim.object_versions import VERSIONED, VersionClients
 from tools.sim.result import Result
 from tools.sim.story import Story
 from tools.sim.survival import Survival
+from tools.sim.wholeness import Wholeness
 
 CHUNK_BYTES = 256
 CONTENTS = 8
 PEERS = range(3, 13)
 MACHINES = range(2, 5)
+CODED_SHAPES = ((3, 1), (4, 1), (5, 1), (6, 1), (8, 1), (2, 2), (3, 2), (3, 2), (4, 2), (3, 3))
+"""(machines, peers on each) of runs with a code."""
 CALM_S = 600.0
 DAY_S = 5.0
 SERVING_S = 120.0
@@ -77,6 +82,8 @@ class ObjectOptions(StoreOptions):
     """The share of operations on a bucket that keeps versions."""
     schedule: Schedule | None = None  # instead of clients and nemesis
     disks: int = 1  # peers on each machine; `peers` then counts machines
+    coding: float = 0.5
+    """The share of seeds in which an erasure code is set and changed. A schedule has one only with 1."""
 
 
 class ObjectWorld:
@@ -94,7 +101,15 @@ class ObjectWorld:
         peers = options.peers or random.Random(f"size {seed}").choice(
             PEERS if options.disks == 1 else MACHINES
         )
-        self.cluster = Cluster(self.loop, self.story, seed, peers, options.unsafe, CHUNK_BYTES, options.disks)
+        coding = _drawn(f"coding {seed}") < options.coding and (
+            options.schedule is None or options.coding == 1
+        )
+        disks = options.disks
+        if coding and options.peers is None and disks == 1:
+            peers, disks = random.Random(f"shape {seed}").choice(CODED_SHAPES)
+        self.cluster = Cluster(self.loop, self.story, seed, peers, options.unsafe, CHUNK_BYTES, disks)
+        self.cluster.coding = coding and peers * disks >= REPLICAS
+        self.margins = Margins(self.cluster) if self.cluster.coding else None
         self.cluster.evict_after_s = _evict_after_s(seed, options)
         self.cluster.on_removed = self._on_removed
         self.cluster.heals = False  # a store brings its own workers
@@ -128,7 +143,7 @@ class ObjectWorld:
     def _on_start(self, peer: SimPeer) -> None:
         """A peer has started: create its `Store`. The counters of its former one are added to the totals."""
         self._collect(peer)
-        self.stores[peer.name] = Store(peer, self.options, self.expiry, self.receiver)
+        self.stores[peer.name] = Store(peer, self.options, self.expiry, self.receiver, self.margins)
 
     def _on_news(self, peer: SimPeer, other: SimPeer, state: str) -> None:
         """Tell the healing service of `peer` that `other` is "alive" or "dead". Does nothing if `peer` is down."""
@@ -179,6 +194,10 @@ class ObjectWorld:
         """Set up cluster and buckets, run the workload, end all faults, then do the final reads and checks."""
         await self.cluster.found()
         gossip = self.loop.create_task(self.belief.run(), name="gossip")
+        watchers = [gossip]
+        if self.margins is not None:
+            wholeness = Wholeness(self.cluster, self.stores, self.margins)
+            watchers.append(self.loop.create_task(wholeness.run(), name="status"))
         await self._create_bucket()
         if self.versions is not None:
             peer = self.cluster.peers[0]
@@ -191,6 +210,8 @@ class ObjectWorld:
         await self.nemesis.calm()
         self.story.event("world", "all faults are over")
         self._restart_rotten()
+        await self._until_serving()
+        await self.nemesis.ring.fill_seats()
         await self._until_serving()
         await asyncio.sleep(6.0)  # longer than any deadline and any delayed message
         newest = self.cluster.newest()
@@ -210,7 +231,10 @@ class ObjectWorld:
                     raise
             else:
                 await self.versions.read_all(standing)
-        gossip.cancel()
+        for watcher in watchers:
+            if watcher.done():
+                watcher.result()
+            watcher.cancel()
 
     def _restart_rotten(self) -> None:
         """Restart the running machines on which the row of a chunk was damaged: only a start finds the bytes that no
@@ -224,6 +248,8 @@ class ObjectWorld:
     async def _work_under_faults(self) -> None:
         """Run clients and faults for at least `faulty_s`, and until `operations` requests have ended, failed ones
         included. Then begin no more faults, and wait until the clients have stopped. Faults under way go on."""
+        if self.cluster.coding and _drawn(f"code at first {self.seed}") < 0.7:
+            await self.nemesis.ring.code_changes()
         clients = [self.loop.create_task(self._client(f"c{n}")) for n in range(self.options.clients)]
         nemesis = self.loop.create_task(self.nemesis.run())
         until_s = self.loop.time() + self.options.faulty_s
@@ -431,9 +457,9 @@ class ObjectWorld:
 
     async def read_whole(self, store: Store, found: Found) -> None:
         """Read an object's bytes and add a problem if they are not those that were written. Some clients read
-        slowly."""
+        slowly. With a code the others read a range, too."""
         slow_s = 3.0 * self.rng.random() if self.rng.random() < 0.1 else 0.0
-        data = bytearray()
+        data, slow = bytearray(), bool(slow_s)
         async for piece in store.objects.read(found, 0, found.head.size):
             data += piece.data
             piece.release()
@@ -441,7 +467,13 @@ class ObjectWorld:
                 await store.peer.env.sleep(min(slow_s, 1.0))  # type: ignore[union-attr]
                 slow_s = max(0.0, slow_s - 1.0)
         value = found.head.content_type
-        if bytes(data) != self.values[value]:
+        expected = self.values[value]
+        if self.cluster.coding and not slow:
+            start, stop = sorted(self.rng.randrange(len(expected) + 1) for _ in range(2))
+            expected += expected[start:stop]
+            async for piece in store.objects.read(found, start, stop):
+                data += piece.data
+        if bytes(data) != expected:
             self.problems.append(f"P5 broken at {found.key.decode()}: {value} was read as other bytes")
 
     def _judge(self) -> None:

@@ -69,10 +69,10 @@ class RingFaults:
             self._busy = False
             return
         self._n.note("peer drains", peer, "is asked to give its partitions away")
-        if await self._change(lambda base: drained(base, peer.id)):
+        if await self.change(lambda base: drained(base, peer.id)):
             await asyncio.sleep(self._n.short_s(3))
             if self._n.rng.random() < 0.5:
-                await self._change(lambda base: undrained(base, peer.id))
+                await self.change(lambda base: undrained(base, peer.id))
             else:
                 await self._whole()
                 await self._n.until(lambda: self._n.survives(peer), PATIENCE_S)
@@ -143,13 +143,13 @@ class RingFaults:
         epoch = self._cluster.newest()
         if epoch is not None and epoch.kind == "joint":
             self._n.note("change aborted", None, f"epoch {epoch.number}")
-            await self._change(lambda base: aborted(base) if base == epoch else base)
+            await self.change(lambda base: aborted(base) if base == epoch else base)
 
     async def _leaves(self, peer: SimPeer) -> None:
         """Request that the peer drains and leaves the ring. If that is decided, wait up to 3 * PATIENCE_S until it is
         removed."""
         self._n.note("peer leaves", peer, "is asked to give its partitions away and go")
-        if await self._change(lambda base: drained(base, peer.id, leave=True)):
+        if await self.change(lambda base: drained(base, peer.id, leave=True)):
             await self._n.until(lambda: peer.removed, 3 * PATIENCE_S)
 
     async def _joins_again(self, gone: SimPeer) -> None:
@@ -177,13 +177,13 @@ class RingFaults:
                 self._put_back(other)
             if replace and (other is None or other.removed):  # its joining was aborted
                 other = self._cluster.add()
-            if not await self._change(self._without(peer, other)):
+            if not await self.change(self._without(peer, other)):
                 replace = True  # refused: without a replacement too few members would be left
             if other is not None and not other.running:
                 other.start()
             await self._whole()
             if not self._cluster.whole:
-                await self._change(lambda base: aborted(base) if base.kind == "joint" else base)
+                await self.change(lambda base: aborted(base) if base.kind == "joint" else base)
             peer.removed = self._is_out(peer)
         if other is not None:
             self._put_back(other)
@@ -208,7 +208,7 @@ class RingFaults:
             return lambda base: removed(base, peer.id)
         return lambda base: replaced(base, peer.id, other.member)
 
-    async def _change(self, change: Callable[[Epoch], Epoch]) -> bool:
+    async def change(self, change: Callable[[Epoch], Epoch]) -> bool:
         """Request the change from random peers. Returns True once it is decided. Returns False if it is refused, or
         after PATIENCE_S, when its outcome may be unknown. A refusal because another change is under way is retried."""
         until = self._cluster.loop.time() + PATIENCE_S

@@ -3,27 +3,37 @@
 Atoll promises to survive the loss of any minority of owners, and copies that are damaged one after the other while it
 repairs them. So a machine may be lost for good, and a bit may be flipped, only if a good copy remains on another disk. This
 is decided by the contents of the disks, whatever the peers believe.
+
+With a code, any copy or set of fragments may be about to be deleted for the sake of another one. So each of them must stay
+readable, and a chunk may lose no more than m of its places: one after an acknowledgement, m once it is whole.
 """
 
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Collection, Iterable
-
-from blake3 import blake3
+from contextlib import suppress
 
 from peer.errors import Corrupt
 from peer.objects.heads import Head
 from peer.objects.layout import named_in, names_in_manifest
-from peer.replication.chunks.rows import LIVE, NAME_END, decode_chunk_row, decode_reference, split_names
+from peer.replication.chunks.rows import BOTH, COPIES, FRAGMENTS, NAME_END, decode_reference, split_names
+from peer.replication.fragments.names import COPY
+from peer.replication.garbage.attempts import OPEN
 from peer.replication.keys import HISTORY, OBJECT
 from peer.replication.value import decode_row, payload_of
 from peer.storage.records import Extent
+from ring.code import Code
 from tools.sim.cluster import Cluster, SimPeer
 from tools.sim.damage import damaged_rows
 from tools.sim.disk import SimDisk
+from tools.sim.founding import REPLICAS
+from tools.sim.holdings import Held, good_records, holdings, places, readable, split_key
 
 TRIES = 8
+UNDER_WAY_S = 20.0
+"""For so long after a machine has lost its rows, a coder may still rely on what that machine had confirmed."""
 
 
 class Survival:
@@ -34,6 +44,7 @@ class Survival:
         self.rotten: set[str] = set()
         """Names of machines on which the row of a chunk was damaged. Only the next start finds the bytes that the row
         named."""
+        self._rows_lost_s = -UNDER_WAY_S
 
     def without(self, peer: SimPeer, together: Collection[SimPeer] = ()) -> bool:
         """Whether the cluster would survive the loss of this machine's disk. Each of its references and referenced
@@ -46,14 +57,75 @@ class Survival:
         held = {key for other in others for key in _good_chunks(other.disk)}
         if any(key in named and key not in held for key in peer.disk.tables["chunks"]):
             return False
-        return all(self._referenced(key, others) for key in peer.disk.tables["refs"])
+        if not all(self._referenced(key, others) for key in peer.disk.tables["refs"]):
+            return False
+        return not self._needed({peer, *together})
+
+    def admits(self, code: Code) -> bool:
+        """Whether no chunk has more damaged copies and fragments than this code survives."""
+        return all(_damaged(held) <= code.m for held in holdings(self._cluster.peers).values())
+
+    def _needed(self, victims: Collection[SimPeer]) -> set[bytes]:
+        """The chunks of which these machines must not lose what they hold, by the rules for codes."""
+        newest = self._cluster.newest()
+        if not self._cluster.coding or newest is None:
+            return set()
+        needed, losses = set(), REPLICAS - 1 if newest.code is None else newest.code.m
+        just_lost = self._cluster.loop.time() < self._rows_lost_s + UNDER_WAY_S
+        for (partition, name), held in holdings(dict.fromkeys((*self._others(None), *victims))).items():
+            hit = [one for one in held if one.peer in victims and one.attempts]
+            if not hit or all(one.form == COPY for one in held):
+                continue
+            placed, rest = places(newest, partition, True), [one for one in held if one.peer not in victims]
+            moving = any((one.peer.id, one.form) not in placed for one in held)
+            lost = (
+                _damaged(rest)
+                + sum((one.peer.id, one.form) in placed for one in hit)
+                + (moving and just_lost)
+            )
+            # The automatic removal of a member or machine is a loss, too, and may come at any time.
+            evicting = self._cluster.evict_after_s and any(one.form != COPY for one in hit)
+            if (
+                evicting
+                or lost > losses
+                or not all(self._stays(k, held, rest) for k in {one.form[0] for one in hit})
+            ):
+                needed.add(name)
+        return needed
+
+    def _stays(self, k: int, before: Collection[Held], after: Collection[Held]) -> bool:
+        """Whether the fragments of this k still serve each reference that they serve now, or may serve for a put under
+        way."""
+
+        def serve(held: Collection[Held], attempt: bytes) -> bool:
+            return readable(
+                one.form for one in held if one.form[0] == k and one.good and one.attempts.get(attempt)
+            )
+
+        coordinators = [peer.replica.attempts for peer in self._cluster.peers if peer.replica is not None]
+        return all(
+            serve(after, attempt)
+            or not (serve(before, attempt) or any(one.state(attempt) == OPEN for one in coordinators))
+            for attempt in {attempt for one in before if one.form[0] == k for attempt in one.attempts}
+        )
+
+    def lose_rows(self, peer: SimPeer) -> None:
+        """Delete all rows of copies, fragments and references from the disk of a stopped peer."""
+        self._rows_lost_s = self._cluster.loop.time()
+        for tables in BOTH:
+            peer.destroyed.update(peer.disk.tables[tables.refs])
+            peer.disk.tables[tables.chunks].clear()
+            peer.disk.tables[tables.refs].clear()
 
     def last_copies(self, peer: SimPeer) -> int:
-        """The number of chunks named by heads of which this machine has a good copy, and no other member has one. A
+        """The number of chunks named by heads of which this machine has a good copy, and no others can restore. A
         peer with such chunks must not leave the ring by itself."""
         mine = _good_chunks(peer.disk)
         others = {key for other in self._others(peer) for key in _good_chunks(other.disk)}
         alone = {key[2:] for key in mine if key not in others}
+        for (_, name), held in holdings(self._others(peer) if alone else ()).items():
+            if readable(one.form for one in held if one.good):
+                alone.discard(name)
         return len(alone & self._named()) if alone else 0
 
     def _named(self) -> set[bytes]:
@@ -73,10 +145,13 @@ class Survival:
         return listed.union(named)
 
     def rot_chunk(self, peer: SimPeer, rng: random.Random) -> Extent | None:
-        """Flip a bit in a chunk of this machine of which another member has a good copy. Returns its extent; None if
-        there is no such chunk."""
+        """Flip a bit in a chunk of this machine of which another member has a good copy, or in a fragment that can be
+        spared. Returns its extent; None if there is none."""
         disk, held = peer.disk, {key for other in self._others(peer) for key in _good_chunks(other.disk)}
-        extents = [extent for key, extent in _good_chunks(disk).items() if key in held]
+        records = {key: extent for key, extent in _good_chunks(disk).items() if key in held}
+        records |= self._named_fragments(disk)
+        needed = self._needed([peer])
+        extents = [extent for key, extent in records.items() if split_key(key)[0] not in needed]
         if not extents:
             return None
         extent = extents[rng.randrange(len(extents))]
@@ -85,32 +160,46 @@ class Survival:
         disk.extents[extent] = bytes(data)
         return extent
 
+    @staticmethod
+    def _named_fragments(disk: SimDisk) -> dict[bytes, Extent]:
+        """The good fragments that have references. Nothing is known of what the others may still be needed for."""
+        named = {key[: FRAGMENTS.name_end] for key in disk.tables[FRAGMENTS.refs]}
+        return {key: extent for key, extent in good_records(disk, FRAGMENTS).items() if key in named}
+
     def rot_row(self, peer: SimPeer, table: str, rng: random.Random) -> bytes | int | None:
         """Flip a bit in a random row of this table. A chunk or reference must have a good copy on another member. For
         registers and inline bytes, no other member may have a damaged register. Returns the row's key; None if no row
-        may be damaged, or TRIES draws find none. Damage in "chunks" adds the machine to `rotten`."""
+        may be damaged, or TRIES draws find none. A damaged row of a copy or fragment adds the machine to `rotten`."""
         rows, others = peer.disk.tables[table], self._others(peer)
         if not rows or (table in ("rows", "side") and any(damaged_rows(other.disk) for other in others)):
             return None
+        tables = next((one for one in BOTH if table in (one.chunks, one.refs)), None)
+        needed = self._needed([peer]) if tables else set()
         for _ in range(TRIES):
             key: bytes | int = rows.keys()[rng.randrange(len(rows))]
-            if not isinstance(key, bytes) or self._elsewhere(table, key, others):
+            if tables and isinstance(key, bytes) and split_key(key[: tables.name_end])[0] in needed:
+                continue
+            if not isinstance(key, bytes) or self._elsewhere(table, key, peer, others):
                 value = bytearray(rows[key])
                 value[rng.randrange(len(value))] ^= 1 << rng.randrange(8)
                 rows[key] = bytes(value)
-                if table == "chunks":
+                if tables and table == tables.chunks:
                     self.rotten.add(peer.name)
+                elif tables and isinstance(key, bytes):
+                    peer.destroyed.add(key)
                 return key
         return None
 
-    def _elsewhere(self, table: str, key: bytes, others: Iterable[SimPeer]) -> bool:
+    def _elsewhere(self, table: str, key: bytes, peer: SimPeer, others: Iterable[SimPeer]) -> bool:
         """Whether one of `others` has a good copy of this reference or chunk. Always True for the table "rows", which
-        the caller checks."""
+        the caller checks, as it does for fragments with references."""
+        if table in (FRAGMENTS.chunks, FRAGMENTS.refs):
+            return key[: FRAGMENTS.name_end] in self._named_fragments(peer.disk)
         if table == "refs":
             return self._referenced(key, others)
         return table == "rows" or any(key in _good_chunks(other.disk) for other in others)
 
-    def _others(self, peer: SimPeer) -> list[SimPeer]:
+    def _others(self, peer: SimPeer | None) -> list[SimPeer]:
         """The machines of the other members, running or not; empty if no running peer has an epoch. Non-members are
         left out, as their disks might never be read again."""
         newest = self._cluster.newest()
@@ -136,6 +225,17 @@ class Survival:
         return False
 
 
+def named_attempts(peers: Iterable[SimPeer]) -> set[bytes]:
+    """The attempts of the heads and old versions that at least two of these disks have. Only their chunks are repaired."""
+    found: Counter[bytes] = Counter()
+    for peer in peers:
+        for key, row in peer.disk.tables["rows"].items():
+            with suppress(Corrupt):
+                if key[0] in (OBJECT, HISTORY) and (payload := payload_of(decode_row(key, row).value)):
+                    found[Head.decode(payload).attempt] += 1
+    return {attempt for attempt, count in found.items() if count > 1}
+
+
 def _names_in(key: bytes, row: bytes) -> list[tuple[bytes, int]]:
     """The chunks that the head in this row names directly, as groups (concatenated names, kind). The kind is the head's
     if the chunks are manifests, otherwise 0. Empty for a tombstone, a damaged row or an unsettled head."""
@@ -147,13 +247,8 @@ def _names_in(key: bytes, row: bytes) -> list[tuple[bytes, int]]:
 
 
 def _good_chunks(disk: SimDisk) -> dict[bytes, Extent]:
-    """Key -> extent of each chunk on this disk whose row is intact and LIVE, and whose bytes are correct."""
-    found = {}
-    for key, row in disk.tables["chunks"].items():
-        try:
-            state, extent = decode_chunk_row(key, row)
-        except Corrupt:
-            continue
-        if state == LIVE and extent in disk.extents and blake3(disk.extents[extent]).digest() == key[2:]:
-            found[key] = extent
-    return found
+    return good_records(disk, COPIES)
+
+
+def _damaged(held: Iterable[Held]) -> int:
+    return sum(not (one.good and all(one.attempts.values())) for one in held)
