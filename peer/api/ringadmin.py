@@ -272,9 +272,7 @@ class RingAdmin:
         differs = (wanted.members, wanted.replicas, wanted.code) != (base.members, base.replicas, base.code)
         words = [self._view.afterwards(wanted)] if differs else []
         if any(after[lost] < before[lost] for lost in _LOSSES):
-            words.append(
-                f"The bytes then survive the loss of only {after['survives']}; now of {before['survives']}."
-            )
+            words.append(f"Bytes then survive fewer losses than now: {after['survives']}.")
         words += self._warnings(base, wanted)
         fills = forecast.fills(wanted, data)
         change = plans.judged(change, nodes, None, afterwards=" ".join(filter(None, words)), fills=fills)

@@ -19,7 +19,7 @@ pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 def test_an_operator_sets_a_code_and_follows_the_coding(tmp_path: Path) -> None:
     """Goal: a code that does not fit shows its reason and cannot be confirmed; `auto` shows its choice with the plan.
     Then the page shows space and progress, an object's fragments, and what a dead peer means."""
-    with ClusterWorld(tmp_path, 3, options=["--capacity", "1GB"]) as world, world.client() as client:
+    with ClusterWorld(tmp_path, 3, environment={"ATOLL_CAPACITY": "1GB"}) as world, world.client() as client:
         operator = {"name": "olga", "password": PASSWORD, "role": "operator"}
         assert world.call("POST", "/v1/users", json.dumps(operator).encode()).status == 201
         client.create_bucket("films")

@@ -281,7 +281,7 @@ function impact(one, plan) {
       h("b", {}, moving(told) ? `${size(told.bytes)} move` : "No data moves"),
       moving(told) ? `: ${made.filter(Boolean).join(" and ")} of ${counted(told.partitions, "partition")}.` : ".",
     ),
-    moving(told) ? targets(told) : "",
+    moving(told) ? (one.final ? fullest(told) : targets(told)) : "",
     moving(told) && !one.final ? h("p", {}, question.replace("?", " meanwhile? "), h("b", {}, answer), ".") : "",
     afterwards ? h("p", {}, afterwards) : "",
     overfull ? h("p", { class: "wrong" }, overfull) : "",
@@ -323,6 +323,15 @@ function gains(told) {
   );
 }
 
+/** A change of the code concerns all peers, and also frees space. @param {Told} told */
+function fullest(told) {
+  const [{ name, part }] = gains(told);
+  return h("p", {}, `Of the peers that get data, ${name} ends up fullest: ${fill(part)}.`);
+}
+
+/** @param {number} part */
+const fill = (part) => `${part < 0.01 ? "under 1" : (100 * part).toFixed(0)} % full`;
+
 /** The peers that get data, with how much and how full they are then. @param {Told} told */
 function targets(told) {
   const all = gains(told);
@@ -335,7 +344,7 @@ function targets(told) {
       h(
         "span",
         { class: "soft" },
-        one.part === null ? "" : `then ${one.part < 0.01 ? "under 1" : (100 * one.part).toFixed(0)} % full`,
+        one.part === null ? "" : `then ${fill(one.part)}`,
       ),
     );
   const rest = all.length - NAMED_MOST;

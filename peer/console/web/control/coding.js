@@ -12,8 +12,8 @@ import { states } from "../link/events.js";
 /** @param {Told} coding @returns {Fact} */
 function form({ code }) {
   if (!code) return { title: "Erasure code", value: "Off", more: "Fragments become copies again." };
-  const [k, m] = code.split("+");
-  return { title: "Erasure code", value: code, more: `Large chunks are ${k} data and ${m} parity fragments.` };
+  const [k, m] = code.split("+").map(Number);
+  return { title: "Erasure code", value: code, more: `Any ${k} of ${k + m} fragments restore a large chunk.` };
 }
 
 /** @param {Told} coding @returns {Fact} */
@@ -37,7 +37,7 @@ function margin({ survives_disks: disks, survives_machines: machines, unreadable
   if (disks === null) return { title, look, value: "Not known", more: more || "Fragments may be in other places." };
   if (!disks) return { title, look, value: "No further disk", more };
   const lost = [machines ? counted(machines, "machine") : "", disks > machines ? counted(disks, "disk") : ""];
-  return { title, look, value: lost.filter(Boolean).join(" or "), more: more || "For good, and whichever they are." };
+  return { title, look, value: lost.filter(Boolean).join(" or "), more: more || "Whichever they are." };
 }
 
 /** @param {Told} coding @returns {Fact} */

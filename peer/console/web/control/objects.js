@@ -72,25 +72,31 @@ function named({ k, index, misplaced }) {
   return misplaced ? `${name}, to be moved or recoded` : name;
 }
 
+/** The fragments to show: while a chunk has all its copies, its empty seats are no fault.
+ * @param {Told} chunk @returns {Told[]} */
+const fragmentsOf = ({ copies, fragments = [], standing }) =>
+  fragments.filter((/** @type {Told} */ one) => one.node?.holds || !copies.length || standing.look !== "fine");
+
 /** @param {string} title @param {string} more @param {Told} chunk */
 function row(title, more, chunk) {
-  const { copies, fragments = [], standing } = chunk;
-  // While a chunk is still copies, its empty seats are no fault.
-  const shown = fragments.filter((/** @type {Told} */ one) =>
-    one.node?.holds || untracked(() => !copies.length || lacks(chunk))
-  );
+  const { copies, standing } = chunk;
   return h(
     "tr",
     { class: untracked(() => lacks(chunk)) ? "lacks" : "" },
-    h("th", { scope: "row" }, title, h("small", { class: "soft" }, standing ? `${more}, ${standing.word}` : more)),
+    h(
+      "th",
+      { scope: "row" },
+      title,
+      ...[more, standing?.word].map((text) => (text ? h("small", { class: "soft" }, text) : "")),
+    ),
     h(
       "td",
       {},
       h(
         "ul",
-        { class: "copies" },
+        { class: standing ? "copies fragments" : "copies" },
         ...copies.map((/** @type {Told} */ one) => kept(one, standing ? "copy" : "")),
-        ...shown.map((/** @type {Told} */ one) => kept(one.node, named(one))),
+        ...fragmentsOf(chunk).map((/** @type {Told} */ one) => kept(one.node, named(one))),
       ),
     ),
   );
@@ -128,7 +134,7 @@ function way(bucket, key) {
     if (!told.object) return "There is no such object. These peers would have it.";
     const { chunks, next, size: bytes } = told.object;
     const poor = chunks.filter(lacks).length + (lacks({ copies: told.owners }) ? 1 : 0);
-    const coded = chunks.some((/** @type {Told} */ one) => one.fragments);
+    const coded = chunks.some((/** @type {Told} */ one) => fragmentsOf(one).length);
     const looked = next === null ? "" : ` Looked at the first ${count(chunks.length)} chunks so far.`;
     const parts = chunks.length
       ? `${size(bytes)} in ${counted(chunks.length, "chunk")}`

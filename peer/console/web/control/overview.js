@@ -67,9 +67,9 @@ function verdict() {
       h("p", {}, toldNow),
     ),
     h("ol", { class: () => (isOld() ? "answers old" : "answers") }, ...QUESTIONS.map(answer)),
-    h("div", { class: () => (isOld() ? "coded old" : "coded") }, coding()),
     todo(),
     h("p", { class: "soft advice", hidden: () => !besides() }, besides),
+    h("div", { class: () => (isOld() ? "coded old" : "coded") }, coding()),
   );
 }
 
