@@ -216,9 +216,10 @@ class Segments:
         self.newest = max(self.newest, extent.segment)  # SEG-9, even when the file is gone
         why = self.lacks(extent)
         if why is None:
-            self._count(self.all[extent.segment], 1, extent.record_bytes)
-            self._held += extent.record_bytes
-            self._uncounted = max(0, self._uncounted - extent.record_bytes)
+            size = extent.record_bytes
+            self._count(self.all[extent.segment], 1, size)
+            self._held += size
+            self._uncounted = max(0, self._uncounted - size)
         return why
 
     def lacks(self, extent: Extent) -> str | None:

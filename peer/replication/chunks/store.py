@@ -581,13 +581,17 @@ class ChunkStore:
         """The (state, extent) in a chunk's row; (0, None) if there is no row or it fails its checksum. Raises Corrupt
         or Unavailable if the rows cannot be read."""
         key = self.key_of(name)
-        row = self._rows.get(self.tables.chunks, key)
-        if row is not None:
-            with contextlib.suppress(Corrupt):
-                state, extent = decode_chunk_row(key, row)
-                is_gone = self.is_gone
-                return LOST if is_gone is not None and is_gone(extent) else state, extent
-        return 0, None
+        return self._state(key, self._rows.get(self.tables.chunks, key))
+
+    def _state(self, key: bytes, row: bytes | None) -> tuple[int, Extent | None]:
+        if row is None:
+            return 0, None
+        try:
+            state, extent = decode_chunk_row(key, row)
+        except Corrupt:
+            return 0, None
+        is_gone = self.is_gone
+        return LOST if is_gone is not None and is_gone(extent) else state, extent
 
     # --- references
 
@@ -595,15 +599,23 @@ class ChunkStore:
         """Up to `limit` reference rows with start <= key < end, each as (key, whether it counts as a copy). A row does
         not count if its commit has not been reported yet, if it is damaged, or if this peer lacks the chunk's bytes.
         Raises Corrupt or Unavailable if the rows cannot be read."""
-        live: dict[bytes, bool] = {}
-        found = []
-        for key, row in self._rows.scan(self.tables.refs, start, end, limit):
-            name = key[2 : self.name_end]
-            if name not in live:
-                live = {name: self.find(name) is not None}
-            counts = live[name] and key not in self._referring and _back(key, row) is not None
-            found.append((key, counts))
-        return found
+        page, name_end = self._rows.scan(self.tables.refs, start, end, limit), self.name_end
+        live = self._live(list(dict.fromkeys(key[:name_end] for key, _ in page)))
+        return [
+            (key, key[:name_end] in live and key not in self._referring and _back(key, row) is not None)
+            for key, row in page
+        ]
+
+    def _live(self, chunks: list[bytes]) -> set[bytes]:
+        """Those of these ascending keys that `find` finds. One scan takes half the time of a lookup for each."""
+        if not chunks:
+            return set()
+        rows = dict(self._rows.scan(self.tables.chunks, chunks[0], chunks[-1] + b"\0", 2 * len(chunks)))
+        return {  # rows without references may have ended the scan early
+            key
+            for key in chunks
+            if self._state(key, rows.get(key) or self._rows.get(self.tables.chunks, key))[0] == LIVE
+        }
 
     def back_of(self, key: bytes) -> bytes | None:
         """The back pointer of a reference, given its key; None if the row does not exist or is damaged."""
@@ -842,6 +854,7 @@ class ChunkStore:
 
 def _back(key: bytes, row: bytes) -> bytes | None:
     """The back pointer in a reference's row; None if the row is damaged."""
-    with contextlib.suppress(Corrupt):
+    try:
         return decode_reference(key, row)
-    return None
+    except Corrupt:
+        return None

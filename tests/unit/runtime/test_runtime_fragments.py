@@ -261,3 +261,17 @@ def test_a_database_gets_the_tables_of_fragments_with_format_7(tmp_path: Path) -
         assert await send(owner) == (OK,) and stored() == (7, 2, 1)
 
     play(tmp_path, story)
+
+
+def test_a_reference_counts_however_many_fragments_without_one_lie_before_it(tmp_path: Path) -> None:
+    """Goal: as after an adoption."""
+
+    async def story(owner: Owner) -> None:
+        fragments, chunks = owner.store.fragments, [bytes([number]) * 32 for number in range(9)]
+        for chunk in chunks:
+            await send_other(owner, 2, 0, chunk)
+        keys = sorted(fragments.key_of(fragment_name(2, 0, chunk)) + ATTEMPT for chunk in chunks)
+        await durable(owner.env, lambda done: fragments.drop(keys[1:-1], done))
+        assert fragments.references(b"", b"\xff" * 3, 9) == [(keys[0], True), (keys[-1], True)]
+
+    play(tmp_path, story)
