@@ -409,10 +409,13 @@ class ChunkStore:
             if new:
                 self._referring.add(key)
             self._pending[key[: self.name_end]] += 1
+        revived = [key for key, new in references.items() if not new and key in self._dropping]
 
         def committed(error: AtollError | None) -> None:
             """Stop counting the references as pending, call `on_reference` for the new durable ones, then `done`."""
             self.changes += 1
+            for key in revived:  # it seemed to exist, but was deleted first
+                self.on_change(key[: self.name_end])
             for key, new in references.items():
                 chunk = key[: self.name_end]
                 self._pending[chunk] -= 1
@@ -662,8 +665,7 @@ class ChunkStore:
                 self.changes += 1
                 self.counts["dropped"] += len(there)
                 for key in there:
-                    comes_again = key[: self.name_end] in self._pending
-                    (self._changer(key) if comes_again else dropped[key])()
+                    dropped[key]()
                 for chunk in dict.fromkeys(key[: self.name_end] for key in there):
                     self.on_touch(chunk, False)
             for resume in [resume for key in there for resume in self._dropping.pop(key, ())]:
