@@ -94,7 +94,7 @@ def some_change(data: st.DataObject, base: Epoch, step: int) -> Epoch:
         return base
 
 
-@settings(max_examples=examples(120), deadline=None)
+@settings(max_examples=examples(120), deadline=None, derandomize=True)
 @given(clusters(least=3, most=14), st.data())
 def test_every_change_keeps_the_rules_of_the_seats(cluster: list[Any], data: st.DataObject) -> None:
     """Goal: so it is in one epoch, as in a ring without rows, and in two; an abort changes no seat."""
@@ -298,7 +298,7 @@ def test_only_the_holder_of_this_k_and_index_has_the_seat() -> None:
 # --- space and losses
 
 
-@settings(max_examples=examples(60), deadline=None)
+@settings(max_examples=examples(60), deadline=None, derandomize=True)
 @given(clusters(least=3, most=12, kinds=("equal", "uneven")))
 def test_auto_gains_space_and_what_is_said_to_be_survived_is(cluster: list[Any]) -> None:
     """Goal: `survives` agrees with trying every loss, and `auto` survives any zone."""
