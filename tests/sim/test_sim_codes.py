@@ -2,11 +2,27 @@
 
 from __future__ import annotations
 
+import asyncio
+from typing import Any
+
 import pytest
 
+from peer.replication.chunks.rows import COPIES, FRAGMENTS
+from peer.replication.messages import MERGED
+from ring.changes import Arrival, aborted, admitted, drained, removed
 from tools.sim.batch import run_seeds
+from tools.sim.codeschedules import LOST, Stage
 from tools.sim.object_batch import CODE_SAFEGUARDS, object_totals
-from tools.sim.object_world import ObjectOptions, run_object_seed
+from tools.sim.object_world import ObjectOptions, ObjectWorld, Schedule, run_object_seed
+
+
+def play(schedule: Schedule, peers: int, **more: Any) -> None:
+    options = ObjectOptions(peers=peers, coding=1.0, versions=0.0, schedule=schedule, calm_s=200.0, **more)
+    assert run_object_seed(0, options).problems == []
+
+
+def never_complete(stage: Stage) -> None:
+    stage.cluster.network.rule = lambda sender, target, what: LOST if what == MERGED else None
 
 
 def test_coded_data_survives_faults_and_ends_in_the_form_that_the_ring_asks_for() -> None:
@@ -23,3 +39,68 @@ def test_many_seeds_with_a_code_pass_and_use_every_path() -> None:
         totals.add(result)
     assert [(bad.seed, bad.problems[:2]) for bad in totals.bad] == []
     assert [name for name in CODE_SAFEGUARDS if not totals.safeguards[name]] == []
+
+
+def test_fragments_stay_until_the_old_owners_of_a_joint_epoch_have_copies() -> None:
+    """Goal (FRAG-4): the new owners may be joining, and an abort would remove them with the only copies."""
+
+    async def schedule(world: ObjectWorld) -> None:
+        stage = Stage(world)
+        await stage.stored("2+1")
+        await stage.pause("coder")
+        await stage.set_code("off")
+        never_complete(stage)
+        new = [stage.cluster.add() for _ in range(3)]
+        arrivals = [Arrival(peer.member) for peer in new]
+        old = [peer.id for peer in stage.peers]
+        assert await stage.change(
+            lambda base: base if base.joining else drained(admitted(base, arrivals), *old)
+        )
+        for peer in new:
+            peer.start()
+        await stage.until(lambda: all(peer.serving for peer in new))
+        await stage.resume("coder")
+        await stage.until(lambda: not stage.having(FRAGMENTS))
+        assert set(stage.having(COPIES)) >= set(stage.peers)
+        assert await stage.change(lambda base: aborted(base) if base.joining else base)
+
+    play(schedule, 3)
+
+
+def test_a_holder_that_is_being_removed_counts_for_no_put_and_no_coder() -> None:
+    """Goal (FRAG-2, FRAG-4): it still runs, but its fragment is gone once the change is complete."""
+
+    async def schedule(world: ObjectWorld) -> None:
+        stage = Stage(world)
+        await stage.stored("3+1")
+        never_complete(stage)
+        assert await stage.change(lambda base: removed(base, stage.peers[-1].id))
+        await stage.until(
+            lambda: all(peer.replica and peer.replica.epoch.kind == "joint" for peer in stage.peers)
+        )
+        await stage.put("k1", 1)
+        await asyncio.sleep(40.0)
+        assert len(stage.having(COPIES)) >= 3
+
+    play(schedule, 4)
+
+
+def test_the_dead_stay_and_nothing_is_whole_while_they_may_have_the_only_fragments() -> None:
+    """Goal (EVICT-8, P7): all holders of a chunk are drained, and die before they have sent their fragments on."""
+
+    async def schedule(world: ObjectWorld) -> None:
+        stage = Stage(world)
+        await stage.stored("2+1")
+        old = stage.having(FRAGMENTS)
+        await stage.pause("coder", old)
+        assert await stage.change(lambda base: drained(base, *(peer.id for peer in old)))
+        await stage.spread()
+        await stage.stop(old[:2])
+        await asyncio.sleep(25.0)
+        assert all(stage.epoch.member(peer.id) for peer in old)
+        for peer in old[:2]:
+            peer.start()
+        await stage.until(lambda: all(peer.serving for peer in old))
+        await stage.resume("coder")
+
+    play(schedule, 3, disks=2, evict_after_s=5.0)
