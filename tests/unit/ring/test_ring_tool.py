@@ -51,7 +51,7 @@ def test_the_documented_table_of_space_is_what_the_command_prints(capsys: pytest
     printed = [
         re.split(" {2,}", line.strip()) for line in capsys.readouterr().out.splitlines() if "×" in line
     ]
-    page = (ROOT / "docs/internals/erasure.md").read_text().partition("atoll sim ring --space")[2]
+    page = (ROOT / "docs/erasure.md").read_text().partition("atoll sim ring --space")[2]
     table = re.search(r"(^\|.*\n)+", page, re.MULTILINE)
     assert (
         table and [line.strip("| ").split(" | ") for line in table[0].splitlines() if "×" in line] == printed
