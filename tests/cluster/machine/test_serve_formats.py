@@ -1,7 +1,9 @@
-"""What `atoll serve` 0.9.0 has stored opens whole.
+"""What `atoll serve` has stored at earlier times opens whole.
 
-tests/data/level-4.tar.xz is the directory of one disk, without its ballast. FILE was applied to it, one object was put, and
-the bucket "deleted" was removed by hand.
+tests/data/level-4.tar.xz is the directory of one disk of 0.9.0, without its ballast. FILE was applied to it, one object
+was put, and the bucket "deleted" was removed by hand.
+
+tests/data/level-5.tar.xz has the three disks of a machine with the code 2+1, without their ballast. CODED was put.
 """
 
 from __future__ import annotations
@@ -10,12 +12,14 @@ import tarfile
 from pathlib import Path
 
 from peer.client import Client
+from peer.storage.offline import OfflineSegments
 from tests import FIXTURES
 from tests.support.cluster_world import PATIENCE_S
 from tests.support.machine_world import MachineWorld
 
 FILE = '[users.app]\n[buckets.kept]\ntenant = "app"\n[buckets.deleted]\n[keys.given]\nuser = "app"\nsecret-env = "GIVEN"\n'
 GIVEN = "secret-of-the-fixture"
+CODED = {f"key-{number}": b"chunk %d of the fixture " % number * (12_001 + number) for number in range(4)}
 
 
 def test_a_disk_of_format_level_4_keeps_its_given_key_applied_file_and_wanted_copies(tmp_path: Path) -> None:
@@ -30,3 +34,20 @@ def test_a_disk_of_format_level_4_keeps_its_given_key_applied_file_and_wanted_co
             assert client.get("kept", "a").read() == b"a chunk of the fixture " * 2000
         assert machine.call("GET", "/v1/buckets/deleted").status == 404
         assert machine.json_of("/v1/cluster/ring")["replicas"] == 2
+
+
+def test_disks_of_format_level_5_restore_their_objects_without_the_segments_of_one(tmp_path: Path) -> None:
+    """Goal: records, rows, seats and the parity are stored formats."""
+    with MachineWorld(tmp_path, disks=3, start=False) as world:
+        machine = world.machines[0]
+        with tarfile.open(FIXTURES / "level-5.tar.xz") as archive:
+            archive.extractall(machine.place, filter="data")
+        segments = machine.disks[0] / "segments"
+        seats = [tuple(name[:2]) for name, _ in OfflineSegments(segments).scan()]
+        assert len(seats) == len(CODED) and {(2, 0), (2, 1)} <= set(seats)
+        for path in segments.iterdir():
+            path.unlink()
+        machine.start()
+        world.wait_healthy()
+        with world.client() as client:
+            assert {key: client.get("kept", key).read() for key in CODED} == CODED
