@@ -274,7 +274,12 @@ class RingAdmin:
         if any(after[lost] < before[lost] for lost in _LOSSES):
             words.append(f"Bytes then survive fewer losses than now: {after['survives']}.")
         words += self._warnings(base, wanted)
-        fills = forecast.fills(wanted, data)
+        now, gaining = forecast.fills(base, data), {one["id"] for one in change["nodes"]}
+        fills = {
+            one: part
+            for one, part in forecast.fills(wanted, data).items()
+            if one in gaining or part > now.get(one, 0)
+        }
         change = plans.judged(change, nodes, None, afterwards=" ".join(filter(None, words)), fills=fills)
         size = round(sum(data) * base.table.partitions)
         change["outlook"].update({"before": before, "after": after, "stored_bytes": size})

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -16,11 +16,11 @@ def judged(
     leaving: str | Collection[str] = "",
     *,
     afterwards: str = "",
-    fills: Mapping[str, float] | None = None,
+    fills: dict[str, float] | None = None,
 ) -> RingChange:
     """The change with its `outlook`; one that it has already is kept. `leaving`: the id or ids of members that give up
     their data. `afterwards`: that of `ClusterView.afterwards`; without it, peers are counted. `fills`: how full
-    members end up, by id; without it, they keep what they have beside what they gain."""
+    the members concerned end up, by id; without it, they keep what they have beside what they gain."""
     if "outlook" in change:
         return change
     gains = {gain["id"]: gain.get("bytes", 0) for gain in change["nodes"]}
@@ -32,7 +32,6 @@ def judged(
             and (used := node.get("used_bytes")) is not None
             and node.get("capacity_bytes")
         }
-    fills = {member: part for member, part in fills.items() if member in gains}
     fullest = max(nodes, key=lambda node: fills.get(node["id"], 0.0), default=None)
     overfull = ""
     if fullest is not None and fills.get(fullest["id"], 0.0) > 1:

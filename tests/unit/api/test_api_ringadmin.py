@@ -399,6 +399,10 @@ def test_a_code_is_planned_then_set_and_a_refused_one_changes_nothing(large_chun
         gossip.used_bytes = coded.members[0].weight
         assert (await error_of(admin.set_code("off", plan=False))).code == "NoRoom"
         assert a.replica.epoch is coded
+        # It gains nothing, as each peer holds everything, but what it has would not fit.
+        assert (await admin.change_member("p2", gossip.used_bytes // 4, None, plan=True))["outlook"][
+            "fills"
+        ] == {b.id: 2}
 
     simulate(scenario, 3)
 
