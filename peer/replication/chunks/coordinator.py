@@ -199,10 +199,11 @@ class Chunks:
         get = Get(self._shared, name, places, pool, hedge_s)
         try:
             return await get.run(self._repair_after)
-        except (Corrupt, Unavailable):
-            if self._ring.epoch.format_level < CODES_LEVEL or not any(
-                has_none(why) for _, why in get.failures
-            ):
+        except Corrupt:
+            if self._ring.epoch.format_level < CODES_LEVEL:
+                raise
+        except Unavailable:
+            if not self._ring.epoch.has_fragments or not any(has_none(why) for _, why in get.failures):
                 raise
         return await self.fragments.read(name, pool, hedge_s).after(get).run()
 

@@ -17,8 +17,8 @@ from typing import Any
 
 from peer.base.buffers import Lease
 from peer.errors import AtollError, Full, NotFound, Unavailable
-from peer.replication.chunks.shared import Shared, error_of, silent_ones, summary_of
-from peer.replication.chunks.store import SMALL_BYTES, OtherEpoch
+from peer.replication.chunks.shared import Shared, error_of, newest_tag, silent_ones, summary_of
+from peer.replication.chunks.store import SMALL_BYTES
 from peer.replication.env import Cancellable
 from peer.replication.messages import ADD_REF, MISSING, STORE_CHUNK
 from peer.replication.selection import Watchdog
@@ -113,7 +113,7 @@ class Put:
     @property
     def newest(self) -> int:
         """The tag of the newest epoch that a member named when it refused; 0 if none did."""
-        return max((error.tag for _, error in self._failures if isinstance(error, OtherEpoch)), default=0)
+        return newest_tag(error for _, error in self._failures)
 
     # --- to the owners
 

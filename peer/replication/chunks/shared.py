@@ -158,6 +158,11 @@ def error_of(reply: Any) -> AtollError | None:
     return Refused(f"it refused with status {reply[0]}")
 
 
+def newest_tag(errors: Iterable[AtollError]) -> int:
+    """The tag of the newest epoch that one of these refusals names; 0 if none does."""
+    return max((error.tag for error in errors if isinstance(error, OtherEpoch)), default=0)
+
+
 def has_none(error: AtollError) -> bool:
     """Whether a member's error counts as proof that it has no good copy: NotFound or Corrupt, also as the code of a
     refusal."""

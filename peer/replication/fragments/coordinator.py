@@ -13,7 +13,7 @@ from functools import partial
 from peer.base.buffers import BufferPool, Lease
 from peer.errors import AtollError, Unavailable
 from peer.replication.chunks.get import HEDGE_READ_S, TAKE_S
-from peer.replication.chunks.shared import Shared, silent_ones, summary_of
+from peer.replication.chunks.shared import Shared, newest_tag, silent_ones, summary_of
 from peer.replication.chunks.store import Ended
 from peer.replication.env import durable
 from peer.replication.fragments import holder
@@ -78,7 +78,7 @@ class Fragments:
             confirm = Confirm(self._shared, [(name, attempt, back) for name in left])
             answers = zip(left, await confirm.by_enough(), confirm.said.indexes, strict=True)
             left = {name: len(indexes) for name, enough, indexes in answers if not enough}
-            await ring.catch_up(confirm.newest)
+            await ring.catch_up(newest_tag(confirm.said.failures.values()))
             if ring.tag == confirm.said.tag:
                 break
         return left
@@ -108,15 +108,16 @@ class Fragments:
         ring = self._shared.ring
         if ring.epoch.seats is None:
             return Confirmed.nothing(ring.tag, len(references))
-        confirm = Confirm(self._shared, references)
-        said = await confirm.by_all()
-        await ring.catch_up(confirm.newest)
+        said = await Confirm(self._shared, references).by_all()
+        await ring.catch_up(newest_tag(said.failures.values()))
         return said
 
     async def whole(self, name: bytes, also: Sequence[str] = ()) -> tuple[Lease, list[str]]:
         """The verified chunk, in a buffer that may be sent on, and the members that served it. Raises as `Read.run`."""
         read = self.read(name, self._pool, None, also)
-        return await read.run(), list(dict.fromkeys(source.member for source in read.used))
+        with await read.run() as lease:
+            members = list(dict.fromkeys(source.member for source in read.used))
+            return lease.hand_on(), members
 
     async def spread(
         self, lease: Lease, name: bytes, attempt: bytes, back: bytes, indexes: Collection[int], *,

@@ -8,6 +8,7 @@ late, further ones are asked until any k are there.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
+from contextlib import ExitStack
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -102,6 +103,7 @@ class Gather:
         self._transfers: dict[int, Cancellable] = {}
         self._late: set[int] = set()
         self._over = False
+        self._held = ExitStack()
         self._parity: Lease | None = None
         self._timer: Cancellable | None = None
         self._changed = Signal(shared.env)
@@ -110,7 +112,7 @@ class Gather:
     async def run(self, chunk: Lease) -> bool:
         """Return whether it succeeded. Then the lease's data is the verified chunk, or the wanted range of it."""
         self._stride = min(self._stride, fragment_bytes(chunk.buffer.capacity, self._k))
-        try:
+        with self._held:
             try:
                 complete = await self._collect(chunk)
             finally:
@@ -120,9 +122,6 @@ class Gather:
             while any(index < self._k for index in self._transfers):  # BULK-1: they write where decoding will
                 await self._changed.wait()
             return await self._assemble(chunk)
-        finally:
-            if self._parity is not None:
-                self._parity.release()
 
     # --- fetching
 
@@ -137,7 +136,7 @@ class Gather:
                     watch = watch or Watchdog(shared.heard, self._waited_for, self._needed, self._give_up)
                     await self._changed.wait()
                 elif self._parity is None and (source.number >= self._k or source.member == shared.me):
-                    self._parity = await shared.parity_pool.take(TAKE_S)
+                    self._parity = self._held.enter_context(await shared.parity_pool.take(TAKE_S))
                 else:
                     self._start(source, chunk)
             return True

@@ -7,6 +7,7 @@ have no fallbacks: a put that cannot get enough gives up early, and its caller s
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from contextlib import ExitStack
 from functools import partial
 from typing import Any
 
@@ -30,26 +31,19 @@ BEHIND_S = FALLBACK_S
 """How long a needed holder may be behind the k-th. The delay is relative, or general load would turn puts into copies."""
 
 
-class Encoded:
+class Encoded(ExitStack):
     """Some fragments of a chunk, ready to be stored with one reference. Transfers outlive its `with` block."""
 
     def __init__(
         self, shared: Shared, name: bytes, k: int, attempt: bytes, back: bytes, *, by_coder: bool = False
     ) -> None:  # fmt: skip
+        super().__init__()
         self._shared = shared
         self._name, self._k, self._attempt, self._back, self._by_coder = name, k, attempt, back, by_coder
         self._leases: list[Lease] = []  # of the chunk, and of the parity
         self._length = 0
         self._fragments: dict[int, tuple[memoryview, bytes]] = {}
         self._running: list[Cancellable] = []
-
-    def __enter__(self) -> Encoded:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._fragments = {}
-        while self._leases:
-            self._leases.pop().release()
 
     @property
     def ready(self) -> bool:
@@ -58,8 +52,8 @@ class Encoded:
     async def compute(self, chunk: Lease, indexes: Collection[int], own: int | None) -> None:
         """Compute these fragments and their sums, in one turn of a thread. `own` is the one for this peer's disk."""
         self._length = chunk.length
-        self._leases.append(chunk.share())
-        self._leases.append(await self._shared.parity_pool.take(TAKE_S))
+        self._leases.append(self.enter_context(chunk.share()))
+        self._leases.append(self.enter_context(await self._shared.parity_pool.take(TAKE_S)))
         self._fragments = await self._shared.work(self._length, partial(self._compute, tuple(indexes), own))
 
     def _compute(self, indexes: tuple[int, ...], own: int | None) -> dict[int, tuple[memoryview, bytes]]:

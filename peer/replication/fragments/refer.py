@@ -9,7 +9,6 @@ from typing import Any, NamedTuple
 from peer.errors import AtollError, Refused, Unavailable
 from peer.replication.chunks.put import CALL_S
 from peer.replication.chunks.shared import Shared, error_of
-from peer.replication.chunks.store import OtherEpoch
 from peer.replication.env import Signal
 from peer.replication.fragments.holder import REFERENCES_MOST
 from peer.replication.fragments.put import BEHIND_S
@@ -43,8 +42,6 @@ class Confirm:
         self._references = references
         self._seatings = [Seating(shared, name) for name, _, _ in references]
         self.said = Confirmed.nothing(shared.ring.tag, len(references))
-        self.newest = shared.ring.tag
-        """The tag of the newest epoch that a holder named."""
         self._pending: list[set[int]] = [set() for _ in references]
         self._asked: list[str] = []  # one entry for each open message
         self._acknowledged: set[int] = set()  # positions in `references`
@@ -121,8 +118,6 @@ class Confirm:
         )
         if error is not None:
             self.said.failures[member] = error
-        if isinstance(error, OtherEpoch):
-            self.newest = max(self.newest, error.tag)
         answers = reply[1] if error is None else [None] * len(page)
         for (at, index), here in zip(page, answers, strict=True):
             self._pending[at].discard(index)

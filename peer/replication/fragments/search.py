@@ -9,6 +9,7 @@ FRAG-6  A chunk counts as lost only after SEARCHES searches in a row, under one 
 
 from __future__ import annotations
 
+import contextlib
 import logging
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
@@ -17,7 +18,7 @@ from typing import Any
 from peer.base.buffers import BufferPool, Lease
 from peer.errors import AtollError, Corrupt, NotFound, Refused, Unavailable
 from peer.replication.chunks.get import HEDGE_READ_S, TAKE_S, Get
-from peer.replication.chunks.shared import Shared, error_of, has_none, summary_of
+from peer.replication.chunks.shared import Shared, error_of, has_none, newest_tag, summary_of
 from peer.replication.chunks.store import OtherEpoch
 from peer.replication.env import Signal
 from peer.replication.fragments.get import Gather, Source
@@ -32,6 +33,8 @@ SEARCHES = 4
 SEARCHES_MOST = 3 * SEARCHES
 """A search does not count if the epoch changed, or if what it found had gone when it was fetched."""
 LOCATE_S = 4.0
+_NONE = Lease(memoryview(b""))  # stands for no lease: it is not held
+_NONE.release()
 _PLACES = {COPY} | {(k, index) for k in range(2, MAX_DATA + 1) for index in range(k + min(k, MAX_PARITY))}
 
 
@@ -112,6 +115,8 @@ class Read:
         self._silent: dict[str, AtollError] = {}  # members that are not waited for again
         self._lenders = set(shared.siblings())
         self._survey: Survey | None = None
+        self._held = contextlib.ExitStack()
+        self._lease = _NONE
 
     def after(self, get: Get) -> Read:
         """Do not wait again for the members that did not answer this get."""
@@ -121,36 +126,35 @@ class Read:
     async def run(self, length: int = 0, wanted: range | None = None, survey: Survey | None = None) -> Lease:
         """Return a lease on the verified chunk, or on its `wanted` bytes, which need the `length`. Raises Corrupt if
         the chunk is lost (FRAG-6) or has another length, else Unavailable. `survey`: one that has begun."""
-        shared, lease = self._shared, None
-        if shared.holds(shared.store, self._name):
-            lease = await self._copy([shared.me])
-        elif length and shared.ring.epoch.coded(length):
-            lease = await self._from_seats(length, wanted)
-            if lease is not None:
-                with lease:
-                    self._repair_holders()
-                    return lease.hand_on()
-        with lease or await self._search(survey) as whole:
+        shared = self._shared
+        with self._held:
+            if shared.holds(shared.store, self._name):
+                await self._copy([shared.me])
+            elif length and shared.ring.epoch.coded(length) and await self._from_seats(length, wanted):
+                self._repair_holders()
+                return self._lease.hand_on()
+            if not self._lease.held:
+                await self._search(survey)
             if self.used[0].k > 1:
                 self._repair_holders()
-            elif not shared.ring.epoch.coded(whole.length):
+            elif not shared.ring.epoch.coded(self._lease.length):
                 self._repair_among({owner: Source(owner, *COPY) for owner in shared.owners_of(self._name)})
-            return part_of(whole, length, wanted)
+            return part_of(self._lease, length, wanted)
 
-    async def _from_seats(self, length: int, wanted: range | None) -> Lease | None:
+    async def _from_seats(self, length: int, wanted: range | None) -> bool:
         seating = Seating(self._shared, self._name)
         if seating.lacks_own():
-            return None
+            return False
         seat_of = {member: index for index, member in seating.row.items()}
         sources = [Source(one, seating.k, seat_of[one]) for one in self._shared.ring.prefer(seat_of)]
         return await self._fragments(seating.k, lambda: sources, length, wanted)
 
     # --- searching
 
-    async def _search(self, begun: Survey | None) -> Lease:
-        ring, searches = self._shared.ring, 1 if "search_once" in self._shared.store.unsafe else SEARCHES
+    async def _search(self, begun: Survey | None) -> None:
+        ring, once = self._shared.ring, "search_once" in self._shared.store.unsafe
         self._shared.counts["searches"] += 1
-        in_a_row = 0
+        in_a_row, sure = 0, False
         for _ in range(SEARCHES_MOST):
             self._failures = {
                 one: why for one, why in self._failures.items() if not isinstance(why, NotFound)
@@ -158,23 +162,18 @@ class Read:
             known = len(self._failures)
             self._survey = survey = begun or Survey(self._shared, self._name)
             begun = None
-            if (lease := await self._search_once(survey)) is not None:
-                return lease
-            newest = max(
-                (why.tag for why in survey.failures.values() if isinstance(why, OtherEpoch)), default=0
-            )
+            if await self._search_once(survey):
+                return
             self._silent |= {
                 one: why for one, why in survey.failures.items() if not isinstance(why, OtherEpoch)
             }
-            if newest > ring.tag:
-                await ring.catch_up(newest)
-            counts = searches == 1 or (ring.tag == survey.tag and len(self._failures) == known)
-            in_a_row = in_a_row + 1 if counts else 0
-            if in_a_row >= searches:
+            await ring.catch_up(newest_tag(survey.failures.values()))
+            in_a_row = in_a_row + 1 if ring.tag == survey.tag and len(self._failures) == known else 0
+            if sure := once or in_a_row >= (SEARCHES if ring.epoch.has_fragments else 1):
                 break
-        raise self._error(survey, sure=in_a_row >= searches)
+        raise self._error(survey, sure=sure)
 
-    async def _search_once(self, survey: Survey) -> Lease | None:
+    async def _search_once(self, survey: Survey) -> bool:
         survey.failures |= self._silent
         survey.ask([*survey.near(), *self._also])
         wide = False
@@ -190,13 +189,12 @@ class Read:
                 if k := self._readable(survey):
                     sources = partial(self._untried, survey, k)
                     members = [source.member for source in sources()]
-                    lease = await (self._copy(members) if k == 1 else self._fragments(k, sources))
-                    if lease is not None:
-                        return lease
+                    if await (self._copy(members) if k == 1 else self._fragments(k, sources)):
+                        return True
                 elif survey.pending:
                     await survey.changed.wait()
                 elif wide:
-                    return None
+                    return False
                 else:
                     widen()
         finally:
@@ -224,24 +222,24 @@ class Read:
 
     # --- fetching
 
-    async def _copy(self, members: list[str]) -> Lease | None:
-        get = Get(self._shared, self._name, list(members), self._pool, self._hedge_s, only=True)
-        try:
-            lease = await get.run(lambda _: None)
-        except (Corrupt, Unavailable):
-            lease = None
+    async def _copy(self, members: list[str]) -> bool:
+        """Read the copy of one of these members. The owners that may have one serve as a hedge."""
+        shared, said = self._shared, {} if self._survey is None else self._survey.held
+        owners = [one for one in shared.owners_of(self._name) if one not in said and one not in self._silent]
+        places = list(dict.fromkeys((*members, *shared.ring.prefer(owners))))
+        get = Get(shared, self._name, places, self._pool, self._hedge_s, only=True)
+        with contextlib.suppress(Corrupt, Unavailable):
+            self._lease = self._held.enter_context(await get.run(lambda _: None))
         self._failures |= {Source(member, *COPY): error for member, error in get.failures}
         self.used = [Source(get.source, *COPY)]
-        return lease
+        return self._lease.held
 
     async def _fragments(
         self, k: int, sources: Callable[[], Sequence[Source]], length: int = 0, wanted: range | None = None
-    ) -> Lease | None:  # fmt: skip
-        """Read from these sources, around those that fail. After None at least one more has failed, or too few are
-        left."""
-        lease = await self._gather(k, sources, length, wanted)
-        if lease is not None or not self.used:
-            return lease
+    ) -> bool:
+        """Read from these sources, around those that fail. After False one more has failed, or too few are left."""
+        if await self._gather(k, sources, length, wanted) or not self.used:
+            return self._lease.held
         self._shared.counts["corrupt"] += 1
         suspects, wrong = self.used, Corrupt("its fragment does not fit the others")
 
@@ -249,14 +247,13 @@ class Read:
             return [one for one in dict.fromkeys((*suspects, *sources())) if one != suspect]
 
         for suspect in suspects:  # their sums are right, and the name is not
-            if (lease := await self._gather(k, partial(without, suspect), length, wanted)) is not None:
-                with lease:
-                    if set(suspects) - set(self.used) == {suspect}:
-                        self._failures[suspect] = wrong
-                        self._discard(suspect)
-                    return lease.hand_on()
+            if await self._gather(k, partial(without, suspect), length, wanted):
+                if set(suspects) - set(self.used) == {suspect}:
+                    self._failures[suspect] = wrong
+                    self._discard(suspect)
+                return True
         self._failures |= dict.fromkeys(suspects, wrong)
-        return None
+        return False
 
     def _discard(self, wrong: Source) -> None:
         """Quarantine a fragment that proved wrong, if it is this peer's. Another peer gets REPAIR, and then reads it."""
@@ -267,7 +264,7 @@ class Read:
 
     async def _gather(
         self, k: int, sources: Callable[[], Sequence[Source]], length: int, wanted: range | None
-    ) -> Lease | None:
+    ) -> bool:
         def left() -> list[Source]:
             return [one for one in sources() if one not in self._failures]
 
@@ -278,9 +275,9 @@ class Read:
                 self.used = gather.used
                 self._note(gather)
                 if good:
-                    return lease.hand_on()
-            if gather.silent or gather.used or not gather.failures:
-                return None
+                    self._lease = self._held.enter_context(lease.hand_on())
+            if good or gather.silent or gather.used or not gather.failures:
+                return good
 
     def _note(self, gather: Gather) -> None:
         self._lenders = self._lenders - gather.doubted

@@ -1,7 +1,5 @@
 """The holders of one chunk's fragments under one epoch, and which of them suffice.
 
-FRAG-1  Every fragment has references of its own, and the rules of `ChunkStore` hold for it. The bytes that have an
-    acknowledged reference beside them always suffice for P2, so no remote answer is needed to keep a fragment.
 FRAG-2  A reference, with or without bytes, is acknowledged on a majority of copies, or on enough fragments of one k
     (`Epoch.enough`) that were confirmed under one epoch. Copies and fragments never add up.
 """

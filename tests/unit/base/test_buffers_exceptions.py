@@ -22,14 +22,23 @@ from peer.objects.callers import as_system
 from peer.objects.masters import Masters
 from peer.objects.store import Objects
 from peer.replication.copying.sync import Pulled
+from peer.replication.fragments.names import fragment_name
 from peer.replication.healing.chunksync import ChunkDataset
 from tests.support.replication_chunks import LARGE, Store
+from tests.support.replication_fragments import DATA, NAME, by_seat, discard, set_code
 from tests.support.replication_world import World
 from tests.support.s3_inside import Inside
 
 ROOMS = tuple(
     str(Path(peer.__file__).parent / room)
-    for room in ("http/", "s3/", "objects/", "replication/chunks/", "replication/healing/")
+    for room in (
+        "http/",
+        "s3/",
+        "objects/",
+        "replication/chunks/",
+        "replication/fragments/",
+        "replication/healing/",
+    )
 )
 CONTENT = bytes(range(251)) * 300  # two chunks
 SETTLE_S = 200.0
@@ -109,12 +118,49 @@ def among_peers(operation: str) -> Story:
     return world, pools, lambda: run(asyncio.wait_for(act(), SETTLE_S))
 
 
+def with_a_code(operation: str) -> Story:
+    """Three peers with 2+1; the last has lost its fragment."""
+    world = World(3)
+
+    async def prepare() -> list[Store]:
+        await world.found()
+        stores = [Store(one) for one in world.peers]
+        await set_code(stores, "2+1")
+        a, b, c = by_seat(stores)
+        await a.put(DATA)
+        await discard(c, 2, 2)
+        return [a, b, c]
+
+    a, b, c = world.loop.run_until_complete(prepare())
+
+    async def act() -> None:
+        if operation == "put":
+            await a.put(DATA, b"attempt2")
+            b.files.full = True
+            await a.put(DATA[1:])
+        elif operation == "get":
+            for store, wanted in ((a, None), (a, range(5, 99)), (c, None)):
+                (await store.chunks.get(NAME, len(DATA), wanted)).release()
+        else:
+            await a.chunks.fragments.rebuild(fragment_name(2, 2, NAME), b"attempt1", b"back")
+            await c.chunks.fragments.rebuild(fragment_name(2, 2, NAME), b"attempt1", b"back")
+            await a.chunks.fragments.forward(fragment_name(2, 2, NAME), b"attempt2", b"back")
+            with (await b.chunks.fragments.whole(NAME))[0] as lease:
+                await b.chunks.fragments.spread(lease, NAME, b"attempt3", b"back", range(3))
+                await b.chunks.fragments.copy_to(lease, NAME, b"attempt3", b"back", [a.peer.id, b.peer.id])
+            await b.get(NAME)
+
+    pools = [pool for store in (a, b, c) for pool in store.pools]
+    return world, pools, lambda: world.loop.run_until_complete(asyncio.wait_for(act(), SETTLE_S))
+
+
 RANGE = {"x-amz-copy-source": "/box/old", "x-amz-copy-source-range": "bytes=5-70000"}
 STORIES: dict[str, Callable[[], Story]] = {
     "s3 put": lambda: through_s3("PUT", "/box/new", body=CONTENT[::-1]),
     "s3 get": lambda: through_s3("GET", "/box/old"),
     "s3 copy": lambda: through_s3("PUT", "/box/new?partNumber=1&uploadId={}", RANGE),
     **{name: lambda name=name: among_peers(name) for name in ("put", "get", "copy", "repair")},
+    **{f"coded {name}": lambda name=name: with_a_code(name) for name in ("put", "get", "repair")},
 }
 
 

@@ -193,6 +193,16 @@ def test_a_peer_that_has_not_heard_of_the_code_finds_the_fragments() -> None:
     simulate_coded(scenario)
 
 
+def test_a_copy_on_this_peers_slow_disk_is_hedged() -> None:
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        small = await a.put(b"small")
+        a.files.read_s, began = 3, world.now
+        assert await a.get(small) == b"small"
+        assert world.now - began < 2 * HEDGE_READ_S
+
+    simulate_coded(scenario, "2+1", 3)
+
+
 def test_two_fragments_on_this_peer_both_count() -> None:
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
         await stored((a, b, c))
