@@ -7,7 +7,8 @@ wakes the thread, and the thread reports the failure. Connections are kept for e
     BULK-1  `done` is called exactly once, on the loop thread, never before `call` returned, and afterwards no thread
         uses the caller's payload or buffer.
     BULK-2  At most `per_member` transfers with one peer and `threads` in all run at a time, so a peer that hangs cannot
-        occupy every thread. The number of waiting transfers is bounded; beyond it a call fails at once.
+        occupy every thread; from the first fragment on, FRAGMENT_THREADS in all. The number of waiting transfers is
+        bounded; beyond it a call fails at once.
     BULK-3  While bytes of a transfer move, `on_progress` is called with the member's id every PROGRESS_S.
     BULK-4  A transfer fails when none of its bytes has moved for `silence_s`. While it waits for a thread, bytes of any
         other transfer with the same peer count as its own. The whole may take up to LONGEST_S, so that a very slow link
@@ -32,14 +33,14 @@ from peer.base.failures import caught
 from peer.base.requestid import CURRENT
 from peer.errors import AtollError, ProtocolError, Unavailable
 from peer.rpc import frames
-from peer.rpc.bulksocket import LEND, LONGEST_S, BulkSocket, limit_io
+from peer.rpc.bulksocket import FRAGMENT_KINDS, LEND, LONGEST_S, BulkSocket, limit_io
 from peer.rpc.hello import Hello, dial
 from peer.rpc.resolver import resolve_blocking
 from peer.rpc.sockets import hung_up, run_steps_blocking, tune, unreachable
 from peer.rpc.stats import Stats
 
 THREADS: Final = 12
-FRAGMENT_THREADS: Final = 32  # from the first transfer of a fragment on, as a chunk then needs up to twelve
+FRAGMENT_THREADS: Final = 32
 PER_MEMBER: Final = 4
 SEALS: Final = 6  # sealed payloads being sent at once
 OPENED: Final = 2  # payloads being decrypted at once
@@ -89,7 +90,7 @@ class Job:
 
     @property
     def is_fragment(self) -> bool:
-        return isinstance(self.into, memoryview) or self.header[:1] == ("put-fragment",)
+        return isinstance(self.into, memoryview) or (bool(self.header) and self.header[0] in FRAGMENT_KINDS)
 
     def extend(self, now: float) -> None:
         """Put the deadline off to `silence_s` after `now` (loop time), but not beyond LONGEST_S after the job was made

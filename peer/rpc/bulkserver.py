@@ -1,4 +1,4 @@
-"""The receiving end of bulk transfers, with one thread for each of at most MAX_CONNECTIONS inbound connections.
+"""The receiving end of bulk transfers, with one thread for each of a bounded number of inbound connections.
 
 A payload is received into a buffer of the replica pool. The buffer is given back before the answer is sent. So no
 thread holds the buffer of a received payload while it waits for a send, and peers that all send to each other cannot
@@ -20,7 +20,7 @@ from peer.base.failures import caught
 from peer.base.requestid import CURRENT
 from peer.errors import AtollError, ProtocolError, Refused, Unavailable
 from peer.rpc import frames
-from peer.rpc.bulksocket import LEND, LONGEST_S, BulkSocket
+from peer.rpc.bulksocket import FRAGMENT_KINDS, LEND, LONGEST_S, BulkSocket
 from peer.rpc.hello import Session
 from peer.rpc.stats import Stats
 
@@ -32,6 +32,7 @@ Lender = Callable[
 Handler = Callable[[str, list[Any], Lease | None], Answer]
 
 MAX_CONNECTIONS: Final = 64
+FRAGMENT_CONNECTIONS: Final = 256  # from the first fragment on; four from each of 64 peers
 IDLE_S: Final = 60.0  # longer than clients keep an idle connection
 STALL_S: Final = 15.0  # a transfer is given up when none of its bytes has moved for this long
 BUFFER_WAIT_S: Final = 5.0
@@ -63,11 +64,14 @@ class BulkServer:
         self._lock = threading.Lock()  # protects `_open` and the counters that threads change
         self._open: dict[BulkSocket, threading.Thread] = {}
         self._closing = False
+        self._has_fragments = False
         self._trimmer: asyncio.TimerHandle | None = None
 
     def refusal(self) -> AtollError | None:
         """The error with which another connection would be refused now; None if it would be accepted."""
-        if self._closing or len(self._open) >= MAX_CONNECTIONS:
+        if self._closing or len(self._open) >= (
+            FRAGMENT_CONNECTIONS if self._has_fragments else MAX_CONNECTIONS
+        ):
             return Refused("this peer takes no more bulk connections now", code="Busy")
         return None
 
@@ -129,6 +133,8 @@ class BulkServer:
             raise ProtocolError("a bulk request is not a list")
         CURRENT.set(connection.request_id)  # only for this thread, until the next transfer
         connection.limit(STALL_S, LONGEST_S)
+        if header and header[0] in FRAGMENT_KINDS:
+            self._has_fragments = True
         if self._lend is not None and header[:1] == [LEND] and not size and connection.is_local():
             self._serve_file(connection, self._lend, header)
         else:

@@ -119,7 +119,7 @@ class Peer:
         other: str,
         *header: Any,
         payload: bytes | memoryview | None = None,
-        into: Buffer | None = None,
+        into: Buffer | memoryview | None = None,
         silence_s: float = 10.0,
     ) -> tuple[list[Any], int]:
         """`BulkClient.call` as a coroutine."""

@@ -4,7 +4,8 @@ A search asks owners and holders what they have (LOCATE), then all other members
 
 FRAG-6  A chunk counts as lost only after SEARCHES searches in a row, under one epoch, that every member answered. One
     search can miss bytes that move: it asks the receiver too early, and the sender too late. The first search installs
-    the epoch everywhere; under it bytes move at most twice, from a fallback to the owners and on to the holders.
+    the epoch everywhere; under it bytes move at most twice, from a fallback to the owners and on to the holders. One
+    search suffices under an epoch without fragments.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ import os
 import socket
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -44,6 +44,36 @@ def test_payloads_up_to_a_chunk_arrive_unchanged_in_both_directions(run: Run) ->
             assert b.stats.bulk_connections == 1
             assert a.stats.bulk_bytes_out == b.stats.bulk_served_in > CHUNK * 2
             assert a.stats.bulk_bytes_in == b.stats.bulk_served_out > CHUNK * 2
+
+    run(main())
+
+
+def test_a_payload_is_received_into_a_view_and_never_beyond_it(run: Run) -> None:
+    async def main() -> None:
+        a, b = Peer(1), Peer(2)
+        async with peers(a, b):
+            await a.transfer(b.id, "put", payload=b"fragment")
+            assert a.bulk.fragments.stats.created == 0
+            memory = memoryview(bytearray(b"." * 12))
+            with pytest.raises(ProtocolError):
+                await a.transfer(b.id, "get", 0, into=memory[2:9])
+            assert await a.transfer(b.id, "get", 0, into=memory[2:10]) == (["here"], 8)
+            assert (bytes(memory), a.bulk.fragments.stats.lent) == (b"..fragment..", 0)
+
+    run(main())
+
+
+def test_the_first_fragment_raises_the_bound_on_connections(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bulkserver_module, "MAX_CONNECTIONS", 1)
+
+    async def main() -> None:
+        a, b, c = Peer(1), Peer(2), Peer(3)
+        async with peers(a, b, c):
+            with suppress(AtollError):
+                await a.transfer(b.id, "get-fragment")
+            assert await c.transfer(b.id, "put", payload=b"x") == ([c.id, 1], 0)
 
     run(main())
 
