@@ -85,6 +85,7 @@ def test_a_holder_that_is_being_removed_counts_for_no_put_and_no_coder() -> None
     play(schedule, 4)
 
 
+@pytest.mark.full
 def test_the_dead_stay_and_nothing_is_whole_while_they_may_have_the_only_fragments() -> None:
     """Goal (EVICT-8, P7): all holders of a chunk are drained, and die before they have sent their fragments on."""
 
@@ -103,4 +104,4 @@ def test_the_dead_stay_and_nothing_is_whole_while_they_may_have_the_only_fragmen
         await stage.until(lambda: all(peer.serving for peer in old))
         await stage.resume("coder")
 
-    play(schedule, 3, disks=2, evict_after_s=5.0)
+    play(schedule, 5, disks=2, evict_after_s=5.0)
