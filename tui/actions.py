@@ -111,12 +111,12 @@ def impact(
         lines.append(clean(overfull))
     if cluster is not None:
         lines += ["", f"Now {cluster.look.word.lower()}: {cluster.summary['tolerance']}."]
+    if afterwards := plan["outlook"]["afterwards"]:
+        lines.append(afterwards)
     if (before := plan["outlook"].get("before")) and (after := plan["outlook"].get("after")):
         lines.append(
             f"Usable space goes from {size_words(before.get('usable_bytes'))} to {size_words(after.get('usable_bytes'))}."
         )
-    if afterwards := plan["outlook"]["afterwards"]:
-        lines.append(afterwards)
     return lines
 
 

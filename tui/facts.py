@@ -92,9 +92,9 @@ def _stored(cluster: Cluster, width: int, *, unicode: bool) -> Text:
 def _code(coding: Coding) -> Text:
     """The code, and how much of the usable space is taken. The line below it has the bytes on the disks."""
     used, usable = coding.get("used_bytes"), coding.get("usable_bytes")
-    text = Text(f"{clean(coding['code'] or 'off')}: {size_words(used)} of {size_words(usable)} usable")
+    text = Text(f"{clean(coding['code'] or 'off')}: {size_words(used)}/{size_words(usable)} usable")
     if (part := coding["part"]) is not None:
-        text.append(f", {_percent(part)} done", style="cyan")
+        text.append(f", {int(100 * part)} % done", style="cyan")
     return text
 
 

@@ -92,17 +92,19 @@ def _copies(row: FoundRow) -> Cell:
 
 
 def _fragments(chunk: Chunk, row: FoundRow) -> Cell:
-    """The peer's judgement, the copies, and each fragment as INDEX:PEER; beside copies only those that exist."""
+    """The peer's judgement, the copies, and each fragment as INDEX:PEER; only those that exist while the
+    chunk is in another form."""
     copies = [one["name"] for one in row.holders if one.get("holds")]
     words = [f"{chunk['standing']['word']}:", *copies]
-    for one in chunk["fragments"]:
+    there = [one for one in chunk["fragments"] if one["node"] and one["node"].get("holds")]
+    elsewhere = copies or (there and all(one.get("misplaced") for one in there))
+    for one in there if elsewhere else chunk["fragments"]:
         node = one["node"]
         holds = node and node.get("holds")
         mark = (
             "(misplaced)" if one.get("misplaced") else "" if holds else "(?)" if holds is None else "(lacks)"
         )
-        if holds or not copies:
-            words.append(f"{_number(one.get('index'))}:{node['name'] + mark if node else 'vacant'}")
+        words.append(f"{_number(one.get('index'))}:{node['name'] + mark if node else 'vacant'}")
     return " ".join(words), colour_of(chunk["standing"]["look"])
 
 

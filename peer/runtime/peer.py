@@ -303,11 +303,11 @@ class Peer:
             self._parts.env.spawn(self._leave_when_safe(reason), "damaged database")
 
     async def _leave_when_safe(self, reason: str) -> None:
-        """Wait, without a time limit, until every partition keeps its majority without this peer, then end it with
-        Forgot. Meanwhile the peer serves what its damaged database can still read."""
+        """Wait, without a time limit, until every partition keeps its majority and k holders without this peer,
+        then end it with Forgot. Meanwhile the peer serves what its damaged database can still read."""
         log.error("%s; this peer comes back under a new id once the others can do without it", reason)
         while True:
-            if self._parts.cluster.safe_without(self.me):
+            if await self._parts.cluster.can_spare_me():
                 return self._end(rejoin.Forgot(reason))
             await asyncio.sleep(SAFE_EVERY_S)
 

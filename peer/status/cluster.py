@@ -205,6 +205,15 @@ class ClusterView:
         partitions, coded = self._count(snapshot, gone)[0], self._partitions.coded(snapshot)
         return partitions["unavailable"] == 0 and (coded is None or coded.safe_without(gone))
 
+    async def can_spare_me(self) -> bool:
+        """As `safe_without` for this peer, whose database is damaged. It does not wait for recoding to end, because it
+        may be what holds that up."""
+        if self._replica.epoch.has_fragments:
+            await self._infos.refresh()
+        snapshot, gone = self.snapshot(), (self._replica.me,)
+        partitions, coded = self._count(snapshot, gone)[0], self._partitions.coded(snapshot)
+        return partitions["unavailable"] == 0 and (coded is None or coded.safe_without(gone, recoding=True))
+
     def afterwards(self, wanted: Epoch) -> str:
         """What may fail once the ring is `wanted`, in words; "" without a code if the cluster is shown by machine
         neither now nor then."""

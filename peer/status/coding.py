@@ -102,12 +102,14 @@ class Coded:
         seats = self.seating.spread.margin(self._snapshot.short) if self._code else heads
         return Margin(min(heads.machines, seats.machines), heads.needed | seats.needed)
 
-    def safe_without(self, gone: Collection[str]) -> bool:
-        """Whether every chunk is known to keep k fragments if these members stop."""
+    def safe_without(self, gone: Collection[str], *, recoding: bool = False) -> bool:
+        """Whether every chunk is known to keep k fragments if these members stop. With `recoding`, misplaced fragments
+        are taken to survive that if all others live, as one loss does by FRAG-2."""
         snapshot, spread = self._snapshot, self.seating.spread
         if spread.owners.isdisjoint(gone) and not any(map(snapshot.may_have_misplaced, gone)):
             return not self.seating.unreadable(snapshot.non_voting)
-        return self.known and spread.spare(snapshot.short.union(gone)) >= 0
+        known = self.known or (recoding and not snapshot.non_voting)
+        return known and spread.spare(snapshot.short.union(gone)) >= 0
 
     def _survives(self) -> tuple[int | None, int | None]:
         """How many peers, and how many machines, may be lost for good."""
@@ -289,7 +291,7 @@ class Coded:
         if told["part"] is None:
             return (
                 ""
-                if told["done"] or not self.known or self._snapshot.short
+                if told["done"] or self._snapshot.epoch.unsettled or self._snapshot.short
                 else "The peers look for data to recode."
             )
         if not told["moving_bytes"]:

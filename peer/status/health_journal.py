@@ -40,6 +40,7 @@ class HealthJournal:
         self._skewed: dict[str, str] = {}  # member -> its name
         self._ailing: dict[tuple[str, str], str] = {}  # machine and path of a disk -> the code last written
         self._recoding = False
+        self._recoded: tuple[int, int] | None = None  # the epoch in which all data last had its form
 
     async def watch(self) -> NoReturn:
         """Run `check` every EVERY_S, until cancelled. Errors are logged."""
@@ -65,7 +66,7 @@ class HealthJournal:
         self._disks(snapshot)
         told = self._cluster.verdict(snapshot)
         self._verdict(told)
-        self._coding(told.get("coding"))
+        self._coding(told.get("coding"), snapshot.epoch.order)
         self._clocks(snapshot)
 
     def _verdict(self, told: Health) -> None:
@@ -82,16 +83,18 @@ class HealthJournal:
         )
         self._journal.note(LEVELS[self._word], RING, f"verdict_{self._word}", message)
 
-    def _coding(self, told: Coding | None) -> None:
-        """Write one entry when data is found that lacks the form that the ring asks for, and one when all has it."""
-        if told is not None and told["part"] is not None and not self._recoding:
+    def _coding(self, told: Coding | None, epoch: tuple[int, int]) -> None:
+        """Write one entry when data is found that lacks the form that the ring asks for, and one when all has it.
+        That is once for an epoch: the copies that single puts leave make no entries."""
+        if told is not None and told["part"] is not None and not self._recoding and epoch != self._recoded:
             self._recoding = True
             message = f"data is being stored anew as {told['code'] or 'copies'}"
             self._journal.note(INFO, REPAIR, "recoding", message)
-        elif self._recoding and (told is None or told["done"]):
-            self._recoding = False
-            message = f"all large chunks are stored as {(told and told['code']) or 'copies'}"
-            self._journal.note(INFO, REPAIR, "recoding_over", message)
+        elif told is None or told["done"]:
+            if self._recoding:
+                message = f"all large chunks are stored as {(told and told['code']) or 'copies'}"
+                self._journal.note(INFO, REPAIR, "recoding_over", message)
+            self._recoding, self._recoded = False, epoch
 
     def _disks(self, snapshot: Snapshot) -> None:
         """Write one entry when a disk needs an operator, with the remedy, and one when a member answers on it again."""

@@ -117,8 +117,12 @@ def revive(snapshot: Snapshot, member: Member) -> str:
 
 
 def _removal(snapshot: Snapshot, gone: Sequence[Member], name: str) -> str:
-    """A sentence with the command that removes these members; "" if too few would be left."""
-    if too_few_for((one for one in snapshot.epoch.members if one not in gone), snapshot.epoch.replicas):
+    """A sentence with the command that removes these members; "" if too few would be left, or if the dead
+    may have the only fragments of a chunk."""
+    epoch = snapshot.epoch
+    left = [one for one in epoch.members if one not in gone]
+    vacates = epoch.code is not None and sum(one.state == ACTIVE for one in left) < epoch.code.width
+    if too_few_for(left, epoch.replicas) or vacates or not snapshot.unsettled.isdisjoint(snapshot.dead):
         return ""
     return f" To go on without it: `atoll node remove {quote(name)}`."
 
@@ -143,7 +147,7 @@ def regain(snapshot: Snapshot) -> str:
         len(snapshot.machines) == 2 and any(set(own) == set(missing) for own in snapshot.machines.values())
     )
     disk = snapshot.disks.of_member.get(left[0].id) if left else None
-    if one_of_two and snapshot.epoch.table.width > 1 and disk:
+    if one_of_two and snapshot.epoch.table.width > 1 and disk and not snapshot.coded:
         lost = quote(_typed(snapshot, missing[0].zone) if missing[1:] else missing[0].name)
         command = f"atoll recover epoch --data {quote(disk['path'])} --lost {lost} --accept-data-loss"
         stop = f"stop `atoll serve` on {left[0].zone}"

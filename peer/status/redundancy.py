@@ -108,11 +108,9 @@ class Redundancy:
         return lacking, None, message
 
     def _of_misplaced(self) -> tuple[int, float | None, str] | None:
-        if self._coded is None or not (moving := self._coded.moving()):
+        if self._coded is None or not self._coded.moving():
             return None
-        message = (
-            f"{moving[0].upper()}{moving[1:]}. Until then it is not known whether fragments are missing."
-        )
+        message = "Until all fragments are in their places, it is not known whether any are missing."
         return 0, self._coded.left_s(), message
 
     def _of_moves(self) -> tuple[int, float | None, str] | None:

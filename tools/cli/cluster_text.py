@@ -68,11 +68,12 @@ def space(cluster: Cluster) -> str:
 
 
 def chunk_cells(chunk: Chunk) -> list[str]:
-    """The cells of a table with CHUNK_TITLES. Seats that no fragment has reached yet are left out beside copies."""
+    """The cells of a table with CHUNK_TITLES. Empty seats are left out while the chunk is in another form."""
     copies, fragments = chunk["copies"], chunk.get("fragments", [])
     held = sum(bool(one["holds"]) for one in copies)
     word = chunk["standing"]["word"] if "standing" in chunk else f"{held} cop{'y' if held == 1 else 'ies'}"
-    shown = [one for one in fragments if not held or (one["node"] and one["node"]["holds"])]
+    there = [one for one in fragments if one["node"] and one["node"]["holds"]]
+    shown = there if held or (there and all(one["misplaced"] for one in there)) else fragments
     where = [
         *(one["name"] + _lack(one) for one in copies if one["holds"] or held or not shown),
         *map(_fragment, shown),

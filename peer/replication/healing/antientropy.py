@@ -304,8 +304,9 @@ class AntiEntropy(Worker):
         return [task for _, task in sorted(tasks, key=lambda one: one[0])]
 
     def _gained_seats(self, epoch: Epoch, before: Epoch | None) -> list[int]:
-        """The partitions in which this peer has a seat that it lacked in the epoch `before`; none if that is unknown."""
-        if epoch.seats is None or before is None:
+        """The partitions in which this peer has a seat that it lacked in the epoch `before`; none if that is unknown,
+        or if this is a first code, under which there is nothing to fetch."""
+        if epoch.seats is None or before is None or not (before.has_fragments or epoch.unsettled):
             return []
         seats = ((p, seat_in(epoch, self._me, p)) for p in range(1 << epoch.partition_power))
         return [p for p, seat in seats if seat is not None and seat != seat_in(before, self._me, p)]

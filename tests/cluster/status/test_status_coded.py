@@ -35,6 +35,7 @@ def test_status_follows_copies_into_fragments_and_back(tmp_path: Path) -> None:
         assert "coding" not in told() and "CHUNK" not in world.atoll("ring", "lookup", "some/big").stdout
         client.command_workers("pause", "coder")
         world.set_code("2+1")
+        assert "chunks_moving" not in str(told()["reasons"]), "a first code leaves nothing to fetch"
         wait_until(
             lambda: told()["coding"]["copy_bytes"] >= 12 * MIB and told()["redundancy"]["whole"],
             "copies count",

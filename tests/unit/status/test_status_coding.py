@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 from itertools import combinations
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -14,6 +16,7 @@ from hypothesis import strategies as st
 from peer.base.erasure import PLAIN
 from peer.state import records
 from peer.status import answers
+from peer.status.health_journal import HealthJournal
 from peer.status.lookup import with_fragments
 from ring.code import LEAST_BYTES, Code
 from ring.members import DRAINING
@@ -22,6 +25,8 @@ from ring.seats import first_seats
 from tests.support.ring_samples import POWER
 from tests.support.status_machines import SETTLED, Machines
 from tools.cli import cluster_text
+from tui import found, partitions, reading
+from tui.model import cluster_of
 
 SHAPES = [
     ((1, 1, 1), 3, "2+1"),
@@ -232,6 +237,50 @@ def test_misplaced_fragments_leave_no_margin_and_raise_no_alarm(code: str) -> No
     assert not world.view.safe_without("m2")
 
 
+def test_a_peer_with_a_damaged_database_leaves_during_recoding_unless_its_fragments_are_needed() -> None:
+    world = unsettled(Machines(1, 1, 1, code="2+1"))
+    world.healing["m1-1"] = misplaced(5)
+    assert asyncio.run(world.view.can_spare_me())
+    world.healing["m2-1"] = {"fetching": 1}
+    assert not asyncio.run(world.view.can_spare_me())
+
+
+@pytest.mark.parametrize(("code", "advised"), [("2+2", True), ("4+2", False)])
+def test_a_removal_that_leaves_seats_vacant_is_not_advised(code: str, advised: bool) -> None:
+    world = Machines(2, 2, 2, code=code)
+    world.kill("m3")
+    assert ("atoll node remove" in world.told()["summary"]["todo"]["remedy"]) == advised
+
+
+def test_the_last_of_two_machines_is_not_said_to_have_everything() -> None:
+    world = Machines(3, 3, code="4+2")
+    world.kill("m2")
+    assert "recover epoch" not in str(world.told()["summary"]["advice"])
+
+
+def test_the_journal_has_recoding_once_for_an_epoch() -> None:
+    world, written = Machines(1, 1, 1, code="2+1"), []
+    world.me = min(one.id for one in world.epoch.members)
+    notes: Any = SimpleNamespace(note=lambda _level, _kind, code, _message: written.append(code))
+    journal = HealthJournal(world, world.view, notes)  # type: ignore[arg-type]
+    for copy_bytes in (900, 300, 0, 300, 0):
+        world.healing["m2-1"] = {"coding": SETTLED | {"copy_bytes": copy_bytes}}
+        asyncio.run(journal.check())
+    assert written == ["verdict_healthy", "recoding", "recoding_over"]
+
+
+def test_top_ranks_partitions_as_the_peer_does() -> None:
+    world = Machines(*[1] * 7, replicas=5, code="3+1")
+    world.dead = {"m2-1", "m3-1"}
+    cluster = cluster_of(world.told())
+    table = partitions.table_of(reading.ring(asyncio.run(world.view.ring())))
+    counts = partitions.counts_of(partitions.ranks_of(table, partitions.standing_of(cluster)))
+    assert counts["unavailable"] > 0
+    assert {"total": 256} | {key: counts[key] for key in ("full", "degraded", "unavailable")} == cluster.told[
+        "partitions"
+    ]
+
+
 def test_a_ring_is_not_whole_before_it_is_settled() -> None:
     assert codes(unsettled(Machines(1, 1, 1, code="2+1")).told()) == ["fragments_moving"]
 
@@ -299,5 +348,9 @@ def test_a_lookup_shows_each_fragment(held: list[Any], copies: bool, word: str, 
         word,
         where,
     ]
+    answer = {"object": {"chunks": [with_fragments(chunk, world.view.snapshot(), located)]}}
+    (row,) = found.rows_of(reading.lookup(answer), {}, unicode=True)
+    in_top = where.replace("missing", "lacks").replace("silent", "?").replace(",k=2", "")
+    assert found.FOUND_COLUMNS[-1].cell(row)[0] == f"{word}: {in_top}"
     small = chunk | {"size": 1000}
     assert with_fragments(small, world.view.snapshot(), {}) == small
