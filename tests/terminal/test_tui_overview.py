@@ -103,6 +103,7 @@ def test_every_code_has_a_remedy_or_heals_by_itself() -> None:
     codes = {code for code, _ in health_codes()}
     assert codes - REMEDIES.keys() == {
         "catching_up", "changes_missed", "hints_dropped", "ring_changing", "chunks_moving", "chunks_damaged", "rows_damaged",
+        "fragments_moving",
     }  # fmt: skip
     assert not REMEDIES.keys() - codes
 
