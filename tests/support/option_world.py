@@ -80,7 +80,7 @@ PLACE = SimpleNamespace(name="peer-1", directory=Path())
 PLAN = SimpleNamespace(
     name="box", into="box", amount=SimpleNamespace(objects=1, size=1, whole=True), exists=False, problem=""
 )
-RING = SimpleNamespace(generation=1, number=1, members=[])
+RING = SimpleNamespace(generation=1, number=1, members=[], code=None)
 OVERRIDE = SimpleNamespace(old=RING, new=RING, lost=[], total=1, in_doubt=0, gone=0)
 RESULT = SimpleNamespace(ok=True, lines=["a story"])
 HANDED_TO: dict[str, dict[str, Any]] = {

@@ -13,6 +13,7 @@ import pytest
 from peer.state import records
 from tests.support.cluster_world import ClusterWorld
 from tests.support.machine_world import FEW, MachineWorld
+from tests.support.openapi_check import check
 from tests.support.waiting import wait_until
 
 MIB = 1 << 20
@@ -45,6 +46,9 @@ def test_status_follows_copies_into_fragments_and_back(tmp_path: Path) -> None:
         wait_until(
             lambda: "stored anew as 2+1" in str(world.json_of("/v1/cluster/log")), "the journal has it"
         )
+
+        for route, query in (("", ""), ("/ring", ""), ("/ring/lookup", "?bucket=some&key=big&chunks=true")):
+            check(world.call("GET", f"/v1/cluster{route}{query}"), "GET", f"/v1/cluster{route}")
 
         client.command_workers("resume", "coder")
         wait_until(lambda: whole(told()) and told()["coding"]["used_bytes"] < 13 * MIB, "all is coded")
@@ -120,3 +124,29 @@ def test_status_tells_what_a_dead_disk_and_a_dead_machine_cost(tmp_path: Path) -
         second.kill()
         wait_until(lambda: first.json_of("/v1/cluster")["coding"]["unreadable"] > 0, "data is unreadable")
         assert "(fragments_unreadable)" in world.atoll("status").stdout
+
+
+@pytest.mark.full
+def test_a_peer_is_drained_only_when_its_fragments_have_moved(tmp_path: Path) -> None:
+    """Goal: while a peer without seats still holds fragments, it is not shown as drained and may not be stopped."""
+    with ClusterWorld(tmp_path, 4) as world, world.client(0, pin=True) as client:
+        world.set_code("2+1")
+        client.create_bucket("some")
+        for number in range(12):
+            client.put("some", f"key-{number}", os.urandom(MIB))
+        wait_until(lambda: whole(world.json_of("/v1/cluster")), "all is coded")
+        leaver = max(client.nodes(), key=lambda node: (not node.raw["self"], node.raw["used_bytes"])).name
+        client.command_workers("pause", "coder")
+        client.change_node(leaver, "drain")
+        wait_until(lambda: client.node(leaver).raw["seats"] == 0, "it has no seat")
+        wait_until(
+            lambda: [one["code"] for one in client.cluster().raw["reasons"]] == ["fragments_moving"],
+            "only they wait",
+        )
+        assert client.node(leaver).raw["ring"] == "draining"
+        assert world.call("GET", f"/health/cluster?maintenance={leaver}").status == 412
+        client.command_workers("resume", "coder")
+        wait_until(lambda: client.node(leaver).raw["ring"] == "drained", "it is drained")
+        wait_until(
+            lambda: world.call("GET", f"/health/cluster?maintenance={leaver}").status == 200, "it may stop"
+        )

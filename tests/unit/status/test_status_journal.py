@@ -364,7 +364,10 @@ def test_only_the_first_living_member_records_verdict_and_clock_skew() -> None:
 
         def snapshot(self) -> Any:
             skews = {ids[1]: self.skew_s}
-            epoch, disks = SimpleNamespace(members=members), SimpleNamespace(of_member={}, others={})
+            epoch, disks = (
+                SimpleNamespace(members=members, order=(0, 1)),
+                SimpleNamespace(of_member={}, others={}),
+            )
             return SimpleNamespace(living=self.living, answering=(), skews=skews, epoch=epoch, disks=disks)
 
         def verdict(self, snapshot: Any = None) -> dict[str, Any]:
