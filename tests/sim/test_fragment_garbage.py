@@ -26,7 +26,7 @@ def test_deletions_free_space_while_a_holder_is_down_and_there_when_it_returns()
         await cluster.start(away)
         await cluster.until(lambda: all(map(cluster.empty, cluster.peers)))
 
-    simulate(scenario, 5)
+    simulate(scenario, 5, "2+2")
 
 
 @pytest.mark.parametrize("code", ["off", pytest.param("3+1", marks=pytest.mark.full)])

@@ -14,7 +14,7 @@ import pytest
 
 from peer.replication.chunks.rows import chunk_partition
 from peer.replication.hints import FRAGMENT, TARGET_BYTES
-from peer.replication.messages import FRAGMENTS
+from peer.replication.messages import FRAGMENTS, LOCATE
 from ring.placement import place
 from ring.seats import reseated
 from tests.support.repairing import Coded, simulate
@@ -188,6 +188,7 @@ def test_a_damaged_misplaced_fragment_is_deleted_and_not_rebuilt(damage: str) ->
             holder.disk.tables["fragments"][key] = b"damaged"
         await cluster.run_pass(holder, "scrub")
         assert not cluster.extent(holder, key) and not cluster.reports_nothing()
+        assert not cluster.healing(holder).scrub.detail["rebuilt"]
         await cluster.resume(holder)
         await cluster.until(lambda: key not in holder.disk.tables["fragments"] and cluster.reports_nothing())
         assert not cluster.references(holder, key)
@@ -247,8 +248,10 @@ def test_scrub_finds_rows_that_vanished_and_frees_no_fragment() -> None:
         cluster.erase(holder, cluster.key(holder, names[0]), "fragments", "fragment_refs")
         await cluster.run_pass(holder, "scrub")
         assert cluster.whole(names[1:]) and not cluster.whole(names)
-        await cluster.run_pass(holder, "anti-entropy")
-        assert cluster.whole(names)
+        with cluster.meddling(lambda sender, target, kind: 0.5 if kind == LOCATE else None):
+            cluster.healing(holder).anti_entropy.start()
+            await cluster.until(lambda: cluster.sent[LOCATE], 5)
+            await cluster.heals(names)
 
     simulate(scenario)
 
