@@ -144,6 +144,19 @@ def test_a_seat_that_moves_is_copied_and_its_digest_begins_anew() -> None:
     simulate(scenario)
 
 
+def test_a_fragment_that_arrives_during_its_search_is_not_computed() -> None:
+    """As when the coder of a former holder has sent it, and then deleted its own."""
+
+    async def scenario(cluster: Coded) -> None:
+        [name], peer = await cluster.fill(1), cluster.peers[0]
+        key, chunks = cluster.key(peer, name), cluster.store(peer).chunks
+        await cluster.on(peer, lambda _: chunks.fragments.rebuild(key[2:], b"other", b"back"))
+        assert key + b"other" in cluster.references(peer, key)
+        assert not chunks.store.fragments.counts["duplicates"]
+
+    simulate(scenario)
+
+
 @pytest.mark.full
 def test_the_recovery_after_an_override_fills_the_seats() -> None:
     async def scenario(cluster: Coded) -> None:

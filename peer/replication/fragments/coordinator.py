@@ -202,6 +202,11 @@ class Fragments:
             is_it = source[1:] == (k, index) and source.member != shared.me
             if is_it and (size := await self._copy_here(fragment, source, attempt, back)):
                 return size
+        if (
+            self._store.find(fragment) is not None
+        ):  # a former holder has sent it meanwhile, and deleted its own
+            await durable(shared.env, partial(self._store.refer, fragment, attempt, back))
+            return 0
         with (
             await self.read(name, self._pool, None, also).run(survey=survey) as lease,
             Encoded(shared, name, k, attempt, back) as encoded,
