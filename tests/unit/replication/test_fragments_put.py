@@ -12,6 +12,8 @@ from peer.errors import Full, Unavailable
 from peer.replication.chunks.put import STRAGGLE_S
 from peer.replication.fragments.put import BEHIND_S
 from peer.replication.messages import ADD_FRAGMENT_REFS
+from peer.storage.records import TRAILER_BYTES
+from ring.changes import joint_of, removed
 from tests.support.replication_chunks import CHUNK_BYTES, LARGE, Store, holding, name_of
 from tests.support.replication_fragments import (
     DATA,
@@ -44,6 +46,18 @@ def test_a_put_stores_one_fragment_on_each_holder_and_no_copy(through: int) -> N
         assert held(stores) == [*ALL, []]
         assert (holding(stores, DATA), hinted(stores[through])) == (0, set())
         assert [await store.get(NAME) for store in stores] == [DATA] * 7
+
+    simulate_coded(scenario)
+
+
+def test_the_padding_is_zeros_whatever_the_buffer_held() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        await stores[0].put(b"small")
+        await asyncio.sleep(1)
+        await stores[0].put(DATA)
+        await asyncio.sleep(1)
+        (last,) = (record for record in stores[3].files.records.values() if len(record.name) > 32)
+        assert last.data[:-TRAILER_BYTES] == DATA[3 * 12_544 :].ljust(12_544, b"\0")
 
     simulate_coded(scenario)
 
@@ -230,7 +244,8 @@ def test_fragments_and_a_copy_do_not_add_up() -> None:
             lease.fill(DATA)
             await a.chunks.fragments.spread(lease, NAME, b"attempt1", b"back", [0, 1])
             await a.chunks.fragments.copy_to(lease, NAME, b"attempt1", b"back", [c.peer.id])
-        await c.chunks.refer_all([NAME], b"attempt2", b"there")
+        with world.late(0.5, ADD_FRAGMENT_REFS, to=c.peer):
+            await a.chunks.refer_all([NAME], b"attempt2", b"there")
         assert [attempts(store, 2, index)[-1:] for index, store in enumerate((a, b, c))] == [
             [b"attempt2"]
         ] * 3
@@ -253,6 +268,19 @@ def test_confirm_tells_holders_that_lack_from_those_that_do_not_say() -> None:
         )
         assert (said.indexes[299], said.lacking[299], said.indexes[300]) == ({0, 3, 4, 5}, {1}, set())
         assert list(said.failures) == [stores[2].peer.id]
+
+    simulate_coded(scenario)
+
+
+def test_a_holder_that_is_being_removed_confirms_nothing() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        await stores[0].put(DATA)
+        await asyncio.sleep(1)
+        base = stores[0].peer.replica.epoch
+        joint = joint_of(base, removed(base, stores[4].peer.id))
+        await asyncio.gather(*(store.peer.replica.epochs.install(joint) for store in stores))
+        said = await stores[0].chunks.fragments.confirm([(NAME, b"attempt1", b"back")])
+        assert (said.indexes, list(said.failures)) == ([{0, 1, 2, 3, 5}], [stores[4].peer.id])
 
     simulate_coded(scenario)
 
