@@ -118,7 +118,7 @@ def test_formats_md_has_the_version_numbers_of_the_code() -> None:
         "hello": hello.VERSION,
         "wire level of calls and bulk requests": hello.WIRE_LEVEL,
         "format level of the cluster": levels.READS,
-        "record in a segment": records.FORMAT,
+        "record in a segment": records.FRAGMENT_FORMAT,
         "database": sqlite_connections.FORMATS[-1],
     }.items():
         assert f"| {row} | {version} |" in FORMATS
