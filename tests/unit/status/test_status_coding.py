@@ -33,6 +33,7 @@ SHAPES = [
     ((2, 2, 2), 3, "4+2"),
     ((3, 3, 3), 3, "4+2"),
     ((4,), 3, "2+2"),
+    ((2, 2, 2), 3, "3+3"),  # the heads survive less
     ((3, 3), 3, "4+2"),
     ((2, 2, 1), 3, "4+2"),  # with a vacant seat
     ((2, 2, 2, 1, 1), 5, "3+3"),
@@ -55,10 +56,12 @@ def misplaced(count: int, **coder: Any) -> dict[str, Any]:
     return {"coding": SETTLED | {"misplaced": count, "fragment_bytes": count * 10**6}, "workers": [worker]}
 
 
-@settings(max_examples=40, deadline=None)
-@given(st.data())
-def test_the_numbers_are_those_of_a_count_over_all_seats(data: st.DataObject) -> None:
-    counts, replicas, code = data.draw(st.sampled_from(SHAPES))
+@pytest.mark.parametrize(("counts", "replicas", "code"), SHAPES)
+@settings(max_examples=6, deadline=None)
+@given(data=st.data())
+def test_the_numbers_are_those_of_a_count_over_all_seats(
+    counts: tuple[int, ...], replicas: int, code: str, data: st.DataObject
+) -> None:
     world = Machines(*counts, replicas=replicas, code=code)
     epoch, k = world.epoch, Code.parse(code).k
     assert epoch.seats is not None
