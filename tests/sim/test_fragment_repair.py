@@ -62,6 +62,32 @@ def test_a_holder_that_was_away_gets_its_fragments(works: str, rests: str) -> No
     simulate(scenario, 4, "2+2")
 
 
+@pytest.mark.parametrize("unsafe", ["", pytest.param("copy_refetched", marks=pytest.mark.full)])
+@pytest.mark.parametrize("worker", ["hints", "anti-entropy"])
+def test_an_owner_fetches_no_copy_of_what_all_holders_have(worker: str, unsafe: str) -> None:
+    """FRAG-5. The put made copies while the owner was away, and one of them is still there."""
+
+    async def scenario(cluster: Coded) -> None:
+        _, keeps, away = cluster.peers
+        await cluster.pause(keeps)
+        for one in ("hints", "anti-entropy", "coder"):
+            await cluster.pause(away, worker=one)
+        await cluster.stop(away)
+        names = await cluster.fill(1)
+        await cluster.start(away)
+        await cluster.until(lambda: cluster.whole(names), 120)
+        owed = cluster.healing(cluster.peers[0]).handoff.owing
+        assert keeps.disk.tables["chunks"] and owed[away.id]
+        await cluster.resume(away, worker=worker)
+        if worker == "hints":
+            await cluster.until(lambda: not cluster.healing(cluster.peers[0]).handoff.owing)
+        else:
+            await cluster.run_pass(away, worker)
+        assert bool(away.disk.tables["chunks"]) is bool(unsafe)
+
+    simulate(scenario, unsafe=unsafe)
+
+
 @pytest.mark.full
 def test_a_hint_follows_its_seat() -> None:
     async def scenario(cluster: Coded) -> None:
