@@ -4,7 +4,7 @@ A chunk is an extent in a segment file, and a row that names the extent. Each re
 which says for which attempt at a put the chunk is kept. All bytes are stored with `ChunkStore.put`, whether they come
 from this peer as the coordinator of a put, from another coordinator, or from a repair. CHUNK-4 is in `get`.
 
-FRAG-1   A second `ChunkStore` holds the fragments. Each has references of its own, and all rules below hold for it. So no
+FRAG-1  A second `ChunkStore` holds the fragments. Each has references of its own, and all rules below hold for it. So no
     answer of another peer is needed to keep a fragment.
 
 CHUNK-1  A chunk's row commits only after its bytes are synced; the row decides existence.
