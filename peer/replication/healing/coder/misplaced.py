@@ -102,10 +102,11 @@ class Misplaced:
 
     def follow(self) -> None:
         """Search what the epoch in force may have misplaced. Call it at the start, and for every epoch."""
-        seats, before = self._replica.epoch.seats, self._seats
+        before = self._seats
+        seats = self._seats = self._replica.epoch.seats
         if self.begun and seats == before:
             return
-        self.begun, self._seats = True, seats
+        self.begun = True
         same = seats is not None and before is not None and seats.least_bytes == before.least_bytes
         for run in [run for run in self.runs if not (same if is_copies(run) else self._may_be(run))]:
             del self.runs[run]

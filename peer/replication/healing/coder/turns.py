@@ -67,8 +67,14 @@ class Turns:
         self._round: deque[Turn] = deque()
         self._refusals: dict[Taker, _Refusal] = {}
         self._situation: tuple[int, list[str]] | None = None
-        self.why = ""
+
+    def why(self) -> str:
         """Why some run cannot be finished; "" if that only takes time."""
+        for turn in self._all.values():
+            waits = turn.why and (turn.waits_for is None or turn.waits_for in self._refusals)
+            if waits and turn.run in self._misplaced.runs:
+                return turn.why
+        return ""
 
     def follow(self, form: Form) -> None:
         """End all pauses if the epoch or the living members have changed. Begin a round if the last is over."""
@@ -89,9 +95,11 @@ class Turns:
     def of(self, run: bytes) -> Turn:
         return self._all.get(run) or Turn(run)
 
-    def next(self) -> Turn | None:
+    def next(self, form: Form) -> Turn | None:
+        """The next run of this round, which gets a new chance."""
         while self._round:
             if (turn := self._round.popleft()).run in self._misplaced.runs:
+                turn.why, turn.waits_for = self._absence(turn.run, form) or "", None
                 return turn
         return None
 
@@ -117,14 +125,13 @@ class Turns:
         self._round += sorted(
             (turn for turn in due if turn.rank == rank), key=lambda _: self._env.rng.random()
         )
-        self.why = next((turn.why for turn in self._all.values() if turn.why), "")
 
     def _plan(self, turn: Turn, form: Form) -> Turn:
         """Copies are safe while a place is absent, and are not even read. Fragments may need rescue."""
-        absent = form.absent(chunk_partition(turn.run))
+        absence = self._absence(turn.run, form)
         turn.rank, turn.pause_s, turn.waits_for = self._rank(turn.run, form), 0.0, None
-        turn.why = self.absence(absent[0]) if absent else ""
-        if absent and is_copies(turn.run) and not self._careless:
+        turn.why = absence or ""
+        if absence is not None and is_copies(turn.run) and not self._careless:
             turn.due_s = math.inf
         else:
             turn.due_s = min(turn.due_s, self._env.now() + BEGIN_S + turn.rank * PATIENCE_S)
@@ -143,9 +150,9 @@ class Turns:
 
     def pause(self, turn: Turn) -> None:
         """Let a run wait, each time longer. The wait for a member that refuses ends when it takes bytes again."""
-        least_s = AGAIN_S if turn.waits_for is None else 10 * REFUSED_MOST_S
-        turn.pause_s = min(AGAIN_MOST_S, max(least_s, turn.pause_s * AGAIN_GROWS))
-        turn.due_s = self._env.now() + turn.pause_s
+        if turn.waits_for is None:
+            turn.pause_s = min(AGAIN_MOST_S, max(AGAIN_S, turn.pause_s * AGAIN_GROWS))
+        turn.due_s = self._env.now() + (turn.pause_s if turn.waits_for is None else AGAIN_MOST_S)
 
     # --- members that refuse bytes
 
@@ -179,8 +186,12 @@ class Turns:
             )
         return f"waits for {self._name(member)}: {error}"
 
-    def absence(self, place: str | None) -> str:
-        if place is None:
+    def _absence(self, run: bytes, form: Form) -> str | None:
+        """None if no place is absent."""
+        absent = form.absent(chunk_partition(run))
+        if not absent:
+            return None
+        if (place := absent[0]) is None:
             return "waits for a holder, as the code is wider than the cluster; add a disk, or set a narrower code"
         if self._replica.may_be_alive(place):
             return ""  # a change of the ring removes it
