@@ -125,6 +125,10 @@ class SimExtents:
             fragments = (self._disk.sums.keys() & self._disk.extents.keys()) - self._dying
             found = self._records(segment, sorted({*self._strays(), *fragments}))
             strays = [extent for name, extent in found if not named(name, extent)]
+            # A rotten copy is freed under the name that its bytes have now; a rotten fragment has none.
+            strays += [
+                one for one in self._strays() if one.segment == segment and self._disk.name_in(one) is None
+            ]
             for extent in strays:
                 self._release(extent)
             done(len(strays))
