@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from peer.replication.chunks.rows import COPIES, FRAGMENTS
+from peer.replication.chunks.rows import COPIES, FRAGMENTS, Tables
 from peer.replication.messages import MERGED
 from ring.changes import Arrival, aborted, admitted, drained, removed
 from tools.sim.batch import run_seeds
@@ -105,3 +105,17 @@ def test_the_dead_stay_and_nothing_is_whole_while_they_may_have_the_only_fragmen
         await stage.resume("coder")
 
     play(schedule, 5, disks=2, evict_after_s=5.0)
+
+
+@pytest.mark.parametrize("tables", [COPIES, FRAGMENTS], ids=["copy", "fragment"])
+def test_damaged_misplaced_bytes_without_references_go_although_the_chunk_lives(tables: Tables) -> None:
+    """Goal (P7): they can take no reference, the coder does not look at them, and nothing fetches them anew."""
+
+    async def schedule(world: ObjectWorld) -> None:
+        stage = Stage(world)
+        await stage.stored("2+1")
+        rows = stage.peers[0].disk.tables
+        key = rows[FRAGMENTS.chunks].keys()[0]
+        rows[tables.chunks][key[:2] + bytes((3, 0)) * (tables is FRAGMENTS) + key[4:]] = b"damaged"
+
+    play(schedule, 3)

@@ -123,12 +123,20 @@ class Orphans:
                 chunks.append(chunk)
         mine = [chunk for chunk in chunks if self.owns(chunk)]
         size, tag = 0, self._cluster.tag
-        for chunk in await self._unnamed([chunk for chunk in mine if not self._store.referenced(chunk)]):
+        unreferenced = [chunk for chunk in mine if not self._store.referenced(chunk)]
+        useless = [chunk for chunk in unreferenced if self._is_useless(chunk)]
+        for chunk in [*useless, *await self._unnamed([one for one in unreferenced if one not in useless])]:
             size += await self._remove(tag, chunk)
         foreign = [chunk for chunk in chunks if chunk not in mine]
         for chunk, attempts in (await self._held_by_owners(foreign)).items():
             size += await self._remove(tag, chunk, attempts)
         return len(chunks), size
+
+    def _is_useless(self, chunk: bytes) -> bool:
+        """Whether a row without references has no good bytes, and may be misplaced. Then it can take no reference that
+        others know, and no repair would replace it."""
+        coded = self._store.tables is not COPIES or self._cluster.epoch.seats is not None
+        return coded and self._store.find(chunk[2:]) is None
 
     async def _remove(self, tag: int, chunk: bytes, references: Sequence[bytes] | None = None) -> int:
         """Delete a chunk (`ChunkStore.remove`). Returns the number of bytes deleted; 0 if the chunk stays or its bytes
