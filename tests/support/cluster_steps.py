@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sqlite3
 from collections.abc import Iterable
 from contextlib import closing
@@ -30,6 +31,14 @@ def storage(world: ClusterWorld, index: int) -> dict[str, int]:
 def live(world: ClusterWorld) -> list[int]:
     """For each peer, the bytes of the records that its rows refer to."""
     return [storage(world, index)["live_bytes"] for index in range(3)]
+
+
+def fragments_stored(world: ClusterWorld) -> int:
+    """How many fragments the running peers have stored since their starts, by their metrics."""
+    running = filter(world.running, range(world.layout.peers))
+    pages = b"".join(world.call("GET", "/metrics", peer=peer).body for peer in running)
+    counts = re.findall(rb'^atoll_fragment_events_total\{event="stored"\} (\S+)$', pages, re.MULTILINE)
+    return int(sum(map(float, counts)))
 
 
 def write(file: Path, size: int) -> bytes:

@@ -1,9 +1,9 @@
-"""python -m tests.support.s3_suite.run SUITE [-k EXPRESSION] [--expected] [--record]: run ceph/s3-tests against three peers.
+"""python -m tests.support.s3_suite.run SUITE [-k EXPRESSION] [--expected] [--record] [--code K+M]: run ceph/s3-tests.
 
-SUITE is a checkout of the suite. It runs in `.venv-s3-tests`, which `make s3-tests` creates. Each of the suite's users has
-its own tenant. The run fails if a test is in no list, fails although it is expected to pass, or passes although it is
-listed as not implemented. With `--record` the command writes the results to expected.txt and later.txt instead.
-excluded.txt is written by hand.
+SUITE is a checkout of the suite. It runs in `.venv-s3-tests`, which `make s3-tests` creates, against three peers, or with
+a code against K+M. Each of the suite's users has its own tenant. The run fails if a test is in no list, fails although it
+is expected to pass, or passes although it is listed as not implemented; with a code also if no fragment was stored. With
+`--record` the command writes the results to expected.txt and later.txt instead. excluded.txt is written by hand.
 """
 
 from __future__ import annotations
@@ -24,7 +24,9 @@ from xml.etree import ElementTree
 
 import boto3
 
+from ring.code import Code
 from tests import ROOT
+from tests.support.cluster_steps import fragments_stored
 from tests.support.cluster_world import ClusterWorld
 from tests.support.s3_suite.relay import relay
 
@@ -189,6 +191,7 @@ def main() -> None:
     parser.add_argument(
         "--record", action="store_true", help="update expected.txt and later.txt from the results"
     )
+    parser.add_argument("--code", type=Code.parse, help="an erasure code, such as 2+1")
     told = parser.parse_args()
     if not (told.suite / "s3tests").is_dir():
         parser.error(f"{str(told.suite)!r} is not a checkout of ceph/s3-tests")
@@ -204,18 +207,23 @@ def main() -> None:
             "ATOLL_ENCRYPTION_KEY_FILE": str(master),
         }
         with (
-            ClusterWorld(place / "peers", environment=options) as world,
-            relay([world.place(number).port for number in range(3)]) as port,
+            ClusterWorld(place / "peers", told.code.width if told.code else 3, environment=options) as world,
+            relay([one.port for one in world.layout.places]) as port,
         ):
+            if told.code:
+                world.set_code(str(told.code))
             write_configuration(place / "s3tests.conf", world, port)
             found = run(told.suite.absolute(), place / "s3tests.conf", left_out, told.k)
+            fragments = fragments_stored(world)
     if told.record:
         record(found, lists)
         return
     wrong = problems({name: result for name, result in found.items() if result != SKIPPED}, lists)
     print(*wrong, sep="\n")
     print(f"{sum(result == PASSED for result in found.values())} of {len(found)} tests pass")
-    sys.exit(1 if wrong or not found else 0)
+    if told.code:
+        print(f"{fragments} fragments were stored")
+    sys.exit(1 if wrong or not found or (told.code and not fragments) else 0)
 
 
 if __name__ == "__main__":
