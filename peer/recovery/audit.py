@@ -46,10 +46,13 @@ Lacking = tuple[str, bytes]
 @dataclass(slots=True)
 class Audit:
     """The result of an audit. `objects` counts the current objects; `lacking` has the size in bytes of each missing
-    copy, 0 for a chunk that no owner holds and for a register without an intact copy."""
+    copy, 0 for a chunk that no owner holds and for a register without an intact copy. Of the chunks in use that the
+    ring's code applies to, `coded` have all their fragments, and `uncoded` are copies instead."""
 
     objects: int = 0
     lacking: dict[Lacking, int] = field(default_factory=dict)
+    coded: int = 0
+    uncoded: int = 0
 
     @property
     def bytes(self) -> int:
@@ -195,6 +198,10 @@ class _Auditor:
             forms.append(
                 self._lengths((one or "", fragment_name(seats.code.k, at, name)) for at, one in holders)
             )
+            if all(forms[1].values()):
+                self._found.coded += 1
+            elif any(self._epoch.coded(length or 0) for length in forms[0].values()):
+                self._found.uncoded += 1
         lengths = max(forms, key=lambda form: (all(form.values()), sum(map(bool, form.values()))))
         size = max(length or 0 for length in lengths.values())
         self._found.lacking |= {place: size for place, length in lengths.items() if length is None}

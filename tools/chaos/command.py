@@ -44,10 +44,22 @@ _FIGURES = (
 
 @click.command()
 @overrides(
-    "--figures", "--peers", "--clients", "--keys", "--seconds", "--hold", "--fault", "--seed", "--quick"
+    "--figures",
+    "--peers",
+    "--clients",
+    "--keys",
+    "--seconds",
+    "--hold",
+    "--fault",
+    "--seed",
+    "--quick",
+    "--code",
 )
 @needs("--objects", "--figures")
 @click.option("--peers", type=click.IntRange(3, 12), default=3, show_default=True)
+@click.option(
+    "--code", metavar="auto|K+M", help="An erasure code, which needs K+M peers; objects are larger then."
+)
 @click.option("--clients", type=click.IntRange(1, 64), default=4, show_default=True, help="Clients at once.")
 @click.option(
     "--keys", type=click.IntRange(1, 100_000), default=60, show_default=True, help="Keys of each client."
@@ -92,9 +104,9 @@ _FIGURES = (
 @lists
 def chaos(
     peers: int, clients: int, keys: int, seconds: float, hold: float, faults: tuple[str, ...], seed: int, port: int,
-    scratch: Path, quick: bool, figures: bool, objects: int,
+    scratch: Path, quick: bool, figures: bool, objects: int, code: str | None = None,
 ) -> int:  # fmt: skip
-    """Kill, freeze, cut off, corrupt, fill and hamper peers of a new local cluster, under load.
+    """Kill, freeze, cut off, corrupt, wipe, fill and hamper peers of a new local cluster, under load.
 
     One fault at a time, each at least once; after each the cluster must heal by itself. At the end every acknowledged
     object is read through every peer, `status` must agree with an audit of the data directories, and (unless --quick)
@@ -114,7 +126,7 @@ def chaos(
         return _figures(scratch, objects, port)
     plan = Plan(
         peers=peers, clients=clients, keys=keys, seconds=seconds, hold_s=hold, seed=seed, port=port,
-        faults=faults or tuple(FAULTS), kill_each=not quick,
+        faults=faults or tuple(FAULTS), kill_each=not quick, code=code or "",
     )  # fmt: skip
     with tempfile.TemporaryDirectory(prefix="atoll-chaos-", dir=scratch) as directory:
         outcome = Run(plan, Path(directory).absolute(), lambda text: note(clean(text))).run()
@@ -156,6 +168,8 @@ def _show(outcome: Outcome) -> None:
             f"{outcome.audits}; status reported health too early by {outcome.status_ahead_s:.1f} s at most",
         ),
     ]
+    if outcome.code:
+        lines.append((f"chunks as {outcome.code}", str(outcome.coded)))
     print_table(_COLUMNS, [[column.text(one) for column in _COLUMNS] for one in outcome.struck])
     write("")
     emit_one({}, "", lines)

@@ -20,13 +20,14 @@ FLIPS = 40
 class Fault:
     """`begin(machines, peer, chance)` starts the fault and raises NoAilment if this machine does not allow it.
     `end(machines, peer)` undoes it; the peer runs afterwards. `small`: the fault needs the peer that has a small disk of its
-    own."""
+    own. `hidden`: it leaves damage that only a read or a scrub finds."""
 
     name: str
     what: str
     begin: Callable[[Machines, int, random.Random], None]
     end: Callable[[Machines, int], None]
     small: bool = False
+    hidden: bool = False
 
 
 def _kill(machines: Machines, peer: int, chance: random.Random) -> None:
@@ -64,16 +65,24 @@ def _restore(machines: Machines, peer: int) -> None:
 
 def _corrupt(machines: Machines, peer: int, chance: random.Random) -> None:
     """Kill the peer and flip up to FLIPS bits in its segments, and one bit in each of up to five rows of objects,
-    versions or uploads. `chance` does not choose the rows."""
+    versions or uploads, of fragments, and of their references. `chance` does not choose the rows."""
     machines.kill(peer)
     directory = machines.directory(peer)
     flip_bits(directory / "segments", FLIPS, chance)
     with closing(sqlite3.connect(directory / "rows" / "atoll.db")) as database, database:
-        some = database.execute("select k, v from rows where k >= x'03' order by random() limit 5").fetchall()
-        for key, value in some:
-            damaged = bytearray(value)
-            damaged[chance.randrange(len(damaged))] ^= 1 << chance.randrange(8)
-            database.execute("update rows set v = ? where k = ?", (bytes(damaged), key))
+        for table, first in (("rows", b"\x03"), ("fragments", b""), ("fragment_refs", b"")):
+            some = database.execute(
+                f"select k, v from {table} where k >= ? order by random() limit 5", (first,)
+            )
+            for key, value in some.fetchall():
+                damaged = bytearray(value)
+                damaged[chance.randrange(len(damaged))] ^= 1 << chance.randrange(8)
+                database.execute(f"update {table} set v = ? where k = ?", (bytes(damaged), key))
+
+
+def _lose(machines: Machines, peer: int, chance: random.Random) -> None:
+    machines.kill(peer)
+    machines.wipe(peer)
 
 
 def _fill(machines: Machines, peer: int, chance: random.Random) -> None:
@@ -118,7 +127,8 @@ FAULTS = {
         Fault("kill", "SIGKILL, and a start", _kill, _start),
         Fault("freeze", "SIGSTOP and SIGCONT", _freeze, _thaw),
         Fault("drop", "all packets vanish", _drop, _restore),
-        Fault("corrupt", "bits flipped in segments and rows while it is dead", _corrupt, _start),
+        Fault("corrupt", "bits flipped in segments and rows while it is dead", _corrupt, _start, hidden=True),
+        Fault("lose", "its disk is lost, and an empty one replaces it", _lose, _start),
         Fault("full", "its disk is filled from outside", _fill, _unfill, small=True),
         Fault("slow", "its disk takes one write a second", _slow, _unslow, small=True),
         Fault("readonly", "its disk takes no writes", _refuse_writes, _take_writes, small=True),

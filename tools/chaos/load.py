@@ -7,22 +7,26 @@ import random
 import threading
 import time
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from functools import partial
 from itertools import pairwise
 from typing import Protocol
 
 from blake3 import blake3
 
 from peer.client.sync import Client
-from peer.errors import AtollError, NotFound
+from peer.errors import AtollError, Corrupt, NotFound
 from tools.chaos.machines import Machines
 
 BUCKET = "chaos"
 SIZES = (300, 300, 5_000, 40_000, 100_000, 300_000)
 """Bytes: stored inline, as one chunk, and as several (`run.CHUNK_BYTES`)."""
+CODED_SIZES = (300, 40_000, 262_145, 300_001, 393_216, 500_000, 1_100_000)
+"""For `run.CODED_CHUNK_BYTES`: nine tenths of these bytes become fragments, with and without padding."""
+RANGE_BYTES = 200_000
+KEPT_EVERY = 4
+"""Every fourth key is written only once. The others are replaced within seconds, which would hide a loss."""
 PAUSE_S = 0.05
 LATE_S = 5.0
 """An operation that takes longer counts as not answered in time."""
@@ -73,12 +77,12 @@ def recording(operations: list[Operation], kind: str) -> Iterator[None]:
 
 
 @contextmanager
-def reporting_crash(wrong: list[str]) -> Iterator[None]:
+def reporting_crash(wrong: list[str], who: str = "the load") -> Iterator[None]:
     """Suppress an exception of the block, print its traceback and add it to `wrong`, so that the run fails."""
     try:
         yield
     except Exception as error:  # noqa: BLE001 - reported as a problem of the run
-        wrong.append(f"the load ended early: {type(error).__name__}: {error}")
+        wrong.append(f"{who} ended early: {type(error).__name__}: {error}")
         traceback.print_exc()
 
 
@@ -97,18 +101,22 @@ class Bytes(Protocol):
 class Reads(Protocol):
     """The part of a client that a check needs."""
 
-    def get(self, bucket: str, key: str) -> Bytes:
-        """Get an object. Raises NotFound if it does not exist."""
+    def get(self, bucket: str, key: str, *, span: tuple[int, int] | None = None) -> Bytes:
+        """Get an object, or a range of it. Raises NotFound if it does not exist."""
 
 
 class Worker:
     """One client. No other client writes to its keys."""
 
-    def __init__(self, number: int, connect: Callable[[], Client], keys: int) -> None:
+    def __init__(
+        self, number: int, connect: Callable[[], Client], keys: int, sizes: Sequence[int] = SIZES
+    ) -> None:
         """`number` names the client's keys and seeds its choices. `connect` opens a client. `keys`: how many it uses."""
         self._chance = random.Random(f"chaos client {number}")
         self._connect = connect
         self.keys = {f"client-{number}/{key:05d}": State() for key in range(keys)}
+        self._kept = set(list(self.keys)[KEPT_EVERY - 1 :: KEPT_EVERY])
+        self._sizes = sizes
         self.operations: list[Operation] = []
         self.wrong: list[str] = []
         self._version = 0
@@ -127,55 +135,69 @@ class Worker:
     def _run(self) -> None:
         """Run random operations with short pauses, until `stop`. An AtollError of an operation is recorded; any other
         exception ends the thread and is added to `wrong`."""
+        steps = {"put": self._put, "delete": self._delete, "get": self.check, "range": self.check_range}
         with reporting_crash(self.wrong), self._connect() as client:
             while not self._stop.is_set():
                 key = self._chance.choice(list(self.keys))
                 self._stop.wait(PAUSE_S * 2 * self._chance.random())
                 draw = self._chance.random()
-                kind = "put" if draw < 0.5 else "delete" if draw < 0.55 else "get"
+                kind = "put" if draw < 0.5 else "delete" if draw < 0.55 else "get" if draw < 0.8 else "range"
+                if draw < 0.55 and key in self._kept and DELETED not in self.keys[key].may:
+                    kind = "range"
                 with recording(self.operations, kind):
-                    {"put": self._put, "delete": self._delete, "get": self.check}[kind](client, key)
+                    steps[kind](client, key)
 
     def _put(self, client: Client, key: str) -> None:
         """Write a new version of the key, and record which versions it may hold now."""
         self._version += 1
         with self.keys[key].writing(self._version):
-            client.put(BUCKET, key, body(key, self._version))
+            client.put(BUCKET, key, body(key, self._version, self._sizes))
 
     def _delete(self, client: Client, key: str) -> None:
         """Delete the key, and record that it is deleted or, after an error, may be."""
         with self.keys[key].writing(DELETED):
             client.delete(BUCKET, key)
 
-    def check(self, client: Reads, key: str) -> None:
-        """Read the key and add to `wrong` if it holds none of the versions it may have. Raises the client's errors,
-        except NotFound."""
-        found = read(client, key)
-        if not self.keys[key].allows(found, partial(body, key)):
-            self.wrong.append(wrong_content(key, found))
+    def check(self, client: Reads, key: str, span: tuple[int, int] | None = None) -> None:
+        """Read the key and add to `wrong` if it holds none of the versions it may have, or is said to be damaged, which no
+        single fault excuses. Raises the client's errors, except NotFound."""
+        try:
+            found = read(client, key, span)
+        except Corrupt as error:
+            self.wrong.append(f"{key} is damaged: {error}")
+            raise
+        part = slice(*span) if span else slice(None)
+        if not self.keys[key].allows(found, lambda version: body(key, version, self._sizes)[part]):
+            self.wrong.append(wrong_content(key, found) + (f" from {span[0]} on" if span else ""))
+
+    def check_range(self, client: Reads, key: str) -> None:
+        """`check` a random range that begins within every version that the key may have."""
+        sizes = (len(body(key, one, self._sizes)) for one in self.keys[key].may - {DELETED})
+        start = self._chance.randrange(min(sizes, default=1))
+        self.check(client, key, (start, start + self._chance.randint(1, RANGE_BYTES)))
 
 
-def read(client: Reads, key: str) -> bytes | None:
+def read(client: Reads, key: str, span: tuple[int, int] | None = None) -> bytes | None:
     """The object's content; None if it does not exist."""
     try:
-        return client.get(BUCKET, key).read()
+        return client.get(BUCKET, key, span=span).read()
     except NotFound:
         return None
 
 
-def body(key: str, version: int) -> bytes:
+def body(key: str, version: int, sizes: Sequence[int] = SIZES) -> bytes:
     """The content of a version. No two versions are equal."""
     seed = blake3(f"{key} {version}".encode())
-    return seed.digest(SIZES[seed.digest(1)[0] % len(SIZES)])
+    return seed.digest(sizes[seed.digest(1)[0] % len(sizes)])
 
 
 class Load:
     """All clients of a run."""
 
-    def __init__(self, machines: Machines, clients: int, keys: int) -> None:
+    def __init__(self, machines: Machines, clients: int, keys: int, sizes: Sequence[int] = SIZES) -> None:
         """Prepare `clients` clients with `keys` keys each. Nothing runs before `start`."""
         self._machines = machines
-        self.workers = [Worker(number, machines.client, keys) for number in range(clients)]
+        self.workers = [Worker(number, machines.client, keys, sizes) for number in range(clients)]
 
     def start(self) -> None:
         """Create the bucket and start the clients' threads."""

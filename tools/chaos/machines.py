@@ -5,11 +5,12 @@ from __future__ import annotations
 
 import http.client
 import os
+import shutil
 import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -37,10 +38,12 @@ GARBAGE_AFTER_S = 20.0
 
 
 class Machines:
-    """The processes of `peers` peers below `directory`. `small` maps a peer to the mount point of its own small disk."""
+    """The processes of `peers` peers below `directory`. `small` maps a peer to the mount point of its own small disk.
+    `options` go to every peer."""
 
     def __init__(
-        self, directory: Path, peers: int, port: int, network: Network | None, small: dict[int, Path], chunk_bytes: int
+        self, directory: Path, peers: int, port: int, network: Network | None, small: dict[int, Path], chunk_bytes: int,
+        options: Sequence[str] = (),
     ) -> None:  # fmt: skip
         """Starts no process. `port` is the first port of the first peer. With a `network` each peer runs in its
         namespace; without one, raises DevError if a port is in use."""
@@ -49,6 +52,9 @@ class Machines:
         self.small = small
         self.slowed: dict[int, SlowDisk] = {}
         self._chunk_bytes = chunk_bytes
+        self._options = options
+        self._credentials: tuple[str, str] | None = None
+        self._wiped: set[int] = set()
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
         if network is None:
             check_ports(self.layout.places)
@@ -89,7 +95,8 @@ class Machines:
     def credentials(self) -> tuple[str, str]:
         """The root's (access key, secret key), read from the first peer's data directory. Raises DevError if
         `root.json` cannot be read."""
-        return root_credentials(self.directory(0) / "root.json")
+        self._credentials = self._credentials or root_credentials(self.directory(0) / "root.json")
+        return self._credentials
 
     # --- life
 
@@ -115,7 +122,7 @@ class Machines:
             )  # fmt: skip
 
     def _first_words(self, peer: int) -> list[str]:
-        """The options of a peer's first start: it founds the cluster or joins it."""
+        """The options of a peer's first start: it founds the cluster, joins it, or replaces itself after `wipe`."""
         place = self.place(peer)
         words = [
             "--host",
@@ -127,15 +134,18 @@ class Machines:
             "--zone",
             place.name,
         ]
-        words += ["--garbage-after", f"{GARBAGE_AFTER_S:g}"]
+        words += ["--garbage-after", f"{GARBAGE_AFTER_S:g}", *self._options]
         words += ["--insecure"] if self.network is not None else []
         if self.small:  # equal weights: by the size of its disk this peer would own next to nothing
             words += ["--capacity", str(DISK_BYTES)]
-        if peer == 0:
+        if peer in self._wiped:
+            words += ["--replace", place.name]
+        elif peer == 0:
             replicas, chunk_size = str(self.layout.replicas), str(self._chunk_bytes)
             return [*words, "--found", "--replicas", replicas, "--chunk-size", chunk_size]
-        seed = f"{self.host(0)}:{self.place(0).peer_port}"
-        return [*words, "--join", seed, "--cluster-key-file", str(self.directory(0) / "cluster.key")]
+        other = 0 if peer else 1
+        seed = f"{self.host(other)}:{self.place(other).peer_port}"
+        return [*words, "--join", seed, "--cluster-key-file", str(self.directory(other) / "cluster.key")]
 
     def running(self, peer: int) -> bool:
         """Whether the peer's process was started and has not exited. A frozen one counts as running."""
@@ -173,6 +183,13 @@ class Machines:
         process = self._processes.pop(peer)
         process.kill()
         process.wait(STOP_S)
+
+    def wipe(self, peer: int) -> None:
+        """Delete all data of a peer that does not run."""
+        self.credentials()
+        directory = self.directory(peer)
+        shutil.rmtree(directory.rename(directory.with_name("wiped")))  # in one step for an audit
+        self._wiped.add(peer)
 
     def freeze(self, peer: int) -> None:
         """Suspend the peer's process with SIGSTOP."""

@@ -13,13 +13,13 @@ from peer.errors import AtollError
 from peer.recovery.audit import audit
 from tools.chaos.ailments import NoAilment
 from tools.chaos.faults import FAULTS, Fault
-from tools.chaos.load import Load, availability, longest_outage_s
+from tools.chaos.load import CODED_SIZES, SIZES, Load, availability, longest_outage_s
 from tools.chaos.machines import Machines, NoDisk, small_disk
 from tools.chaos.network import Network, NoNetwork
-from tools.chaos.watch import Watch, await_whole, moved_bytes
+from tools.chaos.watch import Watch, await_whole, coding_is_done, moved_bytes, scrub, seconds_until
 from tools.dev.layout import DevError
 
-CHUNK_BYTES = 128 * 1024
+CHUNK_BYTES, CODED_CHUNK_BYTES = 128 * 1024, 384 * 1024
 HEAL_S = 120.0
 CALM_S = 2.0
 SLOW_S, GRACE_S = 2.0, 5.0
@@ -29,7 +29,7 @@ SLOW_S, GRACE_S = 2.0, 5.0
 @dataclass(frozen=True, slots=True)
 class Plan:
     """The options of a run. `hold_s`: how long a fault lasts. `kill_each`: at the end, read everything while each peer in
-    turn is dead."""
+    turn is dead. `code`: as for `atoll ring set-code`."""
 
     peers: int = 3
     clients: int = 4
@@ -40,6 +40,7 @@ class Plan:
     port: int = 7500
     faults: tuple[str, ...] = tuple(FAULTS)
     kill_each: bool = True
+    code: str = ""
 
 
 @dataclass(slots=True)
@@ -59,7 +60,8 @@ class Struck:
 
 @dataclass(slots=True)
 class Outcome:
-    """The result of a run. `skipped` maps a fault to the reason why it was left out."""
+    """The result of a run. `skipped` maps a fault to the reason why it was left out. `coded`: the chunks that are
+    fragments at the end."""
 
     struck: list[Struck] = field(default_factory=list)
     skipped: dict[str, str] = field(default_factory=dict)
@@ -71,6 +73,8 @@ class Outcome:
     verified: int = 0
     audits: int = 0
     status_ahead_s: float = 0.0
+    code: str | None = None
+    coded: int = 0
 
     @property
     def ok(self) -> bool:
@@ -98,7 +102,11 @@ class Run:
         with self._machines() as machines:
             machines.start_all()
             self._say(f"{len(machines.peers)} peers serve")
-            load = Load(machines, self._plan.clients, self._plan.keys)
+            if self._plan.code:
+                self._set_code(machines)
+            load = Load(
+                machines, self._plan.clients, self._plan.keys, CODED_SIZES if self._plan.code else SIZES
+            )
             with Watch(machines) as watch:
                 load.start()
                 try:
@@ -133,11 +141,22 @@ class Run:
                 except NoDisk as why:
                     for name in on_small:
                         self._skip(name, f"no small file system here: {why}")
-            machines = Machines(self._directory, plan.peers, plan.port, network, small, CHUNK_BYTES)
+            chunk_bytes, options = (
+                (CODED_CHUNK_BYTES, ["--scrub-rate", "1GiB"]) if plan.code else (CHUNK_BYTES, [])
+            )
+            machines = Machines(self._directory, plan.peers, plan.port, network, small, chunk_bytes, options)
             try:
                 yield machines
             finally:
                 machines.close()
+
+    def _set_code(self, machines: Machines) -> None:
+        """Raises Invalid or Conflict if the cluster refuses the code."""
+        self._await_whole(machines, "after the start")
+        with machines.client() as client:
+            self.outcome.code = client.set_code(self._plan.code)["outlook"]["after"]["code"]
+        self._say(f"the code is {self.outcome.code or 'off'}")
+        self._await_whole(machines, "after the code was set")
 
     def _skip(self, fault: str, why: str) -> None:
         """Record in the outcome, and announce, that the fault is left out."""
@@ -182,7 +201,9 @@ class Run:
         struck = Struck(fault.name, name, began_s, round(ended_s - began_s, 1))
         self.outcome.struck.append(struck)
         struck.lacking_bytes = audit(machines.directories).bytes
-        struck.healed_s = self._await_whole(machines, f"after {fault.name} of {name}")
+        scrub_s = self._scrub(machines, peer) if fault.hidden and self.outcome.code else 0.0
+        healed_s = self._await_whole(machines, f"after {fault.name} of {name}")
+        struck.healed_s = None if healed_s is None else round(scrub_s + healed_s, 1)
         after = moved_bytes(machines)
         struck.moved_bytes = sum(max(0, count - before.get(peer, 0)) for peer, count in after.items())
         struck.slow = sum(
@@ -191,6 +212,13 @@ class Run:
         if struck.healed_s is not None:
             self._say(f"  healed {struck.healed_s:.1f} s after its end")
         time.sleep(CALM_S)
+
+    def _scrub(self, machines: Machines, peer: int) -> float:
+        """No get reads parity while all peers live. Damage that stays there would add to the next fault, which a code with
+        m = 1 does not survive. Returns the seconds it took."""
+        if (took_s := scrub(machines, peer, HEAL_S)) is None:
+            self.outcome.problems.append(f"{machines.place(peer).name} is not scrubbed after {HEAL_S:g} s")
+        return took_s or 0.0
 
     def _await_whole(self, machines: Machines, when: str) -> float | None:
         """Seconds until the cluster reports that it is healthy and every object has all its copies. After HEAL_S adds a
@@ -210,11 +238,7 @@ class Run:
         for peer in machines.peers:
             outcome.verified += self._read_all(load, [peer], f"through {machines.place(peer).name}")
         well = self._await_whole(machines, "after everything was read") is not None
-        found = audit(machines.directories, deep=True)
-        if found.lacking and well:
-            outcome.problems.append(
-                f"{len(found.lacking)} copies are missing on the disks, but status reports health"
-            )
+        self._audit(machines, well)
         for peer in machines.peers if self._plan.kill_each else ():
             others = [other for other in machines.peers if other != peer]
             machines.kill(peer)
@@ -222,6 +246,24 @@ class Run:
             machines.start(peer)
             machines.wait_ready(peer)
             self._await_whole(machines, "after the last start")
+
+    def _audit(self, machines: Machines, well: bool) -> None:
+        """Hash every copy and fragment. `well`: status reports health. With a code, every large chunk must get coded."""
+        outcome = self.outcome
+        done = not outcome.code or seconds_until(lambda: coding_is_done(machines), HEAL_S) is not None
+        found = audit(machines.directories, deep=True)
+        outcome.coded = found.coded
+        if found.lacking and well:
+            what = "copies or fragments" if outcome.code else "copies"
+            outcome.problems.append(
+                f"{len(found.lacking)} {what} are missing on the disks, but status reports health"
+            )
+        if not done:
+            outcome.problems.append(f"coding is not done {HEAL_S:g} s after the load has ended")
+        elif found.uncoded:
+            outcome.problems.append(
+                f"{found.uncoded} chunks are still copies, but status reports that all are coded"
+            )
 
     def _read_all(self, load: Load, peers: Sequence[int], how: str) -> int:
         """Read and check every key with a client for these peers (see `Machines.client`). Returns the number of keys,

@@ -9,6 +9,7 @@ from contextlib import suppress
 
 from peer.errors import AtollError
 from peer.recovery.audit import Audit, Lacking, audit
+from tools.chaos.load import reporting_crash
 from tools.chaos.machines import Machines
 from tools.sim.background import Background
 
@@ -35,7 +36,7 @@ class Watch(Background):
 
     def _run(self) -> None:
         """Until stopped, compare an audit of the disks with the reported redundancy. AtollError skips a round."""
-        with self._machines.client(patience_s=1.0) as client:
+        with reporting_crash(self.lies, "the auditor"), self._machines.client(patience_s=1.0) as client:
             while not self._stop.wait(EVERY_S):
                 with suppress(AtollError):
                     found = audit(self._machines.directories)
@@ -72,6 +73,26 @@ def whole(machines: Machines) -> bool:
 def await_whole(machines: Machines, most_s: float) -> float | None:
     """Wait until the cluster is `whole`. Returns the seconds waited; None after `most_s`."""
     return seconds_until(lambda: whole(machines), most_s)
+
+
+def coding_is_done(machines: Machines) -> bool:
+    """Whether any one peer reports that nothing is left to code."""
+    with machines.client(patience_s=2.0) as client:
+        return bool(client.cluster().raw["coding"]["done"])
+
+
+def scrub(machines: Machines, peer: int, most_s: float) -> float | None:
+    """Have a peer that has just started read all that it stores. Returns the seconds it took; None after `most_s`."""
+    name, started = machines.place(peer).name, False
+
+    def has_read_all() -> bool:
+        nonlocal started
+        started = started or not client.command_workers("start", "scrub", node=name)["failed"]
+        scrubs = (one for one in client.workers()["workers"] if one["worker"] == "scrub")
+        return any(one["node"]["name"] == name and one["detail"]["passes"] for one in scrubs)
+
+    with machines.client(peer) as client:
+        return seconds_until(has_read_all, most_s)
 
 
 def seconds_until(holds: Callable[[], bool], most_s: float) -> float | None:

@@ -7,20 +7,23 @@ import sqlite3
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 from unittest.mock import Mock
 
 import pytest
 
-from peer.errors import NotFound
+from peer.errors import Corrupt, NotFound
 from peer.recovery.audit import audit
 from tests.support.cluster_steps import command
 from tests.support.cluster_tools import content
 from tests.support.cluster_world import ClusterWorld
+from tests.support.ports import free_base
 from tests.support.waiting import wait_until
-from tools.chaos.faults import Fault
-from tools.chaos.load import DELETED, Operation, State, Worker, availability, body, longest_outage_s
+from tools.chaos.faults import FAULTS, Fault
+from tools.chaos.load import BUCKET, DELETED, Operation, State, Worker, availability, body, longest_outage_s
+from tools.chaos.machines import Machines
 from tools.chaos.network import Network, NoNetwork
 from tools.chaos.run import Plan, Run
 
@@ -139,10 +142,10 @@ class FakeClient:
     def __init__(self, value: bytes | None) -> None:
         self.value = value
 
-    def get(self, bucket: str, key: str) -> FakeClient:
+    def get(self, bucket: str, key: str, *, span: tuple[int, int] | None = None) -> FakeClient:
         if self.value is None:
             raise NotFound("no")
-        return self
+        return FakeClient(self.value[slice(*span)]) if span else self
 
     def read(self) -> bytes:
         assert self.value is not None
@@ -169,6 +172,19 @@ def test_a_read_must_return_the_last_acknowledged_write_or_one_of_unknown_outcom
         worker.wrong.clear()
         worker.check(FakeClient(value), key)
         assert (not worker.wrong) is right, (may, right)
+
+
+def test_a_wrong_range_and_an_answer_of_damage_are_problems() -> None:
+    worker = Worker(0, lambda: pytest.fail("it connects to nobody"), 1)
+    (key,) = worker.keys
+    worker.keys[key] = State({1, 2, DELETED})
+    for version in (1, 2) * 20:
+        worker.check_range(FakeClient(body(key, version)), key)
+    assert not worker.wrong
+    worker.check_range(FakeClient(b"\0" + body(key, 1)), key)
+    with pytest.raises(Corrupt):
+        worker.check(Mock(get=Mock(side_effect=Corrupt("too few fragments"))), key)
+    assert len(worker.wrong) == 2
 
 
 @pytest.mark.parametrize("away", ["silent", "restarted", "restarted after it answered"])
@@ -284,6 +300,7 @@ def chaos(directory: Path, plan: Plan) -> None:
     assert outcome.problems == [], (outcome.problems, told)
     assert outcome.verified > 0 and outcome.operations > 0 and outcome.audits > 0
     assert {struck.fault for struck in outcome.struck} | set(outcome.skipped) == set(plan.faults)
+    assert (outcome.code or "", outcome.coded > 0) == (plan.code, bool(plan.code))
 
 
 @pytest.mark.full
@@ -301,6 +318,51 @@ def test_a_short_run_with_a_killed_peer_and_damaged_bytes_loses_no_data(tmp_path
 def test_a_run_with_every_fault_loses_no_data(large_path: Path) -> None:
     """Goal: no data is lost in a run of three minutes with every fault that this machine allows."""
     chaos(large_path / "run", Plan(seconds=180.0, port=7790))
+
+
+def short(code: str, peers: int, *faults: str) -> Plan:
+    return Plan(
+        peers, clients=2, keys=16, seconds=0, hold_s=2.0, port=free_base(peers), faults=faults, code=code
+    )
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("code", "peers"), [("2+1", 3), ("4+2", 6)])
+def test_a_short_run_with_a_code_loses_no_data(large_path: Path, code: str, peers: int) -> None:
+    chaos(large_path / "run", short(code, peers, "kill", "freeze", "corrupt", "lose"))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("idle", "fault", "problem"),
+    [
+        ("scrub", "corrupt", "fragments are missing on the disks, but status reports health"),
+        ("coder", "kill", "coding is not done"),
+        ("coder, unreported", "kill", "chunks are still copies, but status reports"),
+    ],
+)
+def test_a_run_with_a_code_fails_if_a_worker_does_nothing(
+    large_path: Path, monkeypatch: pytest.MonkeyPatch, idle: str, fault: str, problem: str
+) -> None:
+    real = FAULTS[fault]
+
+    def begin(machines: Machines, peer: int, chance: Random) -> None:
+        with machines.client() as client:
+            if idle != "scrub":
+                client.command_workers("pause", "coder")
+            if idle == "scrub":
+                wait_until(lambda: audit(machines.directories).coded > 12, "there are fragments")
+            real.begin(machines, peer, chance)
+            if idle != "scrub":
+                client.put(BUCKET, "copies", content(1, 300_000))
+
+    monkeypatch.setitem(FAULTS, fault, replace(real, begin=begin, hidden=False))
+    monkeypatch.setattr("tools.chaos.run.HEAL_S", 45.0)
+    if idle.endswith("unreported"):
+        monkeypatch.setattr("tools.chaos.run.coding_is_done", lambda _: True)
+    plan = replace(short("2+1", 3, fault), kill_each=False)
+    problems = Run(plan, large_path, lambda _: None).run().problems
+    assert any(problem in one for one in problems), problems
 
 
 def test_the_seed_chooses_the_same_peers_whatever_a_fault_draws(
