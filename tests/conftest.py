@@ -20,7 +20,7 @@ from peer.base import failures
 from peer.client import Client
 from tests.support.client_adapter import BlockingAsyncClient
 from tests.support.cluster_world import ClusterWorld
-from tests.support.effort import examples
+from tests.support.effort import examples, only
 from tests.support.rpc_world import Run
 
 settings.register_profile(
@@ -49,10 +49,20 @@ def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterWorld]:
         yield world
 
 
-@pytest.fixture(params=["http", "https"])
+@pytest.fixture(scope="module")
+def coded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterWorld]:
+    """Three peers with the erasure code 2+1."""
+    with ClusterWorld(tmp_path_factory.mktemp("coded"), 3) as world:
+        world.set_code("2+1")
+        yield world
+
+
+@pytest.fixture(params=only(["http", "https"], ["coded"]))
 def world(request: pytest.FixtureRequest) -> ClusterWorld:
-    """The test runs twice: with the cluster over HTTP, and with that over HTTPS."""
-    found: ClusterWorld = request.getfixturevalue("cluster" if request.param == "http" else "secured")
+    """The test runs with the cluster over HTTP, with that over HTTPS, and in `make test-full` with the coded one."""
+    found: ClusterWorld = request.getfixturevalue(
+        {"http": "cluster", "https": "secured", "coded": "coded"}[request.param]
+    )
     return found
 
 

@@ -1,4 +1,4 @@
-"""Stock S3 clients with their default settings: over HTTP and HTTPS, against any peer, and while a peer is killed."""
+"""Stock S3 clients with their default settings: over HTTP and HTTPS, with a code, at any peer, and while peers die."""
 
 from __future__ import annotations
 
@@ -25,10 +25,12 @@ from minio.deleteobjects import DeleteObject
 from obstore.exceptions import AlreadyExistsError, PreconditionError
 from obstore.store import S3Store
 
+from tests.support.cluster_steps import fragments_stored
 from tests.support.cluster_world import ClusterWorld
 from tests.support.effort import only
 from tests.support.s3_programs import Program, aws, files_in, rclone, restic, s3cmd, same, while_peers_die
 from tests.support.s3_world import boto
+from tests.support.waiting import wait_until
 
 LARGE_BYTES = (17 << 20) + 1  # more than one part
 PART_BYTES = 5 << 20
@@ -49,7 +51,7 @@ def test_the_aws_cli_syncs_lists_and_removes_a_tree(world: ClusterWorld, tree: P
     first.run("s3", "rb", "s3://with-aws")
 
 
-@pytest.mark.parametrize("world", only(["https"], ["http"]), indirect=True)
+@pytest.mark.parametrize("world", only(["https"], ["http", "coded"]), indirect=True)
 def test_rclone_syncs_a_tree_with_its_times_and_copies_it_back(
     world: ClusterWorld, tree: Path, tmp_path: Path
 ) -> None:
@@ -101,7 +103,7 @@ def minio(world: ClusterWorld, peer: int = 0) -> Minio:
     return Minio(host, access_key=access, secret_key=secret, secure=scheme == "https", http_client=pool)
 
 
-@pytest.mark.parametrize("world", only(["http"], ["https"]), indirect=True)
+@pytest.mark.parametrize("world", only(["http"], ["https", "coded"]), indirect=True)
 def test_minio_py_streams_composes_lists_and_removes_objects(world: ClusterWorld) -> None:
     """Goal: minio-py asks whether a bucket is there, streams an object of unknown length, composes, lists and removes."""
     first, second = (minio(world, peer) for peer in range(2))
@@ -135,7 +137,7 @@ def object_store(world: ClusterWorld, box: str, peer: int = 0) -> S3Store:
     )  # fmt: skip
 
 
-@pytest.mark.parametrize("world", only(["https"], ["http"]), indirect=True)
+@pytest.mark.parametrize("world", only(["https"], ["http", "coded"]), indirect=True)
 def test_obstore_writes_conditionally_and_in_parts_and_reads_ranges(world: ClusterWorld) -> None:
     """Goal: obstore writes in parts, reads ranges, renames and removes; of two programs that take a lock file at different
     peers, one gets it, and only its holder can change it."""
@@ -275,16 +277,19 @@ TRIPS = (_aws_trip, _rclone_trip, _restic_trip, _boto_trip, _s3cmd_trip, _minio_
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("code", ["off", "2+1"])
 @pytest.mark.parametrize("trip", TRIPS)
 def test_each_client_copies_a_tree_and_back_while_other_peers_are_killed(
-    trip: Callable[[ClusterWorld, Path, Path], Path], tree: Path, tmp_path: Path
+    trip: Callable[[ClusterWorld, Path, Path], Path], code: str, tree: Path, tmp_path: Path
 ) -> None:
     """Goal: each client copies a tree there and back without an error while other peers than its own are killed in turn."""
     for number in range(600):
         (tree / f"small-{number}").write_bytes(os.urandom(number * 50))
     with ClusterWorld(tmp_path / "cluster", 3) as world:
+        world.set_code(code)
         boto(world).create_bucket(Bucket="killed")
         assert same(tree, while_peers_die(world, lambda: trip(world, tree, tmp_path)))
+        wait_until(lambda: code == "off" or fragments_stored(world), "fragments are stored")
 
 
 @pytest.mark.parametrize("world", only(["https"], ["http"]), indirect=True)
