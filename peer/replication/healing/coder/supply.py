@@ -95,7 +95,9 @@ class Supply:
                 await self._convert(form, piece, wanted, by_coder=finishes)
         except Corrupt:
             self.doubt(piece)
-            piece.turn.why = f"too little is left of chunk {piece.name.hex()}; `atoll audit` names its object"
+            piece.turn.why = (
+                f"chunk {piece.name.hex()} is lost; what is left of it stays until its object is deleted"
+            )
         except AtollError as error:
             piece.turn.why = str(error)
 
