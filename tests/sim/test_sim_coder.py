@@ -96,7 +96,7 @@ def test_chunks_follow_the_code_and_each_is_encoded_once() -> None:
     coding(scenario, 5)
 
 
-@pytest.mark.parametrize("change", only(["grow", "2+1"], ["drain", "leave", "2+3"]))
+@pytest.mark.parametrize("change", only(["drain", "2+1"], ["grow", "leave", "2+3"]))
 def test_moved_seats_are_forwarded_and_nothing_is_decoded(change: str) -> None:
     async def scenario(c: Coding) -> None:
         await coded(c, "3+2" if change == "2+3" else "2+2", 20)
@@ -265,7 +265,7 @@ def test_an_object_that_is_deleted_while_it_is_coded_leaves_nothing() -> None:
             await c.delete(name)
             await c.until(lambda: c.count("sent_bytes"))
         await c.resume()
-        await c.in_form(60.0)  # long before the next walk
+        await c.in_form(15.0)  # before the next comparison or walk
 
     coding(scenario)
 

@@ -82,7 +82,7 @@ class Supply:
             wanted = set()  # the holders repair each other
         if not wanted:
             if piece.turn.pause_s >= DOUBT_S:  # repair fetches nothing for a dead reference
-                self.doubt(piece)
+                self._doubt(piece)
             return
         wanted = {index for index in wanted if not self._is_refused(form, piece, index)}
         finishes = len(piece.confirmed | wanted) == len(places) or self._careless
@@ -94,7 +94,7 @@ class Supply:
             if moved or finishes or await self._is_endangered(form, piece):  # CODER-2
                 await self._convert(form, piece, wanted, by_coder=finishes)
         except Corrupt:
-            self.doubt(piece)
+            self._doubt(piece)
             piece.turn.why = (
                 f"chunk {piece.name.hex()} is lost; what is left of it stays until its object is deleted"
             )
@@ -162,7 +162,7 @@ class Supply:
                 self._turns.refused(self._taker(form, piece, index), failures[member])
                 self._is_refused(form, piece, index)
 
-    def doubt(self, piece: Piece) -> None:
+    def _doubt(self, piece: Piece) -> None:
         """Have the garbage collector check the references."""
         for name, attempt, back in piece.references:
             self._check_reference(self._chunks.store.key_of(name) + attempt, back)

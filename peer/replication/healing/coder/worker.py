@@ -263,9 +263,7 @@ class Coder(Worker):
         for piece in pieces:
             store = self.misplaced.store_of(piece.turn.run)
             now = dict(store.references_of(piece.key, REFERENCES_MOST))
-            if piece.sent and not now.keys() >= piece.backs.keys():
-                self._supply.doubt(piece)  # the places may have got the reference after its DROP
-            if not self._is_whole(form, piece) or not now:
+            if not self._is_whole(form, piece) or not now:  # without references it stays for its readers
                 continue
             attempts = [attempt for _, attempt, _ in piece.references]
             ended = self.env.future()
