@@ -10,6 +10,7 @@ import pytest
 from peer.replication.chunks.rows import COPIES, FRAGMENTS, Tables
 from peer.replication.messages import MERGED
 from ring.changes import Arrival, aborted, admitted, drained, removed
+from tests.support.sim_repeats import digests_elsewhere
 from tools.sim.batch import run_seeds
 from tools.sim.codeschedules import LOST, Stage
 from tools.sim.object_batch import CODE_SAFEGUARDS, object_totals
@@ -119,3 +120,10 @@ def test_damaged_misplaced_bytes_without_references_go_although_the_chunk_lives(
         rows[tables.chunks][key[:2] + bytes((3, 0)) * (tables is FRAGMENTS) + key[4:]] = b"damaged"
 
     play(schedule, 3)
+
+
+@pytest.mark.full
+def test_a_seed_with_a_code_gives_the_same_run_in_another_process() -> None:
+    told = run_object_seed(6, story=True)
+    assert told.faults["code changes"] and told.problems == []
+    assert digests_elsewhere("tools.sim.object_world", "run_object_seed", 6) == {told.digest}
