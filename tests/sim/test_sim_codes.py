@@ -127,3 +127,21 @@ def test_a_seed_with_a_code_gives_the_same_run_in_another_process() -> None:
     told = run_object_seed(6, story=True)
     assert told.faults["code changes"] and told.problems == []
     assert digests_elsewhere("tools.sim.object_world", "run_object_seed", 6) == {told.digest}
+
+
+def test_a_misplaced_copy_whose_row_is_damaged_is_repaired_and_then_deleted() -> None:
+    """Goal (P7): the coder cannot tell its length, so scrub must fetch it although the fragments are complete."""
+
+    async def schedule(world: ObjectWorld) -> None:
+        stage = Stage(world)
+        await stage.stored()
+        peer = stage.peers[0]
+        await stage.pause("coder", [peer])
+        await stage.set_code("2+1")
+        await stage.until(lambda: stage.having(COPIES) == [peer])
+        rows = peer.disk.tables[COPIES.chunks]
+        rows[rows.keys()[0]] = b"damaged"
+        await stage.restart(peer)
+        await stage.resume("coder")
+
+    play(schedule, 3)

@@ -207,15 +207,15 @@ class ChunkDataset:
         self._check_reference(key, back)
         return None
 
-    async def rebuild(self, name: bytes, attempt: bytes, back: bytes) -> bool:
+    async def rebuild(self, name: bytes, attempt: bytes, back: bytes, *, bad_row: bool = False) -> bool:
         """Fetch the bytes of a chunk that is quarantined or lost here, for one of its references. Return whether that
-        succeeded.
+        succeeded. With a `bad_row` FRAG-5 does not apply: the coder cannot tell the length, and would never delete it.
 
         If no member holds the chunk, the garbage collector checks the reference: the others may have dropped it while
         this peer was away. Raises Unavailable, Full or ReadOnly.
         """
         key = self._store.key_of(name) + attempt
-        if not await self.needed([(key, back)]):
+        if not bad_row and not await self.needed([(key, back)]):
             return False  # the coder deletes it
         try:
             await self.fetch_reference(key, back, Pulled())

@@ -288,7 +288,7 @@ class Scrub(Worker):
         except Corrupt:
             store.on_change(key)  # its references no longer count as copies
             self._note_damaged(store.tables.chunks, key)
-            await self._rebuild(store, key)
+            await self._rebuild(store, key, bad_row=True)
             return len(row)
         if state == LIVE:
             if await self._is_sound(key[2:], extent):
@@ -320,7 +320,7 @@ class Scrub(Worker):
             read(lease.buffer, lease.until(lambda _, result: ended.set_result(result)))
         return await ended
 
-    async def _rebuild(self, store: ChunkStore, key: bytes) -> None:
+    async def _rebuild(self, store: ChunkStore, key: bytes, *, bad_row: bool = False) -> None:
         """Fetch a chunk that has no good bytes here, if it has an intact reference; else report it to `unreferenced`.
         If the fetch fails, no error is raised, and anti-entropy tries again."""
         references = [(a, back) for a, back in store.references_of(key, 1_000) if back is not None]
@@ -331,7 +331,7 @@ class Scrub(Worker):
             return
         for attempt, back in references:
             try:
-                if await dataset.rebuild(key[-NAME_BYTES:], attempt, back):
+                if await dataset.rebuild(key[-NAME_BYTES:], attempt, back, bad_row=bad_row):
                     self.detail["rebuilt"] += 1
                     return
             except AtollError as error:
