@@ -22,6 +22,8 @@ class CodingReport(TypedDict):
     """Fragments of another seat or code. Each holder counts its own."""
     misplaced: int
     """The number of these fragments."""
+    data_bytes: int
+    """Of `fragment_bytes`, those that are no parity. Over all members that is the data, whatever its codes are."""
     holds: int
     """Bytes of all its fragments."""
 

@@ -14,7 +14,6 @@ from peer.state.records import Gain, Terms
 from peer.state.report import Report
 from peer.status.reasons import counted
 from ring.changes import ChangeRefused, zones_of
-from ring.code import MAX_DATA
 from ring.epoch import Epoch
 from ring.members import ACTIVE
 from ring.space import survives, usable_bytes
@@ -22,8 +21,6 @@ from ring.table import moves
 
 FULLEST = 0.95
 """A code must leave this part of a member's capacity or less in use: the rest is for the disk's floor and the rows."""
-_DATA_MOST = MAX_DATA / (MAX_DATA + 1)
-"""The most data in a byte of fragments, for misplaced ones, whose code is not known."""
 
 
 class Stored(NamedTuple):
@@ -57,10 +54,12 @@ def stored(ring: Epoch, reports: Mapping[str, Report]) -> Stored:
     owned = max(1, sum(map(ring.table.partitions_of, told)))
     fragments = sum(one["holds"] for one in codings)
     plain = max(0, sum(one["used_bytes"] for one in told.values()) - fragments) / owned
+    # Until a member has looked, any of its fragments may be data of another code.
+    misplaced = sum(one["data_bytes" if one["looked"] else "holds"] for one in codings)
     if (seats := ring.seats) is None:
-        return Stored(0.0, plain, fragments * _DATA_MOST * ring.table.width / owned)
-    misplaced = min(fragments, sum(one["fragment_bytes"] for one in codings))
-    data = (fragments - misplaced) * seats.code.k + misplaced * _DATA_MOST * seats.code.width
+        return Stored(0.0, plain, misplaced * ring.table.width / owned)
+    placed = sum(max(0, one["holds"] - one["fragment_bytes"]) for one in codings if one["looked"])
+    data = placed * seats.code.k + misplaced * seats.code.width
     copies = plain
     if len(codings) == len(told) and all(one["looked"] for one in codings):
         copies = min(plain, sum(one["copy_bytes"] for one in codings) / owned)
@@ -115,8 +114,8 @@ def refuse_overfull(base: Epoch, wanted: Epoch, data: Stored) -> None:
         raise ChangeRefused(
             "NoRoom",
             f"the stored data would not fit {f'under {wanted.code}' if wanted.code else 'as copies'}: {name} would be"
-            f" {part * 100:.0f} % full, and {FULLEST * 100:.0f} % is the most; add disks or delete data first, or choose a"
-            " code that leaves more space",
+            f" {part * 100:.0f} % full, and {FULLEST * 100:.0f} % is the most; add disks, choose a code that leaves more"
+            " space, or delete data and wait until its space is free",
         )
 
 

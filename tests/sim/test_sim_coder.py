@@ -151,6 +151,7 @@ def test_a_paused_coder_only_counts_and_a_limited_one_keeps_its_pace() -> None:
             "copy_bytes": 70 * CHUNK_BYTES,
             "fragment_bytes": 0,
             "misplaced": 0,
+            "data_bytes": 0,
             "holds": 0,
         }
         assert coder.report() == counted and c.count("encoded") == 0
@@ -164,6 +165,13 @@ def test_a_paused_coder_only_counts_and_a_limited_one_keeps_its_pace() -> None:
         await c.resume()
         await c.in_form()
         assert c.count("encoded") == 70
+        await c.pause()
+        await c.set_code("off")
+        await asyncio.sleep(40)
+        told = [report for peer in c.peers if (report := c.coder(peer).report())]
+        assert (
+            3 * sum(one["data_bytes"] for one in told) == 2 * sum(one["fragment_bytes"] for one in told) > 0
+        )
 
     coding(scenario)
 

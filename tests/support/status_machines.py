@@ -22,7 +22,14 @@ from ring.placement import place
 from ring.seats import first_seats
 from tests.support.ring_samples import POWER, epoch, machines
 
-SETTLED = {"looked": True, "copy_bytes": 0, "fragment_bytes": 0, "misplaced": 0, "holds": 10**11}
+SETTLED = {
+    "looked": True,
+    "copy_bytes": 0,
+    "fragment_bytes": 0,
+    "misplaced": 0,
+    "data_bytes": 0,
+    "holds": 10**11,
+}
 """The report of a coder that has nothing to do."""
 
 

@@ -41,6 +41,7 @@ def reports(epoch: Epoch, small: int = 0, copies: int = 0, coded: int = 0) -> di
         if seats := epoch.seats:
             holds = round(coded / seats.code.k * seats.seats_of(one.id) / 256)
             coding = {"looked": True, "copy_bytes": round(copies * part), "fragment_bytes": 0, "holds": holds}
+            coding["data_bytes"] = 0
             found[one.id] = {"used_bytes": found[one.id]["used_bytes"] + holds, "healing": {"coding": coding}}
     return found
 
@@ -70,7 +71,17 @@ def test_what_is_not_known_is_not_taken_for_less_than_it_is() -> None:
     for now in (epoch, with_code(epoch, None)):
         data = forecast.stored(now, told)
         assert 256 * data.copies == pytest.approx(2 * TB)
-        assert 8 * TB <= 256 * data.coded <= 12 * TB
+        assert 8 * TB <= 256 * data.coded <= 12.01 * TB
+
+
+def test_data_that_is_being_recoded_counts_with_its_own_size() -> None:
+    before = ring(3, 4, "2+2")
+    told = reports(before, coded=8 * TB)
+    for one in told.values():
+        coding = one["healing"]["coding"]
+        coding |= {"fragment_bytes": coding["holds"], "data_bytes": coding["holds"] // 2}
+    for code in (Code(4, 2), None):
+        assert 256 * forecast.stored(with_code(before, code), told).coded == pytest.approx(8 * TB)
 
 
 def test_each_change_of_code_writes_what_it_must() -> None:

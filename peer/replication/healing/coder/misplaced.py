@@ -90,6 +90,13 @@ class Misplaced:
         some = [amount for run, amount in self.runs.items() if is_copies(run) == copies]
         return Amount(sum(one.count for one in some), sum(one.bytes for one in some))
 
+    @property
+    def data_bytes(self) -> int:
+        """Of the fragments that are no parity."""
+        return sum(
+            amount.bytes for run, amount in self.runs.items() if not is_copies(run) and run[3] < run[2]
+        )
+
     def summary(self) -> dict[bytes, tuple[int, int]] | None:
         """What the next start need not read again; None before all was looked at."""
         return {run: (one.count, one.bytes) for run, one in self.runs.items()} if self.looked else None

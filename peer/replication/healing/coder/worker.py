@@ -109,6 +109,7 @@ class Coder(Worker):
             "copy_bytes": self.misplaced.total(copies=True).bytes,
             "fragment_bytes": moved.bytes,
             "misplaced": moved.count,
+            "data_bytes": self.misplaced.data_bytes,
             "holds": fragments.held_bytes,
         }
 
