@@ -9,8 +9,6 @@ from email.utils import formatdate, make_msgid, parseaddr, quote
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
-import aiosmtplib
-
 from peer.accounts.mails import Mail
 from peer.accounts.names import ascii_domain, deliverable
 from peer.base.addresses import is_loopback
@@ -62,6 +60,8 @@ class Smtp:
 
     async def send(self, to: str, mail: Mail) -> None:
         """Send a mail. Raises Unavailable, and Invalid for an address that only earlier versions accepted."""
+        import aiosmtplib  # 0.4 MiB that most peers never need
+
         to = deliverable(to)
         try:
             await aiosmtplib.send(

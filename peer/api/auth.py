@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Awaitable
 from typing import Annotated, Final, TypeAlias
 
-import segno
 from aiohttp import web
 from msgspec import UNSET, Struct, UnsetType
 
@@ -311,6 +310,8 @@ async def begin_factor(call: Call, body: FactorToBegin) -> FactorBegun:
     shared = await factors.begin(user, body.kind, call.origin)
     if shared is None:
         return FactorBegun()
+    import segno  # 0.6 MiB that most peers never need
+
     rows = segno.make(shared.uri, error="m", micro=False).matrix_iter(border=2)
     return FactorBegun(shared.secret, shared.uri, ["".join(map(str, row)) for row in rows])
 

@@ -12,7 +12,6 @@ from peer.base.system import exists
 from peer.runtime.settings import PeerConfig, is_wildcard
 from peer.storage.datadir import CA_FILE
 from peer.storage.durable import write_file
-from peer.tls.authority import LIFE, Authority
 from peer.tls.certificates import Certificates, Files, Issued, Pair
 
 log = logging.getLogger(__name__)
@@ -42,6 +41,8 @@ def certificates(
         return Certificates(Files(config.tls_cert, config.tls_key))
     if not config.tls:
         return None
+    from peer.tls.authority import LIFE, Authority  # X.509 takes 2 MiB, which a peer without TLS saves
+
     authority = Authority(cluster_key, cluster_id)
     every_s = RENEWED_AT * LIFE.total_seconds()
 

@@ -20,15 +20,15 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import NoReturn, Protocol
-
-from cryptography import x509
-from cryptography.hazmat.primitives import serialization
+from typing import TYPE_CHECKING, NoReturn, Protocol
 
 from peer.base import system
 from peer.base.textfile import plain_bytes
 from peer.errors import Invalid, StartupError
 from peer.state import records
+
+if TYPE_CHECKING:  # X.509 takes 2 MiB, so only the functions that a peer with TLS calls import it
+    from cryptography import x509
 
 log = logging.getLogger(__name__)
 
@@ -150,6 +150,8 @@ class Certificates:
 
     def info(self) -> records.Certificate:
         """The fields that the cluster's status shows. `expires_in_s` is by this peer's clock."""
+        from cryptography import x509
+
         authority = self._source.authority
         return {
             "mode": self._source.mode,
@@ -228,6 +230,9 @@ class Certificates:
 def context_of(pair: Pair) -> tuple[ssl.SSLContext, x509.Certificate]:
     """Return a TLS context that presents this certificate, and the parsed certificate. Raises Unusable; the
     certificate's dates are not checked."""
+    from cryptography import x509
+    from cryptography.hazmat.primitives import serialization
+
     try:
         leaf = x509.load_pem_x509_certificates(pair.chain)[0]
     except ValueError:
@@ -262,12 +267,16 @@ def context_of(pair: Pair) -> tuple[ssl.SSLContext, x509.Certificate]:
 
 def fingerprint_of(certificate: x509.Certificate) -> str:
     """SHA-256 over the certificate, as `openssl x509 -fingerprint -sha256` writes it."""
+    from cryptography.hazmat.primitives import serialization
+
     return hashlib.sha256(certificate.public_bytes(serialization.Encoding.DER)).digest().hex(":").upper()
 
 
 def names_in(certificate: x509.Certificate) -> list[str]:
     """The DNS names and IP addresses among a certificate's subject alternative names; [] if these are missing or
     malformed."""
+    from cryptography import x509
+
     try:
         found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, ValueError):
