@@ -103,7 +103,7 @@ class BulkService:
             if kind == holder.PUT_FRAGMENT and payload is not None:
                 return self._put_fragment(sender, holder.decode_put(header), payload), None
             if kind in ("get", holder.GET_FRAGMENT, LEND):
-                return self._get(_wanted(header))
+                return self._get(*_wanted(header))
         except ProtocolError as error:
             FAILURES.refused(sender, error)
             return (FAILED, error.code, str(error)), None
@@ -120,7 +120,7 @@ class BulkService:
             answer: Lent = (MISSING,), None
             with contextlib.suppress(AtollError, OSError):
                 if sender in {member.id for member in self._replica.epoch.everybody}:
-                    name = _wanted(header)
+                    name, _ = _wanted(header)
                     if (extent := self._store.of(name).find(name)) is not None:
                         part = held.enter_context(self._files.lent(extent))
                         answer = ((OK,), part) if len(name) == NAME_BYTES else _lent_fragment(*part)
@@ -190,20 +190,20 @@ class BulkService:
         with contextlib.suppress(AtollError, ValueError, TimeoutError, CancelledError):
             asyncio.run_coroutine_threadsafe(learning, self._loop).result(COMMIT_S)
 
-    def _get(self, name: bytes) -> Answer:
+    def _get(self, name: bytes, unverified: bool) -> Answer:
         """Read and verify a record. Answer OK with the payload, MISSING, or FAILED for a damaged one, which is also
         quarantined. If the chunk has moved, it is read once more; if it has moved again, the answer is MISSING.
 
         Raises Unavailable if no buffer becomes free within BUFFER_S.
         """
-        store = self._store.of(name)
+        store, read = self._store.of(name), self._files.read_unverified if unverified else self._files.read
         with self._pool.take_blocking(BUFFER_S) as lease:
             for _ in range(2):
                 extent = store.find(name)
                 if extent is None:
                     break
                 try:
-                    lease.select(self._files.read(extent, name, lease.buffer))
+                    lease.select(read(extent, name, lease.buffer))
                 except NotFound:
                     continue  # its bytes were moved after its row was read
                 except Corrupt as error:
@@ -213,11 +213,13 @@ class BulkService:
         return (MISSING,), None
 
 
-def _wanted(header: list[Any]) -> bytes:
-    """The name of the chunk or fragment that a get asks for. A LEND has the fields of either kind of get."""
+def _wanted(header: list[Any]) -> tuple[bytes, bool]:
+    """The name of the chunk or fragment that a get asks for, and whether it may be unverified. A LEND has the fields of
+    either kind of get."""
     if header[0] == "get" or (header[0] == LEND and len(header) <= 1 + len(Get._fields)):
-        return _GET(header).name
-    return fragment_name(*holder.decode_get(header)[1:])
+        return _GET(header).name, False
+    get = holder.decode_get(header)
+    return fragment_name(get.k, get.seat, get.name), get.unverified
 
 
 def _lent_fragment(fd: int, offset: int, length: int) -> Lent:

@@ -171,6 +171,12 @@ class DiskThreads:
                 return done(cached)
         return self._run(lambda: self._files.read(extent, name, buffer), done)
 
+    def read_unverified(
+        self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
+    ) -> None:
+        """As `read`, by `ChunkFiles.read_unverified`."""
+        self._run(lambda: self._files.read_unverified(extent, name, buffer), done)
+
     def verify(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
     ) -> None:

@@ -30,6 +30,7 @@ from peer.storage.records import (
     NAME_BYTES,
     Extent,
     any_header,
+    claimed_name,
     described,
     lay_out,
     pack_header,
@@ -416,6 +417,12 @@ class ChunkFiles:
         assert length is not None, "only a cached read may have to wait"
         return length
 
+    def read_unverified(self, extent: Extent, name: bytes, buffer: Buffer) -> int:
+        """As `read`, but a fragment's sum is not checked if its header and trailer are right. Whoever uses it must."""
+        length = self._read(extent, name, buffer, direct=False, cached=False, verify=False)
+        assert length is not None, "only a cached read may have to wait"
+        return length
+
     def read_cached(self, extent: Extent, name: bytes, buffer: Buffer) -> int | None:
         """Read and verify a record from the page cache alone, and return the payload's length. Return None if part of
         the record is not there, or the system call fails; then use `read`. Opening the segment's file may still wait
@@ -439,7 +446,9 @@ class ChunkFiles:
         self._counts["reads"] += 1
         self._counts["read_bytes"] += extent.length
 
-    def _read(self, extent: Extent, name: bytes, buffer: Buffer, direct: bool, cached: bool) -> int | None:
+    def _read(
+        self, extent: Extent, name: bytes, buffer: Buffer, direct: bool, cached: bool, verify: bool = True
+    ) -> int | None:
         """Do the work of `read`, or with `cached` that of `read_cached`."""
         with self._lock:
             pinned = self._machine.pin(extent)
@@ -448,7 +457,8 @@ class ChunkFiles:
         try:
             if not self._read_record(extent, buffer, direct, cached):
                 return None
-            found = verified_name(buffer.record, extent.length)
+            trusted = not verify and claimed_name(buffer.record, extent.length) == name
+            found = name if trusted else verified_name(buffer.record, extent.length)
             if found is None and any_header(buffer.record[:HEADER_BYTES]) is not None:
                 raise self._corrupt(extent, name, "its bytes do not have the hash that names them")
             if found != name:

@@ -29,6 +29,7 @@ from typing import NamedTuple
 from blake3 import blake3
 
 from peer.base.buffers import HEADER_BYTES, PAGE_BYTES, Buffer
+from peer.base.erasure import fragment_bytes
 
 MAGIC = b"ATOLLCHK"
 FORMAT = 1
@@ -127,6 +128,15 @@ def verified_name(record: memoryview, length: int) -> bytes | None:
         return header[1]
     name, k, index, _ = unpack_trailer(payload)
     return bytes((k, index)) + name
+
+
+def claimed_name(record: memoryview, length: int) -> bytes | None:
+    """As `verified_name` for a fragment, but by its header and trailer alone: its sum is not checked."""
+    header = any_header(record[:HEADER_BYTES])
+    if header is None or (header[0], header[2]) != (FRAGMENT_FORMAT, length):
+        return None
+    name, k, index, whole = unpack_trailer(record[: HEADER_BYTES + length])
+    return bytes((k, index)) + name if k and fragment_bytes(whole, k) == length - TRAILER_BYTES else None
 
 
 def found_name(record: memoryview, at: Extent) -> bytes | None:

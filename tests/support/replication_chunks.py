@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from functools import partial
+from functools import partial, partialmethod
 from typing import Annotated, Any, NamedTuple
 
 import pytest
@@ -101,13 +101,15 @@ class MemoryFiles:
 
         self._later(self.append_s, act)
 
-    def read(self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[Any], None]) -> None:
+    def read(
+        self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[Any], None], *, verify: bool = True
+    ) -> None:
         def act() -> None:
             record = self.records.get(extent)
             if record is None or record.state in ("abandoned", "unnamed"):
                 return done(NotFound("the extent is gone"))
             buffer.payload(len(record.data))[:] = record.data
-            if record.name != name or name_of(bytes(record.data)) != (record.sum or name):
+            if record.name != name or (verify and name_of(bytes(record.data)) != (record.sum or name)):
                 return done(Corrupt("the bytes do not match their name"))
             lay_out(buffer.record, name + record.sum, len(record.data))
             return done(len(record.data))
@@ -115,6 +117,7 @@ class MemoryFiles:
         self._later(self.read_s, act)
 
     verify = read
+    read_unverified = partialmethod(read, verify=False)
 
     def waste(self, done: Callable[[Any], None]) -> None:
         self._later(0.001, lambda: done({}))
@@ -260,8 +263,8 @@ class SimBulk:
         if header[0] in ("put", holder.PUT_FRAGMENT):
             answer_later(self._store.peer.env, partial(self._put, header, data), reply, "bulk put")
         else:
-            name = header[2] if len(header) == 3 else fragment_name(*header[2:])
-            self._get(name, reply, lend=header[0] == LEND and len(header) > 3)
+            name = header[2] if len(header) == 3 else fragment_name(*header[2:5])
+            self._get(name, reply, lend=(header[0] == LEND and len(header) > 3) or len(header) > 5)
 
     async def _put(self, header: list[Any], data: bytes, reply: Callable[[Any], None]) -> None:
         tag = header[1]

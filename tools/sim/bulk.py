@@ -138,7 +138,7 @@ class SimBulk:
             return store.read(name, lease, read)
 
     def _get_fragment(self, store: ChunkStore, message: BulkFragment, reply: Reply) -> None:
-        self.serve(store.fragments, Bulk(message.tag, fragment_name(*message[1:])), reply)
+        self.serve(store.fragments, Bulk(message.tag, fragment_name(*message[1:4])), reply)
 
     def _put(self, store: ChunkStore, message: BulkPut, reply: Reply) -> None:
         lease = self._pool.try_take()

@@ -105,7 +105,7 @@ class SimExtents:
         self._named.discard(extent)
         self._release(extent)
 
-    verify = read
+    verify = read_unverified = read
 
     def waste(self, done: Callable[[dict[int, int] | AtollError], None]) -> None:
         """Report 1 MiB for every segment of an earlier process that contains bytes without a row."""

@@ -94,6 +94,11 @@ class Disk(Protocol):
     ) -> None:
         """Read the chunk into `buffer` and check it against `name`. `done` gets its length, or an error."""
 
+    def read_unverified(
+        self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
+    ) -> None:
+        """As `read`, but a fragment's bytes need not be checked."""
+
     def named(self, extent: Extent) -> None:
         """Note that the row that names the extent is durable."""
 
@@ -542,9 +547,12 @@ class ChunkStore:
             return True
         return state != LOST and named == extent
 
-    def read(self, name: bytes, lease: Lease, done: Callable[[Lease, int | AtollError], None]) -> None:
+    def read(
+        self, name: bytes, lease: Lease, done: Callable[[Lease, int | AtollError], None], *, verify: bool = True
+    ) -> None:  # fmt: skip
         """Read a chunk into the lease's buffer and verify it. `done` gets the lease back, with the chunk's length or
-        NotFound, Unavailable or Corrupt. A damaged chunk is quarantined, unless its row cannot be read again."""
+        NotFound, Unavailable or Corrupt. A damaged chunk is quarantined, unless its row cannot be read again. Without
+        `verify`, the caller must check a fragment's bytes."""
         try:
             extent = self.find(name)
         except (Corrupt, Unavailable) as error:
@@ -561,13 +569,14 @@ class ChunkStore:
                 except (Corrupt, Unavailable) as error:
                     return done(lease, error)
                 if moved:  # after its row was read
-                    return self.read(name, lease, done)
+                    return self.read(name, lease, done, verify=verify)
             elif isinstance(result, Corrupt):
                 with contextlib.suppress(Corrupt, Unavailable):  # the next read, or scrub, tries again
                     self.quarantine(name, extent)
             return done(lease, result)
 
-        return self._disk.read(extent, name, lease.buffer, lease.until(read))
+        disk_read = self._disk.read if verify else self._disk.read_unverified
+        return disk_read(extent, name, lease.buffer, lease.until(read))
 
     def settled(self, name: bytes, then: Callable[[], None]) -> None:
         """Call `then` when the commit of this chunk's row that is under way has ended; at once if there is none."""

@@ -3,6 +3,8 @@
 A range within fewer than k data fragments needs only these, and is checked against their sums. Anything else takes the k
 nearest fragments, and is checked against the chunk's name: decoding costs a tenth of a transfer. If a source fails or is
 late, further ones are asked until any k are there.
+
+As the reader checks the bytes, holders are asked not to. One whose bytes fail is asked again, to verify and quarantine them.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ from peer.replication.fragments.names import fragment_name
 from peer.replication.fragments.places import data_place, parity_place, sum_of
 from peer.replication.messages import OK
 from peer.replication.selection import SILENT_S, Watchdog
-from peer.storage.records import TRAILER_BYTES, unpack_trailer
+from peer.storage.records import TRAILER_BYTES, sum_in, unpack_trailer
 
 
 class Source(NamedTuple):
@@ -54,10 +56,10 @@ class _Fetched(NamedTuple):
 
 def fetch(
     shared: Shared, name: bytes, source: Source, place: memoryview, lease: Lease,
-    done: Callable[[Received | AtollError], None], *, lend: bool = False,
+    done: Callable[[Received | AtollError], None], *, lend: bool = False, verify: bool = True,
 ) -> Cancellable:  # fmt: skip
-    """Take over `lease`, and receive a fragment into the start of `place`, which lies in its buffer. With `lend`
-    the member sends it unverified."""
+    """Take over `lease`, and receive a fragment into the start of `place`, which lies in its buffer. With `lend`,
+    or without `verify`, the member sends it unverified."""
 
     def received(_: Lease, result: Any) -> None:
         if isinstance(result, AtollError):
@@ -71,7 +73,8 @@ def fetch(
         return done(Corrupt(f"{source.member} sent bytes that are not the fragment"))
 
     header = ("lend" if lend else GET_FRAGMENT, shared.ring.tag, source.k, source.number, name)  # FRAG-3
-    return shared.bulk.call(source.member, header, None, place, READ_S, lease.until(received))
+    flags = () if lend or verify else (True,)
+    return shared.bulk.call(source.member, (*header, *flags), None, place, READ_S, lease.until(received))
 
 
 class Gather:
@@ -80,18 +83,19 @@ class Gather:
     def __init__(
         self, shared: Shared, name: bytes, k: int, sources: Callable[[], Sequence[Source]], hedge_s: float | None,
         length: int = 0, wanted: range | None = None, lenders: Collection[str] = (),
+        suspects: Collection[str] = (),
     ) -> None:  # fmt: skip
         """`sources()` returns the fragments known so far, the preferred first. `length`: 0 if it is not known; `wanted`
-        needs it. `lenders` are asked to send their fragments unverified."""
+        needs it. `lenders` are asked to send their fragments from their files. `suspects` must verify theirs."""
         self.failures: dict[Source, AtollError] = {}
         self.doubted: set[str] = set()
-        """Lenders whose answer was of no use. Asked in the usual way, they tell why, and notice their damage."""
+        """Members whose unverified answer was of no use. Asked in the usual way, they tell why, and notice their damage."""
         self.silent: list[str] = []
         self.used: list[Source] = []
         """What the chunk was made of. After a failure: fragments with good sums that do not make the chunk."""
         self._shared, self._name, self._k, self._sources = shared, name, k, sources
         self._hedge_s, self._length, self._lenders = hedge_s, length, lenders
-        self._wanted = wanted
+        self._wanted, self._suspects = wanted, suspects
         self._stride = fragment_bytes(length or max(shared.ring.epoch.chunk_bytes, PAGE_BYTES), k)
         self._covering: set[int] | None = None  # the data fragments that suffice, if they are fewer than k
         if wanted:
@@ -188,6 +192,12 @@ class Gather:
         assert self._parity is not None
         return self._parity, parity_place(self._parity.buffer, self._stride, index - self._k)
 
+    def _verifies(self, member: str) -> bool:
+        """Whether the member checks its fragment's sum. It must if the chunk's length is taken from the trailer."""
+        if member == self._shared.me and self._covering is not None:
+            return True  # saves a turn of a thread
+        return not self._length or member in self._suspects
+
     def _start(self, source: Source, chunk: Lease) -> None:
         shared, index = self._shared, source.number
         self._running[index] = source
@@ -199,7 +209,8 @@ class Gather:
             buffer, place = self._place(chunk, index)
             with buffer.share() as lease:
                 done = partial(self._received, source, place)
-                transfer = fetch(shared, self._name, source, place, lease, done, lend=lend)
+                verify = self._verifies(source.member)
+                transfer = fetch(shared, self._name, source, place, lease, done, lend=lend, verify=verify)
             if index in self._running:
                 self._transfers[index] = transfer
         if self._timer is None and self._hedge_s is not None:
@@ -213,15 +224,17 @@ class Gather:
                 place[:] = earlier.view
                 self._have[index] = earlier._replace(view=place)
 
+        name, verify = fragment_name(source.k, source.number, self._name), self._verifies(source.member)
+
         def read(lease: Lease, result: int | AtollError) -> None:
             if isinstance(result, AtollError):
                 return self._ended(source, result)
             payload = lease.select(result)
-            length = unpack_trailer(payload).length
-            return self._ended(source, _Fetched(source, payload[:-TRAILER_BYTES], length, None))
+            length, total = unpack_trailer(payload).length, None if verify else sum_in(lease.buffer)
+            return self._ended(source, _Fetched(source, payload[:-TRAILER_BYTES], length, total))
 
         with self._parity.share() as lease:
-            self._shared.store.fragments.read(fragment_name(source.k, source.number, self._name), lease, read)
+            self._shared.store.fragments.read(name, lease, read, verify=verify)
 
     def _received(self, source: Source, place: memoryview, result: Received | AtollError) -> None:
         if isinstance(result, AtollError):
@@ -236,18 +249,25 @@ class Gather:
         self._changed.set()
         if isinstance(result, _Fetched):
             self._shared.heard.note(source.member)
-            if self._length not in (0, result.length) or len(result.view) > self._stride:
-                result = NotFound("its fragment is of a chunk with another length")
         if self._over:
             return
-        if isinstance(result, _Fetched):
-            self._have[index] = result
-        else:
+        if not isinstance(result, _Fetched):
             self._fail(source, result)
+        elif self._length in (0, result.length) and len(result.view) <= self._stride:
+            self._have[index] = result
+        elif self._verifies(source.member):
+            self._fail(source, NotFound("its fragment is of a chunk with another length"))
+        else:
+            self._reject(source)
+
+    def _reject(self, source: Source) -> None:
+        if not self._verifies(source.member):
+            self.doubted.add(source.member)
+        self._fail(source, Corrupt(f"{source.member} sent bytes that are not the fragment"))
 
     def _fail(self, source: Source, error: AtollError) -> None:
         self.failures[source] = error
-        if source.member in self._lenders:
+        if source.member in self._lenders or source.member in self.doubted:
             self.doubted.add(source.member)
         elif isinstance(error, Corrupt):
             self._shared.counts["corrupt"] += 1
@@ -302,7 +322,7 @@ class Gather:
             self._shared.counts["decoded"] += used[-1].source.number >= self._k
             good, damaged = await self._shared.work(used[0].length, partial(self._check_whole, chunk, used))
         for source in damaged:
-            self._fail(source, Corrupt(f"{source.member} sent bytes that are not the fragment"))
+            self._reject(source)
         if not damaged:
             self.used = [one.source for one in used]
         if good and wanted is not None:
@@ -334,7 +354,7 @@ class Gather:
         if any(one.length != length for one in used):
             return False, self._damaged(used)
         for at, one in enumerate(used):  # ascending, as the places of a shorter chunk than expected move down
-            if one.source.number < k and (one.sum is None or size != self._stride):
+            if one.source.number < k and (one.source.member == self._shared.me or size != self._stride):
                 place = data_place(buffer, size, one.source.number)
                 place[:] = one.view
                 used[at] = one._replace(view=place)

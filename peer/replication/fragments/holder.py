@@ -40,12 +40,14 @@ class PutFragment(NamedTuple):
 
 
 class GetFragment(NamedTuple):
-    """Send a fragment without its trailer. Answered with (OK, the chunk's length, sum) and the payload, or (MISSING,)."""
+    """Send a fragment without its trailer. Answered with (OK, the chunk's length, sum) and the payload, or (MISSING,).
+    With `unverified` the holder need not check the sum."""
 
     tag: f.Tag
     k: f.K
     seat: f.Index
     name: f.ChunkName
+    unverified: f.Flag = False
 
 
 decode_put = f.Decoder(PUT_FRAGMENT, PutFragment, grows=False)

@@ -115,6 +115,7 @@ class Read:
         self._failures: dict[Source, AtollError] = {}
         self._silent: dict[str, AtollError] = {}  # members that are not waited for again
         self._lenders = set(shared.siblings())
+        self._doubted: set[str] = set()
         self._survey: Survey | None = None
         self._held = contextlib.ExitStack()
         self._lease = _NONE
@@ -270,7 +271,9 @@ class Read:
             return [one for one in sources() if one not in self._failures]
 
         while True:
-            gather = Gather(self._shared, self._name, k, left, self._hedge_s, length, wanted, self._lenders)
+            gather = Gather(
+                self._shared, self._name, k, left, self._hedge_s, length, wanted, self._lenders, self._doubted
+            )
             with await self._pool.take(TAKE_S) as lease:
                 good = await gather.run(lease)
                 self.used = gather.used
@@ -282,6 +285,7 @@ class Read:
 
     def _note(self, gather: Gather) -> None:
         self._lenders = self._lenders - gather.doubted
+        self._doubted = self._doubted | gather.doubted
         for source, error in gather.failures.items():
             if source.member in gather.silent:
                 self._silent[source.member] = self._failures[source] = error

@@ -197,6 +197,18 @@ def test_a_damaged_fragment_is_quarantined_and_replaced(tmp_path: Path, at: int)
     play(tmp_path, story)
 
 
+@pytest.mark.parametrize("at", [8, 100, -6, -5, -2], ids=["format", "bytes", "k", "index", "length"])
+def test_an_unverified_get_checks_all_but_the_fragments_bytes(tmp_path: Path, at: int) -> None:
+    async def story(owner: Owner) -> None:
+        await send(owner)
+        extent = owner.store.fragments.find(FRAGMENT) or pytest.fail("not stored")
+        damage(tmp_path, extent, at % (HEADER_BYTES + len(PAYLOAD)))
+        reply, _ = await fetch(owner, "get-fragment", TAG, 2, 0, NAME, True)
+        assert reply == (OK, 40_000, SUM) if at == 100 else reply[:2] == (FAILED, "Corrupt")
+
+    play(tmp_path, story)
+
+
 def test_a_chunk_that_looks_like_a_fragment_is_never_taken_for_one(tmp_path: Path) -> None:
     """Goal (FRAG-8): one chunk is a fragment's payload; another, which is damaged, contains a fragment's record."""
     other = bytes(64) + pack_trailer(NAME, 2, 1, 100)
