@@ -1,12 +1,12 @@
-"""MinIO and Garage, each one process on loopback that calls nobody."""
+"""MinIO and Garage, as processes on this machine that call nobody."""
 
 from __future__ import annotations
 
 import json
 import secrets
 import subprocess
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -32,34 +32,67 @@ def _run(home: Path, *command: str | Path, **environment: str) -> str:
 
 
 @contextmanager
-def _serving(home: Path, account: Account, *command: str | Path, **environment: str) -> Iterator[None]:
+def _started(home: Path, *command: str | Path, **environment: str) -> Iterator[subprocess.Popen[bytes]]:
+    with (home / "log").open("w") as log:
+        server = subprocess.Popen(command, env={"HOME": str(home), **environment}, stdout=log, stderr=log)
+    try:
+        yield server
+    finally:
+        server.kill()
+        server.wait()
+
+
+def _wait(server: subprocess.Popen[bytes], home: Path, account: Account) -> None:
     def answers() -> bool:
         assert server.poll() is None, (home / "log").read_text()
         with suppress(OSError):
             return account.send("GET", "").status < 500
         return False
 
-    with (home / "log").open("w") as log:
-        server = subprocess.Popen(command, env={"HOME": str(home), **environment}, stdout=log, stderr=log)
-    try:
-        wait_until(answers, f"the start of {command[0]}", START_S)
+    wait_until(answers, f"the start of {server.args!r}", START_S)
+
+
+@contextmanager
+def _serving(home: Path, account: Account, *command: str | Path, **environment: str) -> Iterator[None]:
+    with _started(home, *command, **environment) as server:
+        _wait(server, home, account)
         yield
-    finally:
-        server.kill()
-        server.wait()
+
+
+def _minio_server(root: Account, *drives: str | Path) -> tuple[list[str | Path], dict[str, str]]:
+    """The command and the environment of a server at the URL of `root`."""
+    return [_program("minio"), "server", "--quiet", "--address", root.url.removeprefix("http://"), *drives], {
+        "MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "MINIO_CALLHOME_ENABLE": "off",
+        "MINIO_ROOT_USER": root.access, "MINIO_ROOT_PASSWORD": root.secret,
+    }  # fmt: skip
 
 
 @contextmanager
 def minio(home: Path) -> Iterator[Account]:
     """Start MinIO with one drive, `home`/drive; yield its root user."""
-    address = f"127.0.0.1:{free_base(1)}"
-    root = Account(f"http://{address}", "root", secrets.token_hex(16))
-    with _serving(
-        home, root, _program("minio"), "server", "--quiet", "--address", address, home / "drive",
-        MINIO_UPDATE="off", MINIO_BROWSER="off", MINIO_CALLHOME_ENABLE="off", MINIO_ROOT_USER=root.access,
-        MINIO_ROOT_PASSWORD=root.secret,
-    ):  # fmt: skip
+    root = Account(f"http://127.0.0.1:{free_base(1)}", "root", secrets.token_hex(16))
+    command, environment = _minio_server(root, home / "drive")
+    with _serving(home, root, *command, **environment):
         yield root
+
+
+@contextmanager
+def minio_cluster(home: Path, hosts: Sequence[str]) -> Iterator[tuple[list[Account], list[int]]]:
+    """Start a server with one drive at each address, with one parity fragment; yield the root user of each, and their pids.
+    MinIO takes no loopback addresses for that."""
+    secret, homes = secrets.token_hex(16), [home / host for host in hosts]
+    roots = [Account(f"http://{host}:{9000 + at}", "root", secret) for at, host in enumerate(hosts)]
+    drives = [f"{root.url}{its}/drive" for root, its in zip(roots, homes, strict=True)]
+    more = {"MINIO_STORAGE_CLASS_STANDARD": "EC:1", "MINIO_CI_CD": "on"}  # drives may be mere directories
+    with ExitStack() as running:
+        servers = []
+        for root, its in zip(roots, homes, strict=True):
+            (its / "drive").mkdir(parents=True)
+            command, environment = _minio_server(root, *drives)
+            servers.append(running.enter_context(_started(its, *command, **environment, **more)))
+        for one in zip(servers, homes, roots, strict=True):
+            _wait(*one)
+        yield roots, [server.pid for server in servers]
 
 
 def minio_user(root: Account, home: Path, name: str, *actions: str) -> Account:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -12,6 +11,7 @@ import pytest
 import uvloop
 
 from tests.support.machine_world import ACCESS, SECRET, MachineWorld
+from tests.support.throughput import proc_sum
 from tools.bench.bodies import Bodies
 from tools.bench.target import Target, cpu_of_pid, find_target
 from tools.bench.workloads import BY_NAME, Plan, Runner, Workload
@@ -65,11 +65,6 @@ def test_throughput_of_three_machines_with_one_and_with_four_disks(
         MachineWorld(tmp_path / "four", 3, 4, options=()) as four,
     ):
         uvloop.run(measure(one, four))
-
-
-def proc_sum(pids: list[int], file: str, field: str) -> int:
-    texts = (Path(f"/proc/{pid}/{file}").read_text() for pid in pids)
-    return sum(int(number) for text in texts for number in re.findall(rf"(?m)^{field}: +(\d+)", text))
 
 
 @pytest.mark.full

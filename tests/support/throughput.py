@@ -1,0 +1,112 @@
+"""Measures several S3 clusters in turns, per CPU-second of their servers, so that a busy machine slows all alike."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import re
+import subprocess
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from itertools import count
+from pathlib import Path
+from statistics import median
+
+import pytest
+
+from tests.support.cluster_world import ClusterWorld
+from tests.support.s3_comparison import Account
+from tools.bench.blocking import Act, LargeClient, LargeLoad
+from tools.bench.bodies import Bodies
+from tools.bench.sources import S3Heads
+from tools.bench.target import cpu_of_pid
+from tools.bench.wire import Endpoint
+from tools.bench.workloads import LARGE, LARGE_CLIENTS
+
+BUCKET = "bench"
+ROUNDS = 5
+LINGER_S = 0.3
+"""A put is answered before its last copy is stored. That work counts, too."""
+_NEW_NETWORK = 0x40000000
+
+
+def proc_sum(pids: Sequence[int], file: str, name: str) -> int:
+    texts = (Path(f"/proc/{pid}/{file}").read_text() for pid in pids)
+    return sum(int(number) for text in texts for number in re.findall(rf"(?m)^{name}: +(\d+)", text))
+
+
+@dataclass
+class Servers:
+    """A cluster with a bucket, in which four clients store and read objects of 64 MiB."""
+
+    accounts: list[Account]
+    pids: list[int]
+    names: list[str] = field(default_factory=list)
+    _serial: Iterator[int] = field(default_factory=count)
+
+    def __post_init__(self) -> None:
+        assert self.accounts[0].send("PUT", BUCKET).status == 200
+
+    @classmethod
+    def of(cls, world: ClusterWorld) -> Servers:
+        peers = list(filter(world.running, range(world.layout.peers)))
+        accounts = [Account(world.place(one).s3_url, *world.credentials) for one in peers]
+        return cls(accounts, [world.pid(one) for one in peers])
+
+    @property
+    def data_bytes(self) -> int:
+        return len(self.names) * LARGE
+
+    def cpu_s(self) -> float:
+        return sum(cpu_of_pid(pid) or 0.0 for pid in self.pids)
+
+    def put(self) -> float:
+        """Store one new object by each client. Returns MB per CPU-second."""
+        names = [str(next(self._serial)) for _ in range(LARGE_CLIENTS)]
+        self.names += names
+        return self._run(lambda client, name: client.put(name, LARGE), [[name] for name in names])
+
+    def get(self, each: int = 4, *, verify: bool = False) -> float:
+        """Read the first objects, `each` by every client. Returns MB per CPU-second."""
+        first = self.names[: 2 * LARGE_CLIENTS]
+        names = [
+            [first[(one + turn * LARGE_CLIENTS) % len(first)] for turn in range(each)]
+            for one in range(LARGE_CLIENTS)
+        ]
+        return self._run(lambda client, name: client.get(name, LARGE, verify=verify), names)
+
+    def _run(self, act: Act, names: list[list[str]]) -> float:
+        heads, bodies = S3Heads(BUCKET, self.accounts[0].access, self.accounts[0].secret), Bodies(BUCKET)
+        ends = [Endpoint.of(self.accounts[one % len(self.accounts)].url) for one in range(len(names))]
+        load = LargeLoad([LargeClient(end, heads, bodies, 120.0) for end in ends])
+        before_s = self.cpu_s()
+        done = load.run(act, names, LARGE)
+        load.stop()
+        time.sleep(LINGER_S)
+        assert not done.errors, done.errors
+        return done.moved_bytes / 1e6 / (self.cpu_s() - before_s)
+
+
+def in_turns(*measures: Callable[[], float], rounds: int = ROUNDS) -> list[float]:
+    """The median of each measure, after a turn to warm up."""
+    turns = [[measure() for measure in measures] for _ in range(1 + rounds)]
+    return [median(rates) for rates in zip(*turns[1:], strict=True)]
+
+
+@contextmanager
+def own_network(*addresses: str) -> Iterator[None]:
+    """Move this thread, and all that it starts, into a network with only loopback and these addresses."""
+    libc, home = ctypes.CDLL(None), os.open("/proc/thread-self/ns/net", os.O_RDONLY)
+    try:
+        if libc.unshare(_NEW_NETWORK):
+            pytest.skip("a network namespace needs root")
+        try:
+            for command in ("link set lo up", *(f"address add {one}/32 dev lo" for one in addresses)):
+                subprocess.run(["ip", *command.split()], check=True)
+            yield
+        finally:
+            assert not libc.setns(home, _NEW_NETWORK)
+    finally:
+        os.close(home)
