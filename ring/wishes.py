@@ -17,7 +17,7 @@ def understood(text: str) -> str:
     word = text.strip().lower()
     if word == AUTO:
         return AUTO
-    if word in (OFF, "none", "false"):  # YAML reads a bare `off` as false
+    if word in (OFF, "false"):  # YAML reads a bare `off` as false
         return OFF
     if parity := re.fullmatch(r"ec\s*[:=]?\s*([0-9]{1,2})", word):
         raise ValueError(

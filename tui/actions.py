@@ -140,7 +140,7 @@ def _moves(plan: RingChange) -> list[str]:
 
 
 def _gained(gain: Gain | RingChange) -> str:
-    fragments = f" and {gain['fragments']:,} seats" if "fragments" in gain else ""
+    fragments = f" and {gain['fragments']:,} fragments" if "fragments" in gain else ""
     return f"{gain.get('copies', 0):,} copies{fragments}"
 
 

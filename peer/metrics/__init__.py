@@ -9,7 +9,7 @@ time. The modules read these numbers for each request:
     clients    requests of clients (`peer.http.accounting`)
     cluster    gossip, ring and health, as this peer sees them
     healing    background workers, hints, damage
-    coding     a code's space and margins, fragments, the coder
+    coding     a code's space and margins, this peer's fragments
     usage      what clients have stored
     disk       the disk, the database, segments, buffers
     tls        the certificate shown to clients, handshakes

@@ -20,12 +20,13 @@ def families(replica: Replica, chunks: Chunks, healing: Healing) -> Families:
     yield from _hints(chunks.hints)
     told = healing.info()
     yield from _lacking(told)
-    yield from coding.of_peer(told, chunks.store.fragments.counts)
+    yield from coding.of_peer(told)
     for part, counts in (
         ("register", replica.registers.counts),
         ("scan", replica.scans.counts),
         ("chunk", chunks.counts),
         ("copy", chunks.store.counts),
+        ("fragment", chunks.store.fragments.counts),
     ):
         counted = {name: count for name, count in counts.items() if not name.endswith("_bytes")}
         yield counters(f"atoll_{part}_events", _EVENTS[part], ["event"], each(counted))
@@ -41,6 +42,7 @@ _EVENTS = {
     "scan": "What this peer did as the coordinator of listings.",
     "chunk": "What this peer did as the coordinator of reads and writes of chunks.",
     "copy": "What happened to the copies of chunks that this peer holds.",
+    "fragment": "What happened to the fragments that this peer holds.",
 }
 
 
