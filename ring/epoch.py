@@ -183,6 +183,10 @@ class Epoch:
         """Whether a chunk of this length is to be stored as fragments."""
         return self.seats is not None and length > self.seats.least_bytes
 
+    def holders(self, partition: int) -> tuple[str, ...]:
+        """The members that have a seat in a partition; none without a code. `Seats.holders` has them by index."""
+        return () if self.seats is None else tuple(filter(None, self.seats.rows[partition]))
+
     def is_seat(self, member: str, partition: int, k: int, index: int) -> bool:
         """Whether the member is to hold this fragment of the partition's chunks. If not, it is misplaced there."""
         seats = self.seats

@@ -284,7 +284,7 @@ def _obstacle(
 
 def lost_fragments(epoch: Epoch, dead: Collection[str]) -> str:
     """How many partitions have fewer than k living holders, as a sentence; "" if none has."""
-    if epoch.seats is None or not (lost := epoch.seats.lacking(dead)):
+    if epoch.seats is None or not (lost := epoch.seats.unreadable(dead)):
         return ""
     some = "1 partition has" if lost == 1 else f"{lost} partitions have"
     return f"{some} fewer than the {epoch.seats.code.k} living holders that {epoch.code} needs"

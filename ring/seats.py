@@ -84,7 +84,7 @@ class Seats:
         """How many seats a member has."""
         return self._counts[member]
 
-    def lacking(self, dead: Collection[str]) -> int:
+    def unreadable(self, dead: Collection[str]) -> int:
         """How many partitions have fewer than k holders without these members."""
         gone = {*dead, None}
         return sum(len(set(row) - gone) < self.code.k for row in self.rows)

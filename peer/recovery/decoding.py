@@ -6,16 +6,14 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import combinations
 
 from peer.base.erasure import combine, fragment_bytes
-from peer.replication.fragments.names import fragment_name
+from peer.replication.fragments.names import ALL_SEATS, fragment_name
 from peer.storage.records import TRAILER_BYTES, payload_name, unpack_trailer
-from ring.code import MAX_DATA, MAX_PARITY
 
 
 def fragment_names(name: bytes, first_k: int = 0) -> Iterator[bytes]:
     """The names that a chunk's fragments can have under any code, beginning with those of `first_k`."""
-    for k in sorted(range(2, MAX_DATA + 1), key=lambda k: k != first_k):
-        for index in range(k + min(k, MAX_PARITY)):
-            yield fragment_name(k, index, name)
+    for k, index in sorted(ALL_SEATS, key=lambda seat: seat[0] != first_k):
+        yield fragment_name(k, index, name)
 
 
 def restored(name: bytes, payloads: Iterable[bytes]) -> bytes | None:

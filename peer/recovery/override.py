@@ -39,7 +39,7 @@ class Override:
     """Partitions that lost a majority of their owners. Acknowledged writes may be lost, or older values come back."""
     gone: int
     """Partitions that lost all their owners. Their data is lost, unless `recover export` can read a lost peer's disk."""
-    undecodable: int = 0
+    unreadable: int = 0
     """Partitions with fewer than k surviving holders. Their coded chunks are lost, as above."""
 
 
@@ -88,13 +88,9 @@ def plan(disk: Path, lost: Sequence[str]) -> Override:
         replicas=replicas, previous=None, previous_members=(), seats=epoch.seats and reseated(epoch.seats, members, {}),
         unsettled=epoch.has_fragments,
     )  # fmt: skip
-    undecodable = _undecodable(epoch, {member.id for member in members})
-    return Override(epoch, new, gone, 1 << epoch.partition_power, in_doubt, without_owner, undecodable)
-
-
-def _undecodable(epoch: Epoch, survivors: set[str]) -> int:
-    seats = epoch.seats
-    return 0 if seats is None else sum(len(survivors.intersection(row)) < seats.code.k for row in seats.rows)
+    absent = {member.id for member in epoch.everybody} - {member.id for member in members}
+    unreadable = 0 if epoch.seats is None else epoch.seats.unreadable(absent)
+    return Override(epoch, new, gone, 1 << epoch.partition_power, in_doubt, without_owner, unreadable)
 
 
 def _losses(epoch: Epoch, survivors: set[str]) -> tuple[int, int]:

@@ -14,6 +14,7 @@ from peer.errors import ProtocolError
 from peer.replication.ballot import BALLOT_BYTES
 from peer.replication.keys import PREFIX_BYTES
 from peer.storage.records import NAME_BYTES
+from ring.code import MAX_DATA, MAX_PARITY
 from ring.epoch import Epoch
 from ring.members import Member
 
@@ -132,8 +133,8 @@ reference = data(PARTITION_BYTES + NAME_BYTES + 1, PARTITION_BYTES + NAME_BYTES 
 item = data(1 + PREFIX_BYTES, 1 + KEY_MOST)
 attempt = data(1, ATTEMPT_MOST)
 back = data(PARTITION_BYTES + 1, KEY_MOST)
-k = whole(2, 8)
-index = whole(0, 11)
+k = whole(2, MAX_DATA)
+index = whole(0, MAX_DATA + MAX_PARITY - 1)
 label = data(1, 64)
 partition = whole(0, 2**16 - 1)
 count = whole(0, 2**64 - 1)

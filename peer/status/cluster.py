@@ -201,18 +201,21 @@ class ClusterView:
     def safe_without(self, name: str) -> bool:
         """Whether every partition keeps its majority, and k fragments, if the member or machine `name` is stopped, too.
         `name` and the errors are those of `find_all`."""
-        snapshot, gone = self.snapshot(), tuple(one.id for one in self.find_all(name))
-        partitions, coded = self._count(snapshot, gone)[0], self._partitions.coded(snapshot)
-        return partitions["unavailable"] == 0 and (coded is None or coded.safe_without(gone))
+        return self._can_spare(tuple(one.id for one in self.find_all(name)), recoding=False)
 
     async def can_spare_me(self) -> bool:
         """As `safe_without` for this peer, whose database is damaged. It does not wait for recoding to end, because it
         may be what holds that up."""
         if self._replica.epoch.has_fragments:
             await self._infos.refresh()
-        snapshot, gone = self.snapshot(), (self._replica.me,)
+        return self._can_spare((self._replica.me,), recoding=True)
+
+    def _can_spare(self, gone: tuple[str, ...], *, recoding: bool) -> bool:
+        snapshot = self.snapshot()
         partitions, coded = self._count(snapshot, gone)[0], self._partitions.coded(snapshot)
-        return partitions["unavailable"] == 0 and (coded is None or coded.safe_without(gone, recoding=True))
+        return partitions["unavailable"] == 0 and (
+            coded is None or coded.safe_without(gone, recoding=recoding)
+        )
 
     def afterwards(self, wanted: Epoch) -> str:
         """What may fail once the ring is `wanted`, in words; "" without a code if the cluster is shown by machine

@@ -63,10 +63,8 @@ class Seating:
         return lacking, unreadable
 
     def unreadable(self, absent: frozenset[str]) -> int:
-        if not self.k or self.spread.spare(absent) >= 0:
-            return 0
-        counts = (item for some in self._holders.values() for item in some.items())
-        return sum(so_many for holders, so_many in counts if len(holders - absent) < self.k)
+        seats = self._epoch.seats
+        return 0 if seats is None or self.spread.spare(absent) >= 0 else seats.unreadable(absent)
 
     def _as_copies(self, refusing: frozenset[str]) -> int:
         """How many partitions cannot get enough fragments (FRAG-2) without these members."""

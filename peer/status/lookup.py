@@ -180,10 +180,10 @@ class Lookup:
         for at in range(0, len(names) if replica.epoch.has_fragments else 0, LOCATED_AT_ONCE):
             epoch, polls = replica.epoch, []
             for name in names[at : at + LOCATED_AT_ONCE]:
-                members: Iterable[str | None] = (member.id for member in epoch.everybody)
+                members: Iterable[str] = (member.id for member in epoch.everybody)
                 if epoch.seats is not None and not epoch.unsettled:
-                    members = epoch.seats.holders(partition_of(name, epoch.partition_power))
-                asked = [one for one in members if one and one not in silent and replica.may_be_alive(one)]
+                    members = epoch.holders(partition_of(name, epoch.partition_power))
+                asked = [one for one in members if one not in silent and replica.may_be_alive(one)]
                 poll = Poll(replica.env, replica.send, (LOCATE, replica.tag, name), asked, ASK_S)
                 polls.append((name, asked, poll, poll.run()))
             for name, asked, poll, ended in polls:

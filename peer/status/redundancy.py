@@ -198,8 +198,7 @@ class Redundancy:
         member may appear twice."""
         epoch = self._epoch
         before = () if epoch.previous is None else epoch.previous.owners(partition)
-        holders = () if epoch.seats is None else filter(None, epoch.seats.holders(partition))
-        return (*epoch.table.owners(partition), *before, *holders)
+        return (*epoch.table.owners(partition), *before, *epoch.holders(partition))
 
     def _objects_in(self, partitions: int) -> int:
         """The estimated number of objects in this number of partitions; at most that of all objects."""

@@ -68,7 +68,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.replication.chunks": replication("chunks", "fragments"),
     "peer.replication.fragments": replication("chunks", "fragments"),
     "peer.replication.copying": replication("copying", "registers"),
-    "peer.replication.garbage": replication("garbage", "registers", "chunks", "fragments", "copying"),
+    "peer.replication.garbage": replication("garbage", "registers", "chunks", "copying"),
     "peer.replication.replica": replication("agreement", "registers", "copying", "garbage"),
     "peer.replication.ownrows": (*BELOW_REPLICATION, "peer.replication"),
     "peer.replication.healing": (*BELOW_REPLICATION, "peer.replication"),

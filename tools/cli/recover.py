@@ -217,9 +217,9 @@ def _show(override: Override, done: bool) -> None:
         ("gone", f"{override.gone} of {override.total} have lost all owners: everything in them is gone"),
     ]
     if old.code is not None:
-        record["undecodable"] = override.undecodable
+        record["unreadable"] = override.unreadable
         short = (
             f"keep fewer than {old.code.k} of their {old.code.width} fragments: coded data in them is gone"
         )
-        lines.append(("undecodable", f"{override.undecodable} of {override.total} {short}"))
+        lines.append(("unreadable", f"{override.unreadable} of {override.total} {short}"))
     emit_one(record, f"{new.generation}.{new.number}", lines)

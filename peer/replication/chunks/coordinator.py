@@ -66,7 +66,6 @@ class Chunks:
         """Called with (chunk name, member that has it) when this peer's own copy proves to be missing or damaged."""
         self.on_bad_fragment: Callable[[bytes, str], None] = lambda name, source: None
         """As `on_bad_copy`, for the fragment of this peer's seat. The member is a holder that has its own."""
-        self.bulk = bulk
         self.fragments = Fragments(self._shared, pool.chunk_bytes, self._repair)
         self._repairing: set[tuple[str, bytes]] = set()
         ring.serve(messages.AddRef, store.on_add_ref)

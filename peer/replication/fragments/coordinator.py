@@ -112,9 +112,9 @@ class Fragments:
         await ring.catch_up(newest_tag(said.failures.values()))
         return said
 
-    async def whole(self, name: bytes, also: Sequence[str] = ()) -> tuple[Lease, list[str]]:
+    async def whole(self, name: bytes) -> tuple[Lease, list[str]]:
         """The verified chunk, in a buffer that may be sent on, and the members that served it. Raises as `Read.run`."""
-        read = self.read(name, self._pool, None, also)
+        read = self.read(name, self._pool, None)
         with await read.run() as lease:
             members = list(dict.fromkeys(source.member for source in read.used))
             return lease.hand_on(), members
@@ -174,18 +174,8 @@ class Fragments:
             if seating is None or seating.k != k or seating.holders.get(index, shared.me) == shared.me:
                 return False
             _, length, total = holder.strip(lease, size)
-            header = (
-                holder.PUT_FRAGMENT,
-                seating.tag,
-                k,
-                index,
-                name,
-                length,
-                total,
-                attempt,
-                back,
-                by_coder,
-            )
+            put = holder.PutFragment(seating.tag, k, index, name, length, total, attempt, back, by_coder)
+            header = (holder.PUT_FRAGMENT, *put)
             took = await self._each(
                 [seating.holders[index]], lambda one, done: send(shared, one, header, lease.data, lease, done), failures
             )  # fmt: skip
@@ -202,9 +192,7 @@ class Fragments:
             is_it = source[1:] == (k, index) and source.member != shared.me
             if is_it and (size := await self._copy_here(fragment, source, attempt, back)):
                 return size
-        if (
-            self._store.find(fragment) is not None
-        ):  # a former holder has sent it meanwhile, and deleted its own
+        if self._store.find(fragment) is not None:  # a former holder has sent it meanwhile
             await durable(shared.env, partial(self._store.refer, fragment, attempt, back))
             return 0
         with (
@@ -235,11 +223,10 @@ class Fragments:
             await durable(shared.env, partial(self._store.put, lease, fragment, attempt, back, sum=total))
         return size
 
-    async def locate(self, name: bytes, everybody: bool = False) -> dict[str, list[tuple[int, int]]]:
-        """The (k, index) of what each owner and holder has of a chunk, or each member. Those that do not answer, or are
-        believed dead, are left out."""
+    async def locate(self, name: bytes) -> dict[str, list[tuple[int, int]]]:
+        """The (k, index) of what each member has of a chunk. Those that are dead or do not answer are left out."""
         survey = Survey(self._shared, name)
-        survey.ask(filter(self._shared.ring.may_be_alive, survey.everybody() if everybody else survey.near()))
+        survey.ask(filter(self._shared.ring.may_be_alive, survey.everybody()))
         await survey.until(lambda: False)
         return survey.held
 

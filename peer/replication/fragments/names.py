@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from ring.code import MAX_DATA, MAX_PARITY
+
 COPY = (1, 0)
 """Stands for a whole copy among (k, index) pairs."""
+ALL_SEATS = tuple((k, index) for k in range(2, MAX_DATA + 1) for index in range(k + min(k, MAX_PARITY)))
+"""The (k, index) of the fragments of all codes."""
 
 
 def fragment_name(k: int, index: int, chunk_name: bytes) -> bytes:

@@ -23,10 +23,9 @@ from peer.replication.chunks.shared import Shared, error_of, has_none, newest_ta
 from peer.replication.chunks.store import OtherEpoch
 from peer.replication.env import Signal
 from peer.replication.fragments.get import Gather, Source
-from peer.replication.fragments.names import COPY, fragment_name
+from peer.replication.fragments.names import ALL_SEATS, COPY, fragment_name
 from peer.replication.fragments.seating import Seating
 from peer.replication.messages import LOCATE, OK
-from ring.code import MAX_DATA, MAX_PARITY
 
 log = logging.getLogger(__name__)
 
@@ -36,7 +35,7 @@ SEARCHES_MOST = 3 * SEARCHES
 LOCATE_S = 4.0
 _NONE = Lease(memoryview(b""))  # stands for no lease: it is not held
 _NONE.release()
-_PLACES = {COPY} | {(k, index) for k in range(2, MAX_DATA + 1) for index in range(k + min(k, MAX_PARITY))}
+_FORMS = {COPY, *ALL_SEATS}
 
 
 class Survey:
@@ -74,7 +73,7 @@ class Survey:
         if isinstance(reply, AtollError) or reply[0] != OK:
             self.failures[member] = error_of(reply) or Refused("refused")
         else:
-            self.held[member] = [(k, index) for k, index in reply[1] if (k, index) in _PLACES]
+            self.held[member] = [(k, index) for k, index in reply[1] if (k, index) in _FORMS]
         self.changed.set()
 
     async def until(self, reached: Callable[[], bool], most_s: float | None = None) -> None:

@@ -44,7 +44,7 @@ def live_sets(epoch: Epoch, key: bytes) -> Sets:
 
 def holders_of(epoch: Epoch, key: bytes) -> set[str]:
     """The members that have a seat in the partition of this row key."""
-    return set() if epoch.seats is None else set(filter(None, epoch.seats.holders(chunk_partition(key))))
+    return set(epoch.holders(chunk_partition(key)))
 
 
 def references_in_both(store: ChunkStore, chunk: bytes) -> list[tuple[bytes, bytes | None]]:
@@ -288,9 +288,7 @@ class FragmentOrphans(Orphans):
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self._released: set[bytes] = (
-            set()
-        )  # those in the queue that are there for the deletion of a reference
+        self._released: set[bytes] = set()  # queued because a reference was deleted
 
     def release(self, fragment: bytes) -> None:
         """Note that a queued fragment has just lost a reference, so that the holders' answers suffice."""

@@ -29,12 +29,11 @@ def seat_in(epoch: Epoch | None, member: str, partition: int) -> bytes | None:
 def fellow_holders(epoch: Epoch, member: str, partitions: Iterable[int]) -> dict[str, list[int]]:
     """Each other member -> those of these partitions in which both it and `member` have a seat."""
     found: dict[str, list[int]] = {}
-    if epoch.seats is not None:
-        for partition in partitions:
-            holders = epoch.seats.holders(partition)
-            for holder in holders if member in holders else ():
-                if holder is not None and holder != member:
-                    found.setdefault(holder, []).append(partition)
+    for partition in partitions if epoch.seats is not None else ():
+        holders = epoch.holders(partition)
+        for holder in holders if member in holders else ():
+            if holder != member:
+                found.setdefault(holder, []).append(partition)
     return found
 
 

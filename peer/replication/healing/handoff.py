@@ -345,5 +345,4 @@ def _targets(epoch: Epoch, item: bytes) -> Sequence[str]:
     partition = partition_in(item[1:]) if item[0] == REGISTER else chunk_partition(item[1:])
     if item[0] != FRAGMENT:
         return epoch.table.owners(partition)
-    holders = () if epoch.seats is None else epoch.seats.holders(partition)
-    return [one for one in holders if one is not None and epoch.is_seat(one, partition, item[3], item[4])]
+    return [one for one in epoch.holders(partition) if epoch.is_seat(one, partition, item[3], item[4])]

@@ -116,9 +116,7 @@ class Scrub(Worker):
         """(table, key) of damaged chunk rows and references."""
         stored = meta.load(rows, _KEY)
         try:
-            fresh = not (
-                rows.last("rows") or store.holds_any or store.fragments.holds_any
-            )  # nothing to read yet
+            fresh = not (rows.last("rows") or store.holds_any or store.fragments.holds_any)
         except Corrupt:
             fresh = False
         nothing = (0, b"", env.wall_us() if fresh else 0)

@@ -293,7 +293,7 @@ def test_a_plan_counts_the_partitions_that_keep_too_few_fragments(tmp_path: Path
     override = planned(tmp_path, ring, "p4", "p5")
     assert ring.seats and override.new.seats
     both = sum({member(4).id, member(5).id} <= set(row) for row in ring.seats.rows)
-    assert 0 < override.undecodable == both < override.total
+    assert 0 < override.unreadable == both < override.total
     assert override.new.seats.member_ids == tuple(member(n).id for n in (1, 2, 3))
 
 

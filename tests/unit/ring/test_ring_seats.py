@@ -308,7 +308,7 @@ def test_auto_gains_space_and_what_is_said_to_be_survived_is(cluster: list[Any])
 
     def outlasts(dead: set[str]) -> bool:
         heads = not any(dead.issuperset(owners) for owners in set(ring.table.all_owners))
-        return heads and (ring.seats is None or not ring.seats.lacking(dead))
+        return heads and (ring.seats is None or not ring.seats.unreadable(dead))
 
     def holds(count: int) -> bool:
         return all(

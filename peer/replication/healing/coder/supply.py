@@ -134,7 +134,7 @@ class Supply:
     async def _is_endangered(self, form: Form, piece: Piece) -> bool:
         if piece.k == 1:
             return False  # the owners repair their copies
-        found = await self._chunks.fragments.locate(piece.name, everybody=True)
+        found = await self._chunks.fragments.locate(piece.name)
         left = {index for held in found.values() for k, index in held if k == piece.k}
         return len(left) < piece.k + max(1, tolerated(form.epoch.replicas))
 

@@ -164,15 +164,14 @@ class Turns:
         refusal = self._refusals.get(taker)
         return refusal.why if refusal is not None and self._env.now() < refusal.until_s else ""
 
-    def refused(self, taker: Taker, error: AtollError) -> str:
-        """Leave the member alone for a while, and return why."""
+    def refused(self, taker: Taker, error: AtollError) -> None:
+        """Leave the member alone for a while."""
         if not self.refuses(taker):
             last = self._refusals.get(taker)
             pause_s = REFUSED_S if last is None else min(REFUSED_MOST_S, 2 * last.pause_s)
             self._refusals[taker] = _Refusal(
                 self.failure(taker[0], error), pause_s, self._env.now() + pause_s
             )
-        return self._refusals[taker].why
 
     def took(self, taker: Taker) -> None:
         self._refusals.pop(taker, None)

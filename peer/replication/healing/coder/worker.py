@@ -247,7 +247,7 @@ class Coder(Worker):
             if run not in others and piece.k == 1:
                 others[run] = form.epoch.table.owners(piece.partition)
             elif run not in others:
-                found = await self._chunks.fragments.locate(piece.name, everybody=True)
+                found = await self._chunks.fragments.locate(piece.name)
                 others[run] = sorted(one for one, held in found.items() if any(k != form.k for k, _ in held))
             for member in others[run]:
                 names.setdefault(member, []).append(piece.name)
