@@ -26,7 +26,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from ring.code import CODES_LEVEL, LEAST_BYTES, Code, tolerated
+from ring.code import CODES_LEVEL, LEAST_BYTES, Code, tolerated_losses
 from ring.epoch import Epoch
 from ring.members import ACTIVE, DRAINING, LEAVING, Member
 from ring.placement import place
@@ -199,7 +199,7 @@ def with_replicas(base: Epoch, replicas: int) -> Epoch:
     _final(base)
     if replicas == base.replicas:
         return replace(base, number=base.number + 1, wanted_replicas=0)
-    if base.code is not None and not 1 <= tolerated(replicas) <= base.code.m:
+    if base.code is not None and not 1 <= tolerated_losses(replicas) <= base.code.m:
         raise ChangeRefused(
             "InvalidRequest",
             f"the code {base.code} needs from 3 to {_most_replicas(base.code)} replicas, not {replicas};"
@@ -233,7 +233,7 @@ def with_code(base: Epoch, code: Code | None, *, least_bytes: int = LEAST_BYTES)
 
 def refuse_code(base: Epoch, code: Code, least_bytes: int = LEAST_BYTES) -> None:
     """Raise ChangeRefused, with the reason and the remedy, if this ring cannot have the code."""
-    active, losses = _active(base.members), tolerated(base.replicas)
+    active, losses = _active(base.members), tolerated_losses(base.replicas)
     if base.format_level < CODES_LEVEL:
         raise ChangeRefused(
             "InvalidRequest",

@@ -50,6 +50,6 @@ class Code:
         return Code(int(found[1]), int(found[2]))
 
 
-def tolerated(replicas: int) -> int:
+def tolerated_losses(replicas: int) -> int:
     """f: how many peers may be lost without losing what a majority of the owners has acknowledged."""
     return (replicas - 1) // 2

@@ -27,7 +27,7 @@ from typing import Any, Literal
 
 import msgpack
 
-from ring.code import CODES_LEVEL, Code, tolerated
+from ring.code import CODES_LEVEL, Code, tolerated_losses
 from ring.hashing import check_partition_power
 from ring.members import ACTIVE, Member, by_id
 from ring.seats import Seats
@@ -202,7 +202,7 @@ class Epoch:
         if seats is None:
             return False
         k, row = seats.code.k, seats.rows[partition]
-        least = k + max(1, tolerated(max(self.replicas, (self.previous or self.table).replicas)))
+        least = k + max(1, tolerated_losses(max(self.replicas, (self.previous or self.table).replicas)))
         if len(indexes) < least:
             return False
         zone_of = self._zones

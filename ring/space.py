@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 from itertools import accumulate
 
-from ring.code import MAX_PARITY, Code, tolerated
+from ring.code import MAX_PARITY, Code, tolerated_losses
 from ring.epoch import Epoch
 from ring.members import ACTIVE, Member
 from ring.seats import Row
@@ -57,7 +57,7 @@ def choose_code(epoch: Epoch) -> Code | None:
     format level or the chunk size."""
     active = [one for one in epoch.members if one.state == ACTIVE]
     sizes = Counter(one.zone for one in active).values()
-    least_parity = max(1 if len(active) == 3 else 2, tolerated(epoch.replicas))
+    least_parity = max(1 if len(active) == 3 else 2, tolerated_losses(epoch.replicas))
     usable = {
         Code(k, m): k * _copy_bytes(active, k + m, m)
         for k in range(2, AUTO_DATA + 1)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from ring.changes import refuse_code, with_code
-from ring.code import MAX_PARITY, Code, tolerated
+from ring.code import MAX_PARITY, Code, tolerated_losses
 from ring.epoch import Epoch
 from ring.space import choose_code
 
@@ -36,6 +36,6 @@ def with_wish(base: Epoch, wish: str) -> Epoch:
     """`with_code` for a result of `understood`. AUTO is refused if even the narrowest code would be."""
     if wish != AUTO:
         return with_code(base, None if wish == OFF else Code.parse(wish))
-    parity = min(max(1, tolerated(base.replicas)), MAX_PARITY)
+    parity = min(max(1, tolerated_losses(base.replicas)), MAX_PARITY)
     refuse_code(base, Code(max(2, parity), parity))
     return with_code(base, choose_code(base))

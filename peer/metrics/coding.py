@@ -33,9 +33,11 @@ def of_cluster(code: Code | None, told: Coding | None) -> Families:
 def of_peer(healing: HealingReport) -> Families:
     told = healing.get("coding")
     yield gauge(
-        "atoll_fragments_held_bytes", "Bytes of the fragments on this peer.", told["holds"] if told else 0
+        "atoll_fragments_held_bytes",
+        "Bytes of the fragments on this peer.",
+        told["held_bytes"] if told else 0,
     )
     yield gauges(
         "atoll_coder_waiting_bytes", "Bytes of `copies` and `fragments` on this peer that are to get another form or place.",
-        ["form"], each({"copies": told["copy_bytes"] if told else 0, "fragments": told["fragment_bytes"] if told else 0}),
+        ["form"], each({"copies": told["copy_bytes"] if told else 0, "fragments": told["moving_bytes"] if told else 0}),
     )  # fmt: skip

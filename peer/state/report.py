@@ -18,13 +18,13 @@ class CodingReport(TypedDict):
     """Whether it has looked everywhere since its start and the last change of code or seats. If not, there may be more."""
     copy_bytes: int
     """Copies that are to become fragments. Each owner counts its own, so a chunk counts once for each replica."""
-    fragment_bytes: int
+    moving_bytes: int
     """Fragments of another seat or code. Each holder counts its own."""
     misplaced: int
     """The number of these fragments."""
     data_bytes: int
     """Of `fragment_bytes`, those that are no parity. Over all members that is the data, whatever its codes are."""
-    holds: int
+    held_bytes: int
     """Bytes of all its fragments."""
 
 

@@ -301,7 +301,7 @@ def _subtitle(cluster: ClusterFacts) -> str:
     if down and "machines" in cluster:
         verb = "is" if len(down) == 1 else "are"
         return (
-            f"{names(down)} {verb} {_down_word(cluster)}, and too few {_pieces(cluster)} are left to answer."
+            f"{names(down)} {verb} {_down_word(cluster)}, and too few {_forms(cluster)} are left to answer."
         )
     if majority and (hanging := _hanging(cluster)):
         told = hanging[0]["message"]
@@ -320,7 +320,7 @@ def _subtitle(cluster: ClusterFacts) -> str:
     return f"{told.rstrip('.')}."
 
 
-def _pieces(cluster: ClusterFacts) -> str:
+def _forms(cluster: ClusterFacts) -> str:
     return "copies or fragments" if "coding" in cluster else "copies"
 
 
@@ -421,7 +421,7 @@ def _machine(cluster: ClusterFacts, machines: Machines) -> Answer:
     if cluster["partitions"]["unavailable"]:
         return _answer(question, "No", "some data is out of reach already", ACT)
     if cluster["tolerates"] and all(node["whole"] for node in owners):
-        because = "there is only one machine" if len(owning) == 1 else f"{_pieces(cluster)} share a machine"
+        because = "there is only one machine" if len(owning) == 1 else f"{_forms(cluster)} share a machine"
         if len(owning) > 1 and "coding" in cluster and not cluster["redundancy"]["whole"]:
             because = "fragments are missing"
         because += f"; only {may} may fail" if may else ""

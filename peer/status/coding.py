@@ -6,24 +6,21 @@ say where the bytes are, and no margin is named.
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Collection
-from functools import cached_property, lru_cache
+from collections.abc import Collection
 from typing import Final, Literal
 
 from peer.base.erasure import PLAIN
 from peer.base.remedies import names
-from peer.replication.quorum import Owners
 from peer.state.records import Coding, Reason
 from peer.state.report import WorkerReport
 from peer.status.members import Snapshot
 from peer.status.reasons import counted, span
+from peer.status.seatmap import SeatMap
 from peer.status.spread import Margin, Spread
 from peer.status.standing import ACT, FINE, MIND
 from ring.epoch import Epoch
 from ring.members import ACTIVE
 from ring.seats import Seats
-from ring.space import usable_bytes
 
 CODER: Final = "coder"
 """The name of the worker."""
@@ -31,81 +28,35 @@ USUAL_RATIO: Final = 2 / 3
 """Data for each byte of fragments, where their code is no longer known."""
 
 
-class Seating:
-    """What follows from the tables of one epoch. Without a code, nothing is short of holders."""
-
-    def __init__(self, epoch: Epoch, owners_of: Callable[[int], Owners]) -> None:
-        self._epoch = epoch
-        self._zones = {member.id: member.zone for member in (*epoch.everybody, *epoch.members)}
-        self.k, self.width = (epoch.code.k, epoch.code.width) if epoch.code else (0, 0)
-        self._holders: dict[tuple[tuple[str, ...], ...], Counter[frozenset[str]]] = {}
-        for partition, row in enumerate(epoch.seats.rows if epoch.seats else ()):
-            self._holders.setdefault(owners_of(partition).sets, Counter())[frozenset(filter(None, row))] += 1
-        self.spread = Spread((one for some in self._holders.values() for one in some), self._zones, self.k)
-        self.as_copies = lru_cache(maxsize=2)(self._as_copies)
-
-    @cached_property
-    def copies(self) -> Spread:
-        """Of heads and short chunks, where one copy is enough: they are not lost, although they may not answer."""
-        return Spread((self._epoch.previous or self._epoch.table).all_owners, self._zones, 1)
-
-    @cached_property
-    def usable_bytes(self) -> int:
-        return usable_bytes(self._epoch)
-
-    def hit(self, owners: Owners, short: frozenset[str], absent: frozenset[str]) -> tuple[int, int]:
-        """Of the partitions with these owners: how many lack a holder, and how many have fewer than k living ones."""
-        lacking = unreadable = 0
-        for holders, so_many in self._holders.get(owners.sets, {}).items():
-            if len(holders) < self.width or not short.isdisjoint(holders):
-                lacking += so_many
-                unreadable += so_many * (len(holders - absent) < self.k)
-        return lacking, unreadable
-
-    def unreadable(self, absent: frozenset[str]) -> int:
-        seats = self._epoch.seats
-        return 0 if seats is None or self.spread.spare(absent) >= 0 else seats.unreadable(absent)
-
-    def _as_copies(self, refusing: frozenset[str]) -> int:
-        """How many partitions cannot get enough fragments (FRAG-2) without these members."""
-        rows = self._epoch.seats.rows if self._epoch.seats else ()
-        somewhere = {row: partition for partition, row in enumerate(rows)}
-        fails = {
-            row: not self._epoch.enough(at, [i for i, one in enumerate(row) if one and one not in refusing])
-            for row, at in somewhere.items()
-        }
-        return sum(map(fails.__getitem__, rows))
-
-
 class Coded:
     """One snapshot of a cluster that has a code, or fragments of a former one."""
 
-    def __init__(self, snapshot: Snapshot, seating: Seating) -> None:
+    def __init__(self, snapshot: Snapshot, seatmap: SeatMap) -> None:
         self._snapshot = snapshot
-        self.seating = seating
+        self.seatmap = seatmap
         self._code = snapshot.epoch.code
-        self.known = not snapshot.unsettled and not snapshot.hints_dropped
+        self.known = not snapshot.with_misplaced and not snapshot.hints_dropped
         """Whether every fragment that is not known to be missing is in its seat."""
 
     # --- what may fail
 
     def tolerates(self, peers: int) -> int:
         """How many peers may fail, if the heads allow `peers` and the margin is `known`."""
-        return max(0, min(peers, self.seating.spread.spare(self._snapshot.short))) if self._code else peers
+        return max(0, min(peers, self.seatmap.spread.spare(self._snapshot.short))) if self._code else peers
 
     def margin(self, heads: Margin) -> Margin:
         """The machines that may fail, given those that the heads allow."""
         if not self.known:
             return Margin(min(0, heads.machines), frozenset(self._snapshot.machines))
-        seats = self.seating.spread.margin(self._snapshot.short) if self._code else heads
+        seats = self.seatmap.spread.margin(self._snapshot.short) if self._code else heads
         return Margin(min(heads.machines, seats.machines), heads.needed | seats.needed)
 
     def safe_without(self, gone: Collection[str], *, recoding: bool = False) -> bool:
         """Whether every chunk is known to keep k fragments if these members stop. With `recoding`, misplaced fragments
         are taken to survive that if all others live, as one loss does by FRAG-2."""
-        snapshot, spread = self._snapshot, self.seating.spread
+        snapshot, spread = self._snapshot, self.seatmap.spread
         if spread.owners.isdisjoint(gone) and not any(map(snapshot.may_have_misplaced, gone)):
-            return not self.seating.unreadable(snapshot.non_voting)
+            return not self.seatmap.unreadable(snapshot.non_voting)
         known = self.known or (recoding and not snapshot.non_voting)
         return known and spread.spare(snapshot.short.union(gone)) >= 0
 
@@ -114,7 +65,7 @@ class Coded:
         if not self.known:
             return None, None
         short = self._snapshot.short
-        spreads = [self.seating.copies, *([self.seating.spread] if self._code else [])]
+        spreads = [self.seatmap.copies, *([self.seatmap.spread] if self._code else [])]
         return (
             max(0, min(one.spare(short) for one in spreads)),
             max(0, min(one.margin(short).machines for one in spreads)),
@@ -124,15 +75,15 @@ class Coded:
 
     def reasons(self) -> list[Reason]:
         snapshot, found = self._snapshot, list[Reason]()
-        if unreadable := self.seating.unreadable(snapshot.non_voting):
+        if unreadable := self.seatmap.unreadable(snapshot.non_voting):
             message = (
                 f"the large objects of {counted(unreadable, 'partition')} cannot be read:"
-                f" fewer than {self.seating.k} of their {self.seating.width} holders live"
+                f" fewer than {self.seatmap.k} of their {self.seatmap.width} holders live"
             )
             found.append({"code": "fragments_unreadable", "message": message})
         if vacant := self._vacant():
             message = (
-                f"{self._code} needs {self.seating.width} peers, and {len(self.seating.spread.owners)} hold fragments:"
+                f"{self._code} needs {self.seatmap.width} peers, and {len(self.seatmap.spread.owners)} hold fragments:"
                 f" {counted(vacant, 'seat')} {'is' if vacant == 1 else 'are'} vacant"
             )
             found.append({"code": "seats_vacant", "message": message})
@@ -143,15 +94,15 @@ class Coded:
     def moving(self) -> str:
         """Why the seats do not say where all fragments are; "" if they do."""
         snapshot = self._snapshot
-        if not snapshot.unsettled:
+        if not snapshot.with_misplaced:
             waits = snapshot.epoch.unsettled and not snapshot.short
             return "the peers have yet to confirm that all fragments are in their places" if waits else ""
         if misplaced := self._sum("misplaced"):
             what = "moved or recoded" if self._code else "turned into copies"
             return f"{counted(misplaced, 'fragment')} {'is' if misplaced == 1 else 'are'} still to be {what}"
-        if absent := snapshot.unsettled & snapshot.non_voting:
+        if absent := snapshot.with_misplaced & snapshot.non_voting:
             return f"fragments that were still to be moved may be only on {snapshot.named(absent)}"
-        return f"misplaced fragments are still being looked for on {snapshot.named(snapshot.unsettled)}"
+        return f"misplaced fragments are still being looked for on {snapshot.named(snapshot.with_misplaced)}"
 
     def warnings(self) -> list[Reason]:
         plain = [
@@ -162,7 +113,7 @@ class Coded:
 
     def exposed(self, tolerates: int) -> list[Reason]:
         """The warning that the seats let no machine fail. That the only machine may not fail is no warning."""
-        spread = self.seating.spread
+        spread = self.seatmap.spread
         if self._code is None or len(spread.machines) < 2:
             return []
         if crowded := sorted(machine for machine, held in spread.most.items() if held > self._code.m):
@@ -183,9 +134,9 @@ class Coded:
 
     def to_map(self, peers: int, machines: int | None) -> Coding:
         """`peers` and `machines` may fail while clients go on; `machines` is None unless the cluster is shown by machine."""
-        snapshot, epoch, seating = self._snapshot, self._snapshot.epoch, self.seating
-        ratio = seating.k / seating.width if self._code else 1 / epoch.table.width
-        stored, copies, moving = self._stored(), self._sum("copy_bytes"), self._sum("fragment_bytes")
+        snapshot, epoch, seatmap = self._snapshot, self._snapshot.epoch, self.seatmap
+        ratio = seatmap.k / seatmap.width if self._code else 1 / epoch.table.width
+        stored, copies, moving = self._stored(), self._sum("copy_bytes"), self._sum("moving_bytes")
         waiting = copies / epoch.table.width + moving * (ratio if self._code else USUAL_RATIO)
         done = max(0, stored - copies - moving) * ratio
         looked = all(snapshot.has_looked(one.id) for one in snapshot.living)
@@ -193,16 +144,16 @@ class Coded:
         told: Coding = {
             "code": str(self._code) if self._code else None,
             "raw_bytes": sum(one.weight for one in epoch.members if one.state == ACTIVE),
-            "usable_bytes": seating.usable_bytes,
+            "usable_bytes": seatmap.usable_bytes,
             "used_bytes": round(stored * ratio),
             "survives_disks": survives_disks,
             "survives_machines": survives_machines,
             "vacant": self._vacant(),
-            "unreadable": seating.unreadable(snapshot.non_voting),
-            "as_copies": seating.as_copies(snapshot.non_voting | snapshot.read_only | snapshot.full),
+            "unreadable": seatmap.unreadable(snapshot.non_voting),
+            "as_copies": seatmap.as_copies(snapshot.non_voting | snapshot.read_only | snapshot.full),
             "copy_bytes": copies // epoch.table.width,
             "moving_bytes": moving,
-            "done": looked and not (waiting or snapshot.unsettled or epoch.unsettled),
+            "done": looked and not (waiting or snapshot.with_misplaced or epoch.unsettled),
             "part": int(1000 * done / (done + waiting)) / 1000 if waiting else None,
             "left_s": self.left_s() if waiting else None,
             "message": "",
@@ -233,7 +184,7 @@ class Coded:
     def _waits(self) -> str:
         """What holds the coders back, to follow "coding"; "" if nothing is known to."""
         snapshot = self._snapshot
-        targets = self.seating.spread.owners if self._code else self.seating.copies.owners
+        targets = self.seatmap.spread.owners if self._code else self.seatmap.copies.owners
         if down := targets & (snapshot.non_voting | snapshot.read_only):
             return f"waits for {snapshot.named(down)}"
         if self._vacant():
@@ -254,7 +205,7 @@ class Coded:
         seats = self._snapshot.epoch.seats
         return seats.vacant if seats else 0
 
-    def _sum(self, what: Literal["copy_bytes", "fragment_bytes", "misplaced"]) -> int:
+    def _sum(self, what: Literal["copy_bytes", "moving_bytes", "misplaced"]) -> int:
         reports = (self._snapshot.coding(member.id) for member in self._snapshot.living)
         return sum(told[what] for told in reports if told)
 
@@ -273,7 +224,7 @@ class Coded:
         if told["unreadable"]:
             return f"The large objects of {counted(told['unreadable'], 'partition')} cannot be read."
         if survives is None:
-            down = not self._snapshot.non_voting.isdisjoint(self.seating.copies.owners)
+            down = not self._snapshot.non_voting.isdisjoint(self.seatmap.copies.owners)
             return f"No further {noun} may fail." if down else "What may fail is not known yet."
         may = _may_fail(peers, machines)
         lost = counted(survives, noun if peers else f"more {noun}")

@@ -52,13 +52,13 @@ def stored(ring: Epoch, reports: Mapping[str, Report]) -> Stored:
     told = {one.id: reports[one.id] for one in ring.members if "used_bytes" in reports.get(one.id, {})}
     codings = [coding for one in told.values() if (coding := one.get("healing", {}).get("coding"))]
     owned = max(1, sum(map(ring.table.partitions_of, told)))
-    fragments = sum(one["holds"] for one in codings)
+    fragments = sum(one["held_bytes"] for one in codings)
     plain = max(0, sum(one["used_bytes"] for one in told.values()) - fragments) / owned
     # Until a member has looked, any of its fragments may be data of another code.
-    misplaced = sum(one["data_bytes" if one["looked"] else "holds"] for one in codings)
+    misplaced = sum(one["data_bytes" if one["looked"] else "held_bytes"] for one in codings)
     if (seats := ring.seats) is None:
         return Stored(0.0, plain, misplaced * ring.table.width / owned)
-    placed = sum(max(0, one["holds"] - one["fragment_bytes"]) for one in codings if one["looked"])
+    placed = sum(max(0, one["held_bytes"] - one["moving_bytes"]) for one in codings if one["looked"])
     data = placed * seats.code.k + misplaced * seats.code.width
     copies = plain
     if len(codings) == len(told) and all(one["looked"] for one in codings):

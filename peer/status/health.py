@@ -17,9 +17,10 @@ from peer.state.records import Health, Reason, Verdict
 from peer.state.report import HealingReport
 from peer.status import machines
 from peer.status.answers import CALLED_AT, intolerant
-from peer.status.coding import Coded, Seating
+from peer.status.coding import Coded
 from peer.status.members import Snapshot
 from peer.status.reasons import counted, reasons_of, warnings_of
+from peer.status.seatmap import SeatMap
 from peer.status.service import failing_requests
 from peer.status.spread import Spread
 from peer.status.standing import LIVING, SKEW_S
@@ -43,7 +44,7 @@ class Partitions:
         self._epoch: Epoch | None = None
         self._counted: list[tuple[Owners, int]] = []
         self._spread: Spread | None = None
-        self._seating: Seating | None = None
+        self._seatmap: SeatMap | None = None
 
     def grouped(self, epoch: Epoch) -> list[tuple[Owners, int]]:
         """Pairs of owners and the number of partitions that they own. `epoch` must be the one in force, because
@@ -52,7 +53,7 @@ class Partitions:
             owners = list(map(self._owners_of, range(1 << epoch.partition_power)))
             distinct = {one.sets: one for one in owners}
             self._counted = list(Counter(distinct[one.sets] for one in owners).items())
-            self._epoch, self._spread, self._seating = epoch, None, None
+            self._epoch, self._spread, self._seatmap = epoch, None, None
         return self._counted
 
     def spread(self, epoch: Epoch) -> Spread:
@@ -68,9 +69,9 @@ class Partitions:
         if not snapshot.coded:
             return None
         self.grouped(snapshot.epoch)
-        if self._seating is None:
-            self._seating = Seating(snapshot.epoch, self._owners_of)
-        return Coded(snapshot, self._seating)
+        if self._seatmap is None:
+            self._seatmap = SeatMap(snapshot.epoch, self._owners_of)
+        return Coded(snapshot, self._seatmap)
 
 
 def count(
@@ -95,7 +96,7 @@ def count(
         whole = whole and not owners.joint
         tolerates = min(tolerates, spare)
         short, unreadable = (
-            coded.seating.hit(owners, snapshot.short.union(gone), non_voting) if coded else (0, 0)
+            coded.seatmap.hit(owners, snapshot.short.union(gone), non_voting) if coded else (0, 0)
         )
         out = unreadable if votes >= 0 else so_many
         intact = so_many - short if whole and (coded is None or coded.known) else 0

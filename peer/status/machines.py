@@ -122,7 +122,7 @@ def _removal(snapshot: Snapshot, gone: Sequence[Member], name: str) -> str:
     epoch = snapshot.epoch
     left = [one for one in epoch.members if one not in gone]
     vacates = epoch.code is not None and sum(one.state == ACTIVE for one in left) < epoch.code.width
-    if too_few_for(left, epoch.replicas) or vacates or not snapshot.unsettled.isdisjoint(snapshot.dead):
+    if too_few_for(left, epoch.replicas) or vacates or not snapshot.with_misplaced.isdisjoint(snapshot.dead):
         return ""
     return f" To go on without it: `atoll node remove {quote(name)}`."
 

@@ -214,10 +214,10 @@ class Snapshot:
     @cached_property
     def coded(self) -> bool:
         """Whether there is a code, or fragments of a former one may be needed."""
-        return self.epoch.has_fragments or bool(self.unsettled)
+        return self.epoch.has_fragments or bool(self.with_misplaced)
 
     @cached_property
-    def unsettled(self) -> frozenset[str]:
+    def with_misplaced(self) -> frozenset[str]:
         """Members that may hold misplaced fragments. A single one that is down does not count: a chunk has at least two
         fragments, so a living member has a misplaced one, too, or the holders know of the chunk."""
         found = frozenset(filter(self.may_have_misplaced, (member.id for member in self.epoch.everybody)))

@@ -8,13 +8,13 @@ from functools import partial
 import pytest
 
 from peer.replication.env import durable
-from tests.support.repairing import Coded, simulate
+from tests.support.repairing import Repairing, simulate
 
 GRACE_S = 2.0
 
 
 def test_deletions_free_space_while_a_holder_is_down_and_there_when_it_returns() -> None:
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         names, away = await cluster.fill(10), cluster.peers[-1]
         await cluster.stop(away)
         await asyncio.gather(*map(cluster.delete, names))
@@ -31,7 +31,7 @@ def test_deletions_free_space_while_a_holder_is_down_and_there_when_it_returns()
 
 @pytest.mark.parametrize("code", ["off", pytest.param("3+1", marks=pytest.mark.full)])
 def test_misplaced_fragments_of_a_deleted_object_go(code: str) -> None:
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         names = await cluster.fill(6)
         await cluster.pause(worker="coder")
         await cluster.set_code(code)
@@ -45,7 +45,7 @@ def test_misplaced_fragments_of_a_deleted_object_go(code: str) -> None:
 
 
 def test_a_fragment_without_references_stays_until_k_holders_answer() -> None:
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         [name] = await cluster.fill(1)
         holder, *others = cluster.holders(name)
         key = cluster.key(holder, name)
@@ -71,7 +71,7 @@ def test_a_fragment_without_references_stays_until_k_holders_answer() -> None:
     ],
 )
 def test_an_adopted_fragment_takes_references_that_only_a_former_holder_knows(code: str, unsafe: str) -> None:
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         [name] = await cluster.fill(1)
         keys = {peer: cluster.key(peer, name) for peer in cluster.peers}
         for worker in ("coder", "anti-entropy"):
@@ -93,7 +93,7 @@ def test_an_adopted_fragment_takes_references_that_only_a_former_holder_knows(co
 def test_the_walk_is_not_left_out_after_a_fragment_gained_a_reference() -> None:
     """GARBAGE-3: a late message adds the reference of a dead attempt, and no register changes."""
 
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         [name] = await cluster.fill(1)
         holder = cluster.holders(name)[1]
         key, garbage = cluster.key(holder, name), cluster.healing(holder).garbage

@@ -17,13 +17,13 @@ from peer.replication.hints import FRAGMENT, TARGET_BYTES
 from peer.replication.messages import FRAGMENTS, LOCATE
 from ring.placement import place
 from ring.seats import reseated
-from tests.support.repairing import Coded, simulate
+from tests.support.repairing import Repairing, simulate
 from tools.sim.cluster import SimPeer
 from tools.sim.founding import PARTITION_POWER
 from tools.sim.object_store import Store
 
 
-def hinted(cluster: Coded) -> list[tuple[str, bytes]]:
+def hinted(cluster: Repairing) -> list[tuple[str, bytes]]:
     """(target, key of the reference) of all hints for fragments."""
     keys = [key for peer in cluster.living for key in peer.disk.tables["hints"]]
     return [
@@ -47,7 +47,7 @@ def scans_of(peer: SimPeer, *tables: str) -> Counter[str]:
 
 @pytest.mark.parametrize(("works", "rests"), [("hints", "anti-entropy"), ("anti-entropy", "hints")])
 def test_a_holder_that_was_away_gets_its_fragments(works: str, rests: str) -> None:
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         away = cluster.peers[-1]
         await cluster.pause(away, worker=rests)
         await cluster.stop(away)
@@ -67,7 +67,7 @@ def test_a_holder_that_was_away_gets_its_fragments(works: str, rests: str) -> No
 def test_an_owner_fetches_no_copy_of_what_all_holders_have(worker: str, unsafe: str) -> None:
     """FRAG-5. The put made copies while the owner was away, and one of them is still there."""
 
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         _, keeps, away = cluster.peers
         await cluster.pause(keeps)
         for one in ("hints", "anti-entropy", "coder"):
@@ -90,7 +90,7 @@ def test_an_owner_fetches_no_copy_of_what_all_holders_have(worker: str, unsafe: 
 
 @pytest.mark.full
 def test_a_hint_follows_its_seat() -> None:
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         gone = cluster.peers[-1]
         await cluster.stop(gone)
         await cluster.pause(worker="hints")
@@ -107,7 +107,7 @@ def test_a_hint_follows_its_seat() -> None:
 
 @pytest.mark.parametrize("code", ["off", pytest.param("3+1", marks=pytest.mark.full)])
 def test_a_hint_ends_with_its_code(code: str) -> None:
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         await cluster.stop(cluster.peers[-1])
         await cluster.fill(2)
         assert hinted(cluster)
@@ -118,7 +118,7 @@ def test_a_hint_ends_with_its_code(code: str) -> None:
 
 
 def test_the_seats_of_a_removed_member_count_as_fetching_until_they_are_filled() -> None:
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         names, gone = await cluster.fill(12), cluster.peers[-1]
         await cluster.stop(gone)
         await cluster.pause(worker="anti-entropy")
@@ -134,7 +134,7 @@ def test_the_seats_of_a_removed_member_count_as_fetching_until_they_are_filled()
 def test_a_larger_m_adds_one_fragment_also_through_a_restart() -> None:
     """No owner changes, so only the seats can tell that something is to be fetched."""
 
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         names = await cluster.fill(12)
         await cluster.pause(worker="anti-entropy")
         await cluster.set_code("2+2")
@@ -153,7 +153,7 @@ def test_a_larger_m_adds_one_fragment_also_through_a_restart() -> None:
 
 @pytest.mark.full
 def test_a_seat_that_moves_is_copied_and_its_digest_begins_anew() -> None:
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         names = await cluster.fill(16)
         await cluster.pause(worker="coder")
         new = await cluster.grow()
@@ -173,7 +173,7 @@ def test_a_seat_that_moves_is_copied_and_its_digest_begins_anew() -> None:
 def test_a_fragment_that_arrives_during_its_search_is_not_computed() -> None:
     """As when the coder of a former holder has sent it, and then deleted its own."""
 
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         [name], peer = await cluster.fill(1), cluster.peers[0]
         key, chunks = cluster.key(peer, name), cluster.store(peer).chunks
         await cluster.on(peer, lambda _: chunks.fragments.rebuild(key[2:], b"other", b"back"))
@@ -185,7 +185,7 @@ def test_a_fragment_that_arrives_during_its_search_is_not_computed() -> None:
 
 @pytest.mark.full
 def test_the_recovery_after_an_override_fills_the_seats() -> None:
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         names, gone = await cluster.fill(12), cluster.peers[-1]
         for worker in ("anti-entropy", "coder"):
             await cluster.pause(worker=worker)
@@ -213,7 +213,7 @@ def test_the_recovery_after_an_override_fills_the_seats() -> None:
 @pytest.mark.full
 @pytest.mark.parametrize("damage", ["bytes", "row"])
 def test_a_damaged_misplaced_fragment_is_deleted_and_not_rebuilt(damage: str) -> None:
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         [name] = await cluster.fill(1)
         holder = cluster.holders(name)[0]
         key = cluster.key(holder, name)
@@ -236,7 +236,7 @@ def test_a_damaged_misplaced_fragment_is_deleted_and_not_rebuilt(damage: str) ->
 
 
 def test_a_read_has_a_damaged_fragment_rebuilt() -> None:
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         [name] = await cluster.fill(1)
 
         async def read(store: Store) -> None:
@@ -254,7 +254,7 @@ def test_a_read_has_a_damaged_fragment_rebuilt() -> None:
 
 @pytest.mark.parametrize("table", ["bytes", "fragments", "fragment_refs"])
 def test_scrub_repairs_a_fragment_and_reports_it_until_then(table: str) -> None:
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         names = await cluster.fill(3)
         await cluster.pause(worker="anti-entropy")
         holder, *others = cluster.holders(names[0])
@@ -279,7 +279,7 @@ def test_scrub_repairs_a_fragment_and_reports_it_until_then(table: str) -> None:
 
 
 def test_scrub_finds_rows_that_vanished_and_frees_no_fragment() -> None:
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         names, holder = await cluster.fill(4), cluster.peers[-1]
         holder.crash()
         await cluster.start(holder)  # its fragments are in a segment of an earlier start now (FRAG-8)
@@ -297,7 +297,7 @@ def test_scrub_finds_rows_that_vanished_and_frees_no_fragment() -> None:
 
 @pytest.mark.full
 def test_a_lost_chunk_is_reported_and_holds_up_no_other() -> None:
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         names, gone = await cluster.fill(12), cluster.peers[-1]
         lost = next(name for name in names if gone in cluster.holders(name))
         second = next(peer for peer in cluster.holders(lost) if peer is not gone)
@@ -316,7 +316,7 @@ def test_a_lost_chunk_is_reported_and_holds_up_no_other() -> None:
 def test_a_peer_is_behind_until_it_has_compared_with_enough_holders() -> None:
     """Most members are no proof: two of six may be the other holders of a partition."""
 
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         peer, *hidden = cluster.holders(b"any chunk".ljust(32))
         network = cluster.cluster.network
         peer.crash()
@@ -331,7 +331,7 @@ def test_a_peer_is_behind_until_it_has_compared_with_enough_holders() -> None:
 
 
 def test_puts_and_deletions_keep_the_digests_without_a_scan() -> None:
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         names, peer = await cluster.fill(12), cluster.peers[0]
         digests = cluster.healing(peer).fragment_dataset.digests
         await asyncio.gather(*map(cluster.delete, names[:6]))
@@ -350,7 +350,7 @@ def test_puts_and_deletions_keep_the_digests_without_a_scan() -> None:
 def test_a_digest_stays_right_whatever_races_with_a_deletion() -> None:
     """DIGEST-1, with deletions, repeated references and scans that overlap in every order."""
 
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         [name], peer = await cluster.fill(1), cluster.peers[0]
         await cluster.pause(worker="anti-entropy")
         key, store = cluster.key(peer, name), cluster.store(peer).chunks.store.fragments
@@ -383,7 +383,7 @@ def test_a_digest_stays_right_whatever_races_with_a_deletion() -> None:
 
 
 def test_without_a_code_nothing_is_sent_or_read_for_fragments() -> None:
-    async def scenario(cluster: Coded) -> None:
+    async def scenario(cluster: Repairing) -> None:
         scans = [scans_of(peer, "fragments", "fragment_refs") for peer in cluster.peers]
         await cluster.delete(await cluster.put())
         for peer in cluster.peers:

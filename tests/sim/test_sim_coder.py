@@ -149,10 +149,10 @@ def test_a_paused_coder_only_counts_and_a_limited_one_keeps_its_pace() -> None:
         counted = {
             "looked": True,
             "copy_bytes": 70 * CHUNK_BYTES,
-            "fragment_bytes": 0,
+            "moving_bytes": 0,
             "misplaced": 0,
             "data_bytes": 0,
-            "holds": 0,
+            "held_bytes": 0,
         }
         assert coder.report() == counted and c.count("encoded") == 0
         c.replica(first).throttle.bytes_per_s = 5 * CHUNK_BYTES
@@ -169,9 +169,7 @@ def test_a_paused_coder_only_counts_and_a_limited_one_keeps_its_pace() -> None:
         await c.set_code("off")
         await asyncio.sleep(40)
         told = [report for peer in c.peers if (report := c.coder(peer).report())]
-        assert (
-            3 * sum(one["data_bytes"] for one in told) == 2 * sum(one["fragment_bytes"] for one in told) > 0
-        )
+        assert 3 * sum(one["data_bytes"] for one in told) == 2 * sum(one["moving_bytes"] for one in told) > 0
 
     coding(scenario)
 

@@ -18,7 +18,7 @@ from tools.sim.cluster import SimPeer
 from tools.sim.founding import PARTITION_POWER
 
 
-class Coded(Coding):
+class Repairing(Coding):
     """Peers learn of deaths and returns as by gossip. Walk and scrub run only at a start, or when a test says so."""
 
     def healing(self, peer: SimPeer) -> Healing:
@@ -123,9 +123,12 @@ class Coded(Coding):
 
 
 def simulate(
-    scenario: Callable[[Coded], Awaitable[None]], peers: int = 3, code: str | None = "2+1", unsafe: str = ""
+    scenario: Callable[[Repairing], Awaitable[None]],
+    peers: int = 3,
+    code: str | None = "2+1",
+    unsafe: str = "",
 ) -> None:
-    cluster = Coded(peers, frozenset(unsafe.split()))
+    cluster = Repairing(peers, frozenset(unsafe.split()))
     world = cluster.world
 
     async def main() -> None:

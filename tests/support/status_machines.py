@@ -25,10 +25,10 @@ from tests.support.ring_samples import POWER, epoch, machines
 SETTLED = {
     "looked": True,
     "copy_bytes": 0,
-    "fragment_bytes": 0,
+    "moving_bytes": 0,
     "misplaced": 0,
     "data_bytes": 0,
-    "holds": 10**11,
+    "held_bytes": 10**11,
 }
 """The report of a coder that has nothing to do."""
 

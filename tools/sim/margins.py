@@ -16,7 +16,7 @@ from peer.replication.chunks.rows import BOTH, FRAGMENTS, KEYS_END, chunk_key, c
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.fragments.names import COPY
 from peer.replication.garbage.attempts import ATTEMPT_BYTES
-from ring.code import tolerated
+from ring.code import tolerated_losses
 from ring.epoch import Epoch
 from tools.sim.cluster import Cluster, SimPeer
 from tools.sim.disk import SimDisk
@@ -57,7 +57,7 @@ class Margins:
             (split_key(key[:end])[0], key[end:]) for key in peer.disk.tables[FRAGMENTS.refs]
         ):
             rest = [(other.name, form) for other, form in self.beside(one) if other not in self._left]
-            if not survives(rest, tolerated(REPLICAS)):
+            if not survives(rest, tolerated_losses(REPLICAS)):
                 return self._broken(f"{peer.name} left the ring with a fragment that is needed", one)
         return None
 
@@ -98,7 +98,7 @@ class Margins:
     def _judge_acknowledged(self, reference: Reference, epoch: Epoch | None) -> None:
         """`epoch` is None if it has changed meanwhile."""
         held = self.beside(reference)
-        if not survives([(peer.name, form) for peer, form in held], tolerated(REPLICAS)):
+        if not survives([(peer.name, form) for peer, form in held], tolerated_losses(REPLICAS)):
             return self._broken(
                 "a chunk was acknowledged that would not survive the loss of a peer", reference
             )

@@ -43,7 +43,7 @@ async def stored(env: Env, send: Send, epoch: Epoch, alive: Callable[[str], bool
     copies, fragments = {}, {}
     for member, one in _whole(reports).items():
         coding = one.get("healing", {}).get("coding", {}) if epoch.seats is not None else {}
-        fragments[member] = coding.get("holds", 0)
+        fragments[member] = coding.get("held_bytes", 0)
         copies[member] = max(0, one.get("used_bytes", 0) - fragments[member])
     fragment_bytes = 0 if epoch.seats is None else bytes_of_a_fragment(epoch.seats, fragments)
     return Stored(bytes_of_a_copy(epoch.previous or epoch.table, copies), fragment_bytes, lacking)

@@ -7,5 +7,5 @@
     refer         references to many chunks that are stored already
     coordinator   what other rooms use: `Chunks`
 
-May import the base of `peer.replication`. Start at `coordinator`; follow a put through `put` to `store`.
+May import the base of `peer.replication`, and `fragments`. Start at `coordinator`; follow a put through `put` to `store`.
 """

@@ -10,7 +10,7 @@ from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused, Unavailable
 from peer.replication.chunks.store import ChunkStore, OtherEpoch
 from peer.replication.env import Cancellable, Cluster, Done, Env, Reply, Work, here
-from peer.replication.fragments.places import parity_buffer_bytes
+from peer.replication.fragments.memory import parity_buffer_bytes
 from peer.replication.messages import BUSY, FAILED, IS_FULL, MISSING, OK, READ_ONLY, STALE
 from peer.replication.selection import SILENT_S, LastHeard, Lateness
 from ring.hashing import partition_of

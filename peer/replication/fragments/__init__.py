@@ -3,7 +3,7 @@
     names         what a fragment is called
     holder        what a peer answers about the fragments that it holds
     seating       the holders of one chunk, and which of them are enough
-    places        where fragments lie in memory
+    memory        where fragments lie in the buffers
     put, get      the fragments of one chunk on their way to their holders, and from them
     refer         references to fragments that are stored already
     search        finds a chunk in whatever form it has

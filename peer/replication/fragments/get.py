@@ -23,8 +23,8 @@ from peer.replication.chunks.get import READ_S, TAKE_S
 from peer.replication.chunks.shared import Shared, error_of, silent_ones
 from peer.replication.env import Cancellable, Signal
 from peer.replication.fragments.holder import GET_FRAGMENT
+from peer.replication.fragments.memory import data_place, parity_place, sum_of
 from peer.replication.fragments.names import fragment_name
-from peer.replication.fragments.places import data_place, parity_place, sum_of
 from peer.replication.messages import OK
 from peer.replication.selection import SILENT_S, Watchdog
 from peer.storage.records import TRAILER_BYTES, sum_in, unpack_trailer

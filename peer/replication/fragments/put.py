@@ -20,8 +20,8 @@ from peer.replication.chunks.shared import Shared, error_of
 from peer.replication.chunks.store import Ended, OtherEpoch
 from peer.replication.env import Cancellable, Signal
 from peer.replication.fragments.holder import PUT_FRAGMENT
+from peer.replication.fragments.memory import data_place, parity_place, sum_of
 from peer.replication.fragments.names import fragment_name
-from peer.replication.fragments.places import data_place, parity_place, sum_of
 from peer.replication.fragments.seating import Seating
 from peer.replication.messages import ADD_FRAGMENT_REFS, OK
 from peer.replication.selection import SILENT_S, Watchdog

@@ -10,7 +10,7 @@ from collections.abc import Collection
 
 from peer.replication.chunks.shared import Shared
 from peer.replication.fragments.names import fragment_name
-from ring.code import tolerated
+from ring.code import tolerated_losses
 from ring.hashing import partition_of
 
 
@@ -41,7 +41,7 @@ class Seating:
         if "fragments_k_only" in unsafe:
             return len(indexes) >= self.k
         if "fragments_no_zones" in unsafe:
-            return len(indexes) >= self.k + tolerated(self._epoch.replicas)
+            return len(indexes) >= self.k + tolerated_losses(self._epoch.replicas)
         return self._epoch.enough(self._partition, indexes)
 
     def lacks_own(self) -> bool:

@@ -55,7 +55,7 @@ class ChunkDataset:
         self._coming: dict[bytes, asyncio.Future[None]] = {}  # chunks being fetched
         self._turns = asyncio.Semaphore(AT_ONCE)
         self._missing: dict[bytes, float] = {}  # chunks that no member could send -> when they were requested
-        self.coded: Callable[[Sequence[tuple[bytes, bytes, bytes]]], Awaitable[list[bool]]] | None = None
+        self.are_coded: Callable[[Sequence[tuple[bytes, bytes, bytes]]], Awaitable[list[bool]]] | None = None
         """For each (name, attempt, back pointer): whether all holders have their fragment with this reference."""
         self.restoring = 0
         """How many references, which heads name, a comparison has found lacking and is about to store."""
@@ -160,9 +160,9 @@ class ChunkDataset:
 
     async def needed(self, references: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
         """Those of these references, each (key, back pointer), that the fragments do not make needless (FRAG-5)."""
-        if self.coded is None or not references:
+        if self.are_coded is None or not references:
             return references
-        coded = await self.coded([(key[2:NAME_END], key[NAME_END:], back) for key, back in references])
+        coded = await self.are_coded([(key[2:NAME_END], key[NAME_END:], back) for key, back in references])
         return [one for one, needless in zip(references, coded, strict=True) if not needless]
 
     async def _try_reference(self, key: bytes, back: bytes, pulled: Pulled) -> None:

@@ -99,7 +99,7 @@ class Healing:
         )  # fmt: skip
 
         self.coder = Coder(replica, chunks, rows, self.garbage.check_reference, unsafe)
-        self.chunk_dataset.coded = self.coder.settled
+        self.chunk_dataset.are_coded = self.coder.are_coded
 
         self.transition = Transition(replica, rows, self.to_fetch, unsafe, self._holding)
         self.recovery = Recovery(replica)

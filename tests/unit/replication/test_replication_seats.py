@@ -103,7 +103,7 @@ def test_a_dead_holder_stays_while_its_fragments_are_missed_or_have_no_room() ->
     """Goal (EVICT-7, EVICT-8): by the reports of the living members."""
 
     async def scenario(world: World, dead: Peer, *rest: Peer) -> None:
-        healing: dict[str, Any] = {"missing": 1, "coding": {"holds": 6 * TB // 10}}
+        healing: dict[str, Any] = {"missing": 1, "coding": {"held_bytes": 6 * TB // 10}}
         report = {"used_bytes": 6 * TB // 10, "healing": healing}
         for peer in rest:
             peer.replica.serve(Info, lambda _, reply: reply((OK, report)), votes=False)
@@ -114,7 +114,7 @@ def test_a_dead_holder_stays_while_its_fragments_are_missed_or_have_no_room() ->
             await asyncio.sleep(4 * AFTER_S)
             assert why in healed.workers[rest[0].id].outlook()[dead.id]
             healing["missing"] = 0
-        report["used_bytes"] = healing["coding"]["holds"] = 4 * TB // 10
+        report["used_bytes"] = healing["coding"]["held_bytes"] = 4 * TB // 10
         await until(lambda: healed.members(*rest) == [{peer.id for peer in rest}] * 5, 4 * AFTER_S)
 
     simulate(scenario, 6, disks=2)

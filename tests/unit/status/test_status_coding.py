@@ -53,7 +53,7 @@ def unsettled(world: Machines, **changes: Any) -> Machines:
 
 def misplaced(count: int, **coder: Any) -> dict[str, Any]:
     worker = {"name": "coder", "state": "busy", "queue": count, "rate": 0.0, "last_error": ""} | coder
-    return {"coding": SETTLED | {"misplaced": count, "fragment_bytes": count * 10**6}, "workers": [worker]}
+    return {"coding": SETTLED | {"misplaced": count, "moving_bytes": count * 10**6}, "workers": [worker]}
 
 
 @pytest.mark.parametrize(("counts", "replicas", "code"), SHAPES)

@@ -40,7 +40,12 @@ def reports(epoch: Epoch, small: int = 0, copies: int = 0, coded: int = 0) -> di
         found[one.id] = {"used_bytes": round((small + copies) * part)}
         if seats := epoch.seats:
             holds = round(coded / seats.code.k * seats.seats_of(one.id) / 256)
-            coding = {"looked": True, "copy_bytes": round(copies * part), "fragment_bytes": 0, "holds": holds}
+            coding = {
+                "looked": True,
+                "copy_bytes": round(copies * part),
+                "moving_bytes": 0,
+                "held_bytes": holds,
+            }
             coding["data_bytes"] = 0
             found[one.id] = {"used_bytes": found[one.id]["used_bytes"] + holds, "healing": {"coding": coding}}
     return found
@@ -67,7 +72,7 @@ def test_what_is_not_known_is_not_taken_for_less_than_it_is() -> None:
     told = reports(epoch, copies=2 * TB, coded=8 * TB)
     for one in told.values():
         coding = one["healing"]["coding"]
-        coding |= {"looked": False, "copy_bytes": 0, "fragment_bytes": coding["holds"]}
+        coding |= {"looked": False, "copy_bytes": 0, "moving_bytes": coding["held_bytes"]}
     for now in (epoch, with_code(epoch, None)):
         data = forecast.stored(now, told)
         assert 256 * data.copies == pytest.approx(2 * TB)
@@ -79,7 +84,7 @@ def test_data_that_is_being_recoded_counts_with_its_own_size() -> None:
     told = reports(before, coded=8 * TB)
     for one in told.values():
         coding = one["healing"]["coding"]
-        coding |= {"fragment_bytes": coding["holds"], "data_bytes": coding["holds"] // 2}
+        coding |= {"moving_bytes": coding["held_bytes"], "data_bytes": coding["held_bytes"] // 2}
     for code in (Code(4, 2), None):
         assert 256 * forecast.stored(with_code(before, code), told).coded == pytest.approx(8 * TB)
 

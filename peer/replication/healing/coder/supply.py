@@ -19,7 +19,7 @@ from peer.replication.healing.coder.misplaced import is_copies
 from peer.replication.healing.coder.turns import Taker, Turn, Turns
 from peer.replication.replica import Replica
 from peer.storage.records import NAME_BYTES
-from ring.code import tolerated
+from ring.code import tolerated_losses
 
 DOUBT_S = 10.0
 """If the pauses of a run that waits for repair have grown to this, its references may be dead."""
@@ -136,7 +136,7 @@ class Supply:
             return False  # the owners repair their copies
         found = await self._chunks.fragments.locate(piece.name)
         left = {index for held in found.values() for k, index in held if k == piece.k}
-        return len(left) < piece.k + max(1, tolerated(form.epoch.replicas))
+        return len(left) < piece.k + max(1, tolerated_losses(form.epoch.replicas))
 
     def _taker(self, form: Form, piece: Piece, index: int) -> Taker:
         member = form.places(piece.partition)[index]

@@ -6,7 +6,7 @@ peers that hold the same chunks (CODED). Fragments are deterministic, so two cod
 FRAG-4  Misplaced bytes with references are deleted only when all places have confirmed their bytes and each of these
     references, under one epoch. In the turn that queues the deletion that epoch is still in force, and there is no other
     reference. Beyond REFERENCES_MOST, confirmed references go page by page.
-FRAG-5  Anti-entropy and hints fetch no copy for a reference that all holders confirm (`Coder.settled`).
+FRAG-5  Anti-entropy and hints fetch no copy for a reference that all holders confirm (`Coder.are_coded`).
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class Coder(Worker):
 
     # --- for the other workers
 
-    async def settled(self, references: Sequence[Reference]) -> list[bool]:
+    async def are_coded(self, references: Sequence[Reference]) -> list[bool]:
         """For each reference, whether all holders have it now, beside their fragments (FRAG-5). Without a code, or with
         an absent holder, none is asked."""
         epoch = self._replica.epoch
@@ -107,10 +107,10 @@ class Coder(Worker):
         return {
             "looked": self.misplaced.looked,
             "copy_bytes": self.misplaced.total(copies=True).bytes,
-            "fragment_bytes": moved.bytes,
+            "moving_bytes": moved.bytes,
             "misplaced": moved.count,
             "data_bytes": self.misplaced.data_bytes,
-            "holds": fragments.held_bytes,
+            "held_bytes": fragments.held_bytes,
         }
 
     # --- Worker
