@@ -385,7 +385,7 @@ class ClusterView:
             "zone": member.zone,
             "state": snapshot.state(member.id),
             "whole": member.id not in snapshot.lacking,
-            "ring": ring_state(member, moving or held + seats > 0 or snapshot.may_have_misplaced(member.id)),
+            "ring": ring_state(member, moving or held + seats > 0 or epoch.unsettled),
             "incarnation": view.incarnation if view is not None else 0,
             "boot": self._replica.identity.boot if me else view.boot if view is not None else 0,
             "last_heard_s": 0.0 if me else round(view.last_heard_s, 3) if view is not None else None,

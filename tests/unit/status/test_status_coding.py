@@ -312,6 +312,13 @@ def test_dead_drained_peers_count_until_they_are_known_to_hold_nothing() -> None
     assert (world.told()["redundancy"]["whole"], world.told()["tolerates"]) == (False, 0)
 
 
+@pytest.mark.parametrize(("unsure", "word"), [(True, "draining"), (False, "drained")])
+def test_a_machine_is_drained_only_when_it_is_not_missed_after_a_stop(unsure: bool, word: str) -> None:
+    world = drained(unsure)
+    world.dead.clear()
+    assert {node["ring"] for node in world.told()["nodes"] if node["zone"] == "m4"} == {word}
+
+
 def test_a_plain_codec_is_one_warning_for_a_machine() -> None:
     world = Machines(4, code="2+2")
     world.codec = PLAIN
