@@ -170,8 +170,7 @@ class OfflineSegments:
     def read(self, extent: Extent, name: bytes) -> bytes:
         """Return the verified payload: a chunk, or a fragment with its trailer.
 
-        Raises NotFound if there is no such segment, Corrupt if the
-        extent does not hold the chunk or cannot be read, or if the segment's file cannot be opened."""
+        Raises NotFound if there is no such segment, Corrupt if the extent does not hold it or cannot be read."""
         for ending in ("seg", "open"):
             path = self._path / f"{extent.segment:08d}.{ending}"
             try:
@@ -200,9 +199,8 @@ class OfflineSegments:
     def scan(self) -> Iterator[tuple[bytes, Extent]]:
         """Yield (name, extent) of every intact record in all segments; a name of 34 bytes is a fragment's.
 
-        Records are found by their headers,
-        without rows; damaged bytes are skipped in steps of 4 KiB. A file that cannot be opened is skipped. A missing
-        directory yields nothing, and is not reported."""
+        Records are found by their headers, without rows; damaged bytes are skipped in steps of 4 KiB. A file that cannot
+        be opened is skipped. A missing directory yields nothing, and is not reported."""
         try:
             paths = sorted(self._path.iterdir())
         except FileNotFoundError:
