@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from peer.status.standing import fragments_to_show
 from tui.clean import clean_name
 from tui.heatmap import CHUNK, KEY
 from tui.model import DASH, LOOKS, Peer, colour_of, size_words
@@ -92,13 +93,10 @@ def _copies(row: FoundRow) -> Cell:
 
 
 def _fragments(chunk: Chunk, row: FoundRow) -> Cell:
-    """The peer's judgement, the copies, and each fragment as INDEX:PEER; only those that exist while the
-    chunk is in another form."""
+    """The peer's judgement, the copies, and each fragment as INDEX:PEER."""
     copies = [one["name"] for one in row.holders if one.get("holds")]
     words = [f"{chunk['standing']['word']}:", *copies]
-    there = [one for one in chunk["fragments"] if one["node"] and one["node"].get("holds")]
-    elsewhere = copies or (there and all(one.get("misplaced") for one in there))
-    for one in there if elsewhere else chunk["fragments"]:
+    for one in fragments_to_show(chunk):
         node = one["node"]
         holds = node and node.get("holds")
         mark = (

@@ -1,4 +1,7 @@
-"""Judges how one peer is doing, from its entry in /v1/cluster/nodes. Pure: clients use it for answers of older peers."""
+"""Judges how one peer is doing, from its entry in /v1/cluster/nodes. Pure: clients use it for answers of older peers.
+
+Also what else `atoll` and `atoll top` must show alike.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from peer.state.records import Look, Node, NodeFacts, Standing
+    from peer.state.records import Chunk, Fragment, Look, Node, NodeFacts, Standing
 
 FINE: Final = "fine"
 MIND: Final = "mind"
@@ -76,3 +79,11 @@ def _worst(node: NodeFacts) -> tuple[str, Look]:
     if ring != "active":
         return ring, FINE if ring == "drained" else MIND
     return ("alive", FINE) if node.get("whole", True) else ("catching up", MIND)
+
+
+def fragments_to_show(chunk: Chunk) -> list[Fragment]:
+    """A chunk's fragments, without its empty seats while it is in another form."""
+    fragments = chunk.get("fragments", [])
+    there = [one for one in fragments if one["node"] and one["node"].get("holds")]
+    has_copy = any(one.get("holds") for one in chunk["copies"])
+    return there if has_copy or (there and all(one.get("misplaced") for one in there)) else fragments

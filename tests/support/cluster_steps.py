@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import sqlite3
 from collections.abc import Iterable
 from contextlib import closing
@@ -33,12 +32,16 @@ def live(world: ClusterWorld) -> list[int]:
     return [storage(world, index)["live_bytes"] for index in range(3)]
 
 
+def metric(world: ClusterWorld, peer: int, name: str) -> float:
+    """`name` has the sample's labels, and lacks `atoll_`."""
+    lines = world.call("GET", "/metrics", peer=peer).body.decode().splitlines()
+    return next(float(line.split()[1]) for line in lines if line.startswith(f"atoll_{name} "))
+
+
 def fragments_stored(world: ClusterWorld) -> int:
     """How many fragments the running peers have stored since their starts, by their metrics."""
     running = filter(world.running, range(world.layout.peers))
-    pages = b"".join(world.call("GET", "/metrics", peer=peer).body for peer in running)
-    counts = re.findall(rb'^atoll_fragment_events_total\{event="stored"\} (\S+)$', pages, re.MULTILINE)
-    return int(sum(map(float, counts)))
+    return int(sum(metric(world, peer, 'fragment_events_total{event="stored"}') for peer in running))
 
 
 def write(file: Path, size: int) -> bytes:

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, cast
 
 from peer.status import answers
-from peer.status.standing import DOWN
+from peer.status.standing import DOWN, fragments_to_show
 from tools.cli.output import rate_text, seconds_text, size_text
 
 if TYPE_CHECKING:
@@ -68,12 +68,10 @@ def space(cluster: Cluster) -> str:
 
 
 def chunk_cells(chunk: Chunk) -> list[str]:
-    """The cells of a table with CHUNK_TITLES. Empty seats are left out while the chunk is in another form."""
-    copies, fragments = chunk["copies"], chunk.get("fragments", [])
+    """The cells of a table with CHUNK_TITLES."""
+    copies, shown = chunk["copies"], fragments_to_show(chunk)
     held = sum(bool(one["holds"]) for one in copies)
     word = chunk["standing"]["word"] if "standing" in chunk else f"{held} cop{'y' if held == 1 else 'ies'}"
-    there = [one for one in fragments if one["node"] and one["node"]["holds"]]
-    shown = there if held or (there and all(one["misplaced"] for one in there)) else fragments
     where = [
         *(one["name"] + _lack(one) for one in copies if one["holds"] or held or not shown),
         *map(_fragment, shown),

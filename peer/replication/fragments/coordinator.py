@@ -217,7 +217,7 @@ class Fragments:
                 return 0
             size, length, total = result
             payload = lease.select(size + TRAILER_BYTES)
-            payload[size:] = pack_trailer(name, source.k, source.number, length)
+            payload[size:] = pack_trailer(name, source.k, source.seat, length)
             if await shared.work(size, partial(payload_name, payload)) != total:
                 return 0
             await durable(shared.env, partial(self._store.put, lease, fragment, attempt, back, sum=total))

@@ -35,8 +35,8 @@ class Source(NamedTuple):
 
     member: str
     k: int
-    number: int
-    """The fragment's index."""
+    seat: int
+    """The fragment's index; a tuple's field cannot have that name."""
 
 
 class Received(NamedTuple):
@@ -72,7 +72,7 @@ def fetch(
                 return done(Received(size, length, total))
         return done(Corrupt(f"{source.member} sent bytes that are not the fragment"))
 
-    header = ("lend" if lend else GET_FRAGMENT, shared.ring.tag, source.k, source.number, name)  # FRAG-3
+    header = ("lend" if lend else GET_FRAGMENT, shared.ring.tag, source.k, source.seat, name)  # FRAG-3
     flags = () if lend or verify else (True,)
     return shared.bulk.call(source.member, (*header, *flags), None, place, READ_S, lease.until(received))
 
@@ -139,7 +139,7 @@ class Gather:
                 if source is None:
                     watch = watch or Watchdog(shared.heard, self._waited_for, self._needed, self._give_up)
                     await self._changed.wait()
-                elif self._parity is None and (source.number >= self._k or source.member == shared.me):
+                elif self._parity is None and (source.seat >= self._k or source.member == shared.me):
                     self._parity = self._held.enter_context(await shared.parity_pool.take(TAKE_S))
                 else:
                     self._start(source, chunk)
@@ -155,7 +155,7 @@ class Gather:
         return self._covering is not None and self._covering.issubset(indexes)
 
     def _is_possible(self) -> bool:
-        indexes = {*self._have, *self._running, *(source.number for source in self._untried())}
+        indexes = {*self._have, *self._running, *(source.seat for source in self._untried())}
         return len(indexes) >= self._k or self._is_covered_by(indexes)
 
     def _untried(self) -> list[Source]:
@@ -163,7 +163,7 @@ class Gather:
         return [
             one
             for one in self._sources()
-            if one.number not in have and one.number not in running and one not in self.failures
+            if one.seat not in have and one.seat not in running and one not in self.failures
         ]
 
     def _next(self) -> Source | None:
@@ -175,7 +175,7 @@ class Gather:
             missing = self._covering.difference(self._have, self._running)
             if not missing:
                 return None
-            source = next((one for one in untried if one.number in missing), None)
+            source = next((one for one in untried if one.seat in missing), None)
             if source is not None and self._is_prompt(source.member):
                 return source
             self._any_k = True
@@ -199,7 +199,7 @@ class Gather:
         return not self._length or member in self._suspects
 
     def _start(self, source: Source, chunk: Lease) -> None:
-        shared, index = self._shared, source.number
+        shared, index = self._shared, source.seat
         self._running[index] = source
         if source.member == shared.me:
             self._read_here(source, chunk)
@@ -224,7 +224,7 @@ class Gather:
                 place[:] = earlier.view
                 self._have[index] = earlier._replace(view=place)
 
-        name, verify = fragment_name(source.k, source.number, self._name), self._verifies(source.member)
+        name, verify = fragment_name(source.k, source.seat, self._name), self._verifies(source.member)
 
         def read(lease: Lease, result: int | AtollError) -> None:
             if isinstance(result, AtollError):
@@ -242,7 +242,7 @@ class Gather:
         return self._ended(source, _Fetched(source, place[: result.size], result.length, result.sum))
 
     def _ended(self, source: Source, result: _Fetched | AtollError) -> None:
-        index = source.number
+        index = source.seat
         del self._running[index]
         self._transfers.pop(index, None)
         self._late.discard(index)
@@ -319,7 +319,7 @@ class Gather:
             good = not damaged
         else:
             used = [have[index] for index in sorted(have)[: self._k]]
-            self._shared.counts["decoded"] += used[-1].source.number >= self._k
+            self._shared.counts["decoded"] += used[-1].source.seat >= self._k
             good, damaged = await self._shared.work(used[0].length, partial(self._check_whole, chunk, used))
         for source in damaged:
             self._reject(source)
@@ -335,7 +335,7 @@ class Gather:
         return [
             source
             for source, view, length, total in used
-            if total is not None and total != sum_of(view, self._name, self._k, source.number, length)
+            if total is not None and total != sum_of(view, self._name, self._k, source.seat, length)
         ]
 
     def _check_range(self, chunk: Lease, used: list[_Fetched]) -> list[Source]:
@@ -343,7 +343,7 @@ class Gather:
         assert self._wanted is not None
         for source, view, _, total in used:
             if total is None:
-                at = source.number * self._stride
+                at = source.seat * self._stride
                 start, stop = max(self._wanted.start, at), min(self._wanted.stop, at + self._stride)
                 chunk.buffer.payload()[start:stop] = view[start - at : stop - at]
         return self._damaged(used)
@@ -354,11 +354,11 @@ class Gather:
         if any(one.length != length for one in used):
             return False, self._damaged(used)
         for at, one in enumerate(used):  # ascending, as the places of a shorter chunk than expected move down
-            if one.source.number < k and (one.source.member == self._shared.me or size != self._stride):
-                place = data_place(buffer, size, one.source.number)
+            if one.source.seat < k and (one.source.member == self._shared.me or size != self._stride):
+                place = data_place(buffer, size, one.source.seat)
                 place[:] = one.view
                 used[at] = one._replace(view=place)
-        have = {one.source.number: one.view for one in used}
+        have = {one.source.seat: one.view for one in used}
         if missing := {index: data_place(buffer, size, index) for index in range(k) if index not in have}:
             combine(k, have, missing)
         if blake3(buffer.payload(length)).digest() == self._name:

@@ -208,7 +208,7 @@ class Read:
         """The least k of which k fragments were found; 0 if there is none."""
         found: dict[int, set[int]] = {}
         for source in self._untried(survey):
-            found.setdefault(source.k, set()).add(source.number)
+            found.setdefault(source.k, set()).add(source.seat)
         return min((k for k, indexes in found.items() if len(indexes) >= k), default=0)
 
     def _error(self, survey: Survey, *, sure: bool) -> AtollError:
@@ -258,8 +258,8 @@ class Read:
 
     def _discard(self, wrong: Source) -> None:
         """Quarantine a fragment that proved wrong, if it is this peer's. Another peer gets REPAIR, and then reads it."""
-        log.error("fragment %d of chunk %s on %s is wrong", wrong.number, self._name.hex(), wrong.member)
-        store, name = self._shared.store.fragments, fragment_name(wrong.k, wrong.number, self._name)
+        log.error("fragment %d of chunk %s on %s is wrong", wrong.seat, self._name.hex(), wrong.member)
+        store, name = self._shared.store.fragments, fragment_name(wrong.k, wrong.seat, self._name)
         if wrong.member == self._shared.me and (extent := store.find(name)) is not None:
             store.quarantine(name, extent)
 

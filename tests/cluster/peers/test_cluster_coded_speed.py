@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster_steps import storage
+from tests.support.cluster_steps import metric, storage
 from tests.support.cluster_tools import MIB
 from tests.support.cluster_world import FEW, ClusterWorld
 from tests.support.other_stores import minio_cluster
@@ -87,11 +87,6 @@ def settle(world: ClusterWorld, servers: Servers) -> float:
 
     wait_until(done, "all data has its form", LONG_S)
     return stored
-
-
-def metric(world: ClusterWorld, peer: int, name: str) -> float:
-    lines = world.call("GET", "/metrics", peer=peer).body.decode().splitlines()
-    return next(float(line.split()[1]) for line in lines if line.startswith(f"atoll_{name} "))
 
 
 def read_for_a_range(servers: Servers) -> list[float]:

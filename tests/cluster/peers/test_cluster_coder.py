@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from peer.recovery.audit import audit
-from tests.support.cluster_steps import command, storage
+from tests.support.cluster_steps import command, metric, storage
 from tests.support.cluster_tools import MIB, content
 from tests.support.cluster_world import ClusterWorld
 from tests.support.large_disk import enlarge
@@ -100,11 +100,6 @@ def small_disks(directory: Path, sizes: list[int]) -> Iterator[ClusterWorld]:
             shelf.new(place.directory, size * MIB)
         with world:
             yield world
-
-
-def metric(world: ClusterWorld, peer: int, name: str) -> float:
-    lines = world.call("GET", "/metrics", peer=peer).body.decode().splitlines()
-    return next(float(line.split()[1]) for line in lines if line.startswith(f"atoll_{name} "))
 
 
 def fill_up(data: Data) -> None:

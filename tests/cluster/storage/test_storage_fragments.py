@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.cluster_steps import command, segments, storage, told
+from tests.support.cluster_steps import command, metric, segments, storage, told
 from tests.support.cluster_tools import content
 from tests.support.cluster_world import ClusterWorld
 from tests.support.large_disk import CHUNKS_A_SEGMENT, enlarge
@@ -50,11 +50,6 @@ def wait_coded(world: ClusterWorld, chunks: int) -> None:
     """Wait until each peer has so many fragments, and no copy: a slow put may have left some."""
     query = "select (select count(*) from fragment_refs), (select count(*) from chunks)"
     wait_until(lambda: all(sql(world, peer, query) == [(chunks, 0)] for peer in range(3)), "all is coded")
-
-
-def metric(world: ClusterWorld, name: str) -> float:
-    lines = world.call("GET", "/metrics").body.decode().splitlines()
-    return next(float(line.split()[-1]) for line in lines if line.startswith(name))
 
 
 def test_sigkill_of_all_loses_no_acknowledged_fragment(world: ClusterWorld) -> None:
@@ -108,14 +103,13 @@ def test_fragments_are_adopted_kept_by_scrub_and_missed_with_their_segment(world
     wait_until(lambda: "lost: 12" in world.place(0).log.read_text(), "the start misses them")
     world.start(1)
     world.wait_ready(0)
-    assert metric(world, "atoll_repair_damaged_chunks") == 12
+    assert metric(world, 0, "repair_damaged_chunks") == 12
     world.stop(0)
     for path, away in hidden.items():
         away.rename(path)
     world.start_again()
     assert (
-        metric(world, "atoll_repair_damaged_chunks") == 0
-        and sql(world, 0, "select * from fragments") == before
+        metric(world, 0, "repair_damaged_chunks") == 0 and sql(world, 0, "select * from fragments") == before
     )
 
     world.stop(0)
@@ -138,7 +132,7 @@ def test_many_fragments_are_counted_after_a_crash_and_not_after_a_clean_stop(wor
         before = len(log.read_text())
         world.restart(0)
         wait_until(lambda: storage(world, 0)["live_count"] == many + 1, "they are counted")
-        assert metric(world, "atoll_fragments_held_bytes") == many * 30_000 + PAYLOAD_BYTES
+        assert metric(world, 0, "fragments_held_bytes") == many * 30_000 + PAYLOAD_BYTES
         return "are being counted" in log.read_text()[before:]
 
     assert put(world, 0)
