@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from peer.replication.chunks.rows import COPIES, FRAGMENTS, Tables
+from peer.replication.healing.service import Healing
 from peer.replication.messages import MERGED
 from ring.changes import Arrival, aborted, admitted, drained, removed
 from tests.support.sim_repeats import digests_elsewhere
@@ -145,3 +146,25 @@ def test_a_misplaced_copy_whose_row_is_damaged_is_repaired_and_then_deleted() ->
         await stage.resume("coder")
 
     play(schedule, 3)
+
+
+def test_a_report_that_hides_a_missing_fragment_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal (P7): status is not whole while a full holder lacks its fragment, and the judge notices if it were."""
+    info = Healing.info
+
+    async def schedule(world: ObjectWorld) -> None:
+        stage = Stage(world)
+        stage.peers[-1].disk.at_floor = True
+        await stage.stored("2+2")
+        await asyncio.sleep(15.0)
+        assert not stage.cluster.failures
+        monkeypatch.setattr(
+            Healing,
+            "info",
+            lambda self: info(self) | {"hints": {}, "missing": 0, "fetching": 0, "behind": False},
+        )
+        await stage.until(lambda: stage.cluster.failures, 5.0)
+        monkeypatch.undo()
+        assert "status says whole, but p4 lacks" in stage.cluster.failures.pop()
+
+    play(schedule, 4)
