@@ -12,7 +12,8 @@ from ring.epoch import Epoch
 from ring.members import ACTIVE
 from tools.sim.machinefaults import MachineFaults
 
-CODE_FAULTS = {"code changes": 22, "peer stays drained": 4, "disk at its floor": 8}
+CODE_FAULTS = {"code changes": 22, "peer stays drained": 4, "disk at its floor": 8, "holders lost": 8}
+TRIES = 20
 CODES = [Code(k, m) for k, m in ((2, 1), (2, 2), (3, 1), (3, 2), (4, 1), (4, 2), (4, 3), (6, 2))]
 LEAST_BYTES = 32
 """The shared chunks are longer, and so are most of the last chunks, whose fragments are mostly padding."""
@@ -26,6 +27,7 @@ class CodeFaults(MachineFaults):
             "code changes": self.code_changes,
             "peer stays drained": self.stays_drained,
             "disk at its floor": self.is_at_floor,
+            "holders lost": self.lose_holders,
         }
 
     async def code_changes(self) -> None:
@@ -55,6 +57,25 @@ class CodeFaults(MachineFaults):
             return with_code(base, code, least_bytes=LEAST_BYTES)
 
         return await self.change(change)
+
+    async def lose_holders(self) -> None:
+        """Set a code that needs every member, if there is one, and lose a machine or a peer as soon as that is allowed. So
+        seats become vacant, which random removals seldom achieve."""
+        newest, faults = self._cluster.newest(), self._cluster.story.faults
+        codes = [code for code in CODES if newest is not None and code.width == _active(newest)]
+        if codes:
+            await self.set_code(self._n.rng.choice(codes))
+        before = faults["machine removed"] + faults["peer removed"]
+        for tried in range(TRIES):
+            await asyncio.sleep(0.5)
+            await (
+                self.machine_is_removed()
+                if self._cluster.disks > 1 and 2 * tried < TRIES
+                else self.is_removed()
+            )
+            if faults["machine removed"] + faults["peer removed"] > before:
+                faults["holders lost"] += 1
+                return
 
     async def stays_drained(self) -> None:
         """A peer is drained, and stays a member without partitions and seats: for a while, or for good."""
