@@ -85,6 +85,12 @@ def unescaped(column: bytes) -> tuple[bytes, bytes]:
     return column[:end].replace(b"\0\2", b"\0"), column[end + 2 :]
 
 
+def key_in(row_key: bytes) -> bytes:
+    """The key of the object to which a row belongs."""
+    column = row_key[PREFIX_BYTES:]
+    return unescaped(column)[0] if row_key[0] > OBJECT and b"\0\1" in column else column
+
+
 def gate_key_of(row_key: bytes) -> bytes:
     """The row key of the gate that guards a row. It has the same partition, bucket and shard, and nothing after them."""
     return b"\x02" + row_key[1:PREFIX_BYTES]

@@ -283,13 +283,13 @@ def test_scrub_finds_rows_that_vanished_and_frees_no_fragment() -> None:
         names, holder = await cluster.fill(4), cluster.peers[-1]
         holder.crash()
         await cluster.start(holder)  # its fragments are in a segment of an earlier start now (FRAG-8)
+        await asyncio.sleep(5)  # its return starts comparisons, too
         await cluster.calm()
         cluster.erase(holder, cluster.key(holder, names[0]), "fragments", "fragment_refs")
-        await cluster.run_pass(holder, "scrub")
-        assert cluster.whole(names[1:]) and not cluster.whole(names)
-        with cluster.meddling(lambda sender, target, kind: 0.5 if kind == LOCATE else None):
-            cluster.healing(holder).anti_entropy.start()
+        with cluster.meddling(lambda sender, target, kind: 0.9 if kind == LOCATE else None):
+            await cluster.run_pass(holder, "scrub")
             await cluster.until(lambda: cluster.sent[LOCATE], 5)
+            assert cluster.whole(names[1:]) and not cluster.whole(names)
             await cluster.heals(names)
 
     simulate(scenario)

@@ -61,6 +61,7 @@ from peer.replication.messages import DROP, OK
 from peer.replication.quorum import Round
 from peer.replication.workers import Worker
 from peer.storage.records import NAME_BYTES
+from ring.members import LEAVING
 
 GRACE_S = 300.0
 PASS_EVERY_S = 3600.0
@@ -192,9 +193,26 @@ class Garbage(Worker):
         readers."""
         store = self._store.of(chunk[2:])
         read = store.find(chunk[2:]) is not None
-        self._orphans_in(store).add(chunk, self.grace_s if read else 0.0)
+        grace_s = self.grace_s if store is self._store else self._fragment_grace_s
+        self._orphans_in(store).add(chunk, grace_s if read else 0.0)
         if not read:
             self.wake()
+
+    @property
+    def _is_leaving(self) -> bool:
+        me = self._cluster.epoch.member(self._cluster.me)
+        return me is not None and me.state == LEAVING
+
+    @property
+    def _fragment_grace_s(self) -> float:
+        """A leaving member waits for its last fragment (FRAG-7), so not for days."""
+        return GRACE_S if self.grace_s > GRACE_S and self._is_leaving else self.grace_s
+
+    def ring_changed(self) -> None:
+        """If this peer is leaving, look for the garbage among its fragments now."""
+        if self._is_leaving and self._store.fragments.held_bytes:
+            self.fragment_orphans.hasten(self._fragment_grace_s)
+            self.start()
 
     def _orphans_in(self, store: ChunkStore) -> Orphans:
         return self.orphans if store is self._store else self.fragment_orphans
@@ -458,10 +476,11 @@ class Garbage(Worker):
         Scrub handles damaged references. Return whether anything was doubted."""
         store = self._store if self._table < 2 else self._store.fragments
         if _TABLES[self._table] == store.tables.chunks:
-            owns = self._orphans_in(store).owns
-            orphans = [key for key, _ in page if not (owns(key) and store.referenced(key))]
+            queue = self._orphans_in(store)
+            orphans = [key for key, _ in page if not (queue.owns(key) and store.referenced(key))]
             for chunk in orphans:
-                self.check(chunk)
+                if chunk not in queue:  # or a grace time longer than a pass would never end
+                    self.check(chunk)
             return bool(orphans)
         found = [(copy_key(key, store.tables), store.back_of(key)) for key, _ in page]
         known = [(key, back) for key, back in found if back is not None]  # scrub repairs damaged rows

@@ -80,6 +80,15 @@ class Orphans:
     def __len__(self) -> int:
         return len(self._queued)
 
+    def __contains__(self, chunk: bytes) -> bool:
+        return chunk in self._queued
+
+    def hasten(self, within_s: float) -> None:
+        """Have all that is queued checked within this time."""
+        latest_s = self._env.now() + within_s
+        self._queued = {chunk: min(due_s, latest_s) for chunk, due_s in self._queued.items()}
+        self._due = sorted((due_s, chunk) for chunk, due_s in self._queued.items())
+
     def add(self, chunk: bytes, after_s: float) -> None:
         """Queue a chunk, given its key, to be checked in `after_s` seconds. If it is queued already, the later of the
         two times counts, except that 0 always makes it due at once; that is for chunks whose bytes are lost or damaged.

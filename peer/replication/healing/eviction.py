@@ -5,6 +5,8 @@ REMOVE-1  Before a member is removed, this peer calls it once more. If it answer
     is it removed while another member of its zone is silent that gossip has not given up yet: the machine may be dead.
 REMOVE-2  A removal is decided on for one epoch, and changes only that epoch. So of two removals proposed at once, one
     takes effect.
+REMOVE-3  A member's report of missing chunks (EVICT-8) counts for as long as a death must last. It reports none while it
+    tries again, restarts or is slow to answer.
 """
 
 from __future__ import annotations
@@ -62,6 +64,7 @@ class Eviction(Worker):
         self._sightings = Sightings(replica.me, self._unchecked)
         self._prospects: list[Prospect] = []
         self._stored = Stored()
+        self._lacked_s: dict[str, float] = {}  # member -> when it last reported missing chunks
         self._measure_s = 0.0  # when to ask for `_stored` next
         self._judged: tuple[int, frozenset[str], Stored] = (-1, frozenset(), Stored())
         """The epoch's tag, the dead members and the size of the data for which `_obstacles` was computed."""
@@ -136,7 +139,11 @@ class Eviction(Worker):
 
     async def _measure(self) -> None:
         replica = self._replica
-        self._stored = await stored(self.env, replica.send, replica.epoch, replica.may_be_alive)
+        found = await stored(self.env, replica.send, replica.epoch, replica.may_be_alive)
+        now = self.env.now()
+        lately = {member: at_s for member, at_s in self._lacked_s.items() if now - at_s < self._after_s}
+        self._lacked_s = lately | dict.fromkeys(found.lacking, now)
+        self._stored = found._replace(lacking=frozenset(self._lacked_s))  # REMOVE-3
 
     @property
     def _busy(self) -> bool:

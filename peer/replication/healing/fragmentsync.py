@@ -6,6 +6,7 @@ FRAG-9  A holder's digest of a partition covers the references of its present se
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterable, Sequence
 
 from peer.errors import Corrupt
@@ -13,9 +14,13 @@ from peer.replication.chunks.coordinator import Chunks
 from peer.replication.copying.digests import Digests
 from peer.replication.copying.sync import Pulled
 from peer.replication.garbage.attempt_state import AttemptStates
-from peer.replication.healing.chunksync import ChunkDataset
+from peer.replication.healing.chunksync import MISSING_MOST, ChunkDataset
+from peer.replication.keys import key_in
 from peer.replication.replica import Replica
+from peer.storage.records import NAME_BYTES
 from ring.epoch import Epoch
+
+log = logging.getLogger(__name__)
 
 
 def seat_in(epoch: Epoch | None, member: str, partition: int) -> bytes | None:
@@ -46,6 +51,7 @@ class FragmentDataset(ChunkDataset):
     ) -> None:  # fmt: skip
         self._replica = replica
         self._epoch = replica.epochs.current
+        self._logged: set[bytes] = set()
         super().__init__(
             replica.env, chunks, attempts, check_reference, replica.throttle, chunks.store.fragments
         )
@@ -75,9 +81,22 @@ class FragmentDataset(ChunkDataset):
             size = await self._chunks.fragments.rebuild(name, attempt, back, also)
         except Corrupt:
             self._note_missing(name)
+            await self.is_missed(name[-NAME_BYTES:], attempt, back)
             raise
         pulled.bytes += size
         await self._throttle.spend(size)
+
+    async def is_missed(self, name: bytes, attempt: bytes, back: bytes) -> bool:
+        """Whether a head names this reference to a chunk that has too few fragments. If so, log its key, once."""
+        if not await self.is_wanted(self._chunks.store.key_of(name) + attempt, back):
+            return False
+        if back not in self._logged and len(self._logged) < MISSING_MOST:
+            self._logged.add(back)
+            log.error(
+                "chunk %s has too few fragments: the object with the key %r is lost unless a peer returns",
+                name.hex(), key_in(back).decode(errors="replace"),
+            )  # fmt: skip
+        return True
 
     def _may_come(self, error: Exception) -> bool:
         """The last fragments of a lost chunk are listed for ever, unlike copies. Nothing must wait for it."""

@@ -98,7 +98,9 @@ class Healing:
             every_s=options.scrub_every_s, bytes_per_s=options.scrub_bytes_per_s, fragments=self.fragment_dataset,
         )  # fmt: skip
 
-        self.coder = Coder(replica, chunks, rows, self.garbage.check_reference, unsafe)
+        self.coder = Coder(
+            replica, chunks, rows, self.garbage.check_reference, self.fragment_dataset.is_missed, unsafe
+        )
         self.chunk_dataset.are_coded = self.coder.are_coded
 
         self.transition = Transition(replica, rows, self.to_fetch, unsafe, self._holding)
@@ -106,7 +108,7 @@ class Healing:
         self.eviction = Eviction(replica, seen, options.evict_after_s)
 
         chunks.on_bad_copy, chunks.on_bad_fragment = self._bad_copy, self._bad_fragment
-        self.scrub.on_pass = self.garbage.forget
+        self.scrub.on_pass = self._scrubbed
         self._serve()
 
     def _serve(self) -> None:
@@ -160,6 +162,7 @@ class Healing:
             worker.wake()
         self.handoff.ring_changed()
         self.coder.ring_changed()
+        self.garbage.ring_changed()
         self.departure.ring_changed(epoch)
 
     def heard(self, member: str, state: str, boot: int) -> None:
@@ -179,6 +182,12 @@ class Healing:
         self.anti_entropy.try_again()
         self.handoff.try_again()
         self.workers.wake()
+
+    def _scrubbed(self) -> None:
+        """Rows may have vanished, which only a comparison shows. With a code that may have been the whole margin."""
+        self.garbage.forget()
+        if self._replica.epoch.seats is not None:
+            self.anti_entropy.start()
 
     def _bad_copy(self, name: bytes, source: str) -> None:
         """Have a chunk's partition compared with `source` soon (`AntiEntropy.compare_soon`), because a read found the
@@ -232,7 +241,11 @@ class Healing:
     @property
     def _missing(self) -> int:
         compared_s = self.anti_entropy.compared_s
-        return self.chunk_dataset.missing(compared_s) + self.fragment_dataset.missing(compared_s)
+        return (
+            self.chunk_dataset.missing(compared_s)
+            + self.fragment_dataset.missing(compared_s)
+            + self.coder.missing
+        )
 
     @property
     def _damaged(self) -> int:

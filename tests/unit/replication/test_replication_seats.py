@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from typing import Any
 
 import pytest
@@ -118,6 +119,27 @@ def test_a_dead_holder_stays_while_its_fragments_are_missed_or_have_no_room() ->
         await until(lambda: healed.members(*rest) == [{peer.id for peer in rest}] * 5, 4 * AFTER_S)
 
     simulate(scenario, 6, disks=2)
+
+
+def test_a_report_of_missing_chunks_counts_for_as_long_as_a_death() -> None:
+    """Goal (EVICT-8): a member reports none while it tries again, restarts or is slow to answer."""
+
+    async def scenario(world: World, dead: Peer, *rest: Peer) -> None:
+        answers = itertools.cycle([1, 0, 0])
+        rest[0].replica.serve(
+            Info, lambda _, reply: reply((OK, {"healing": {"missing": next(answers)}})), votes=False
+        )
+        await set_code(dead, Code(2, 1))
+        healed = Healed(world, 200.0)
+        for peer in rest[1:]:
+            await healed.all[peer.id].pause(["eviction"])
+        healed.dies(dead)
+        await asyncio.sleep(500)
+        assert "atoll node remove" in healed.workers[rest[0].id].outlook()[dead.id]
+        answers = itertools.repeat(0)
+        await until(lambda: healed.removed() == 1, 400)
+
+    simulate(scenario, 4)
 
 
 def test_no_member_is_removed_while_a_partition_has_fewer_than_k_living_holders() -> None:

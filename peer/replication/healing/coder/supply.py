@@ -6,7 +6,7 @@ CODER-2  While a place is absent or refuses, nothing could be deleted, so nothin
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
 
 from peer.errors import AtollError, Corrupt, NotFound
@@ -23,6 +23,9 @@ from ring.code import tolerated_losses
 
 DOUBT_S = 10.0
 """If the pauses of a run that waits for repair have grown to this, its references may be dead."""
+ASKED_MOST = 16
+
+IsMissed = Callable[[bytes, bytes, bytes], Awaitable[bool]]
 
 
 @dataclass(slots=True)
@@ -63,13 +66,14 @@ class Supply:
 
     def __init__(
         self, replica: Replica, chunks: Chunks, turns: Turns, check_reference: Callable[[bytes, bytes], None],
-        careless: bool,
+        is_missed: IsMissed, careless: bool,
     ) -> None:  # fmt: skip
         self.counts = dict.fromkeys(("encoded", "decoded", "forwarded", "copied", "sent_bytes"), 0)
         self._replica = replica
         self._chunks = chunks
         self._turns = turns
         self._check_reference = check_reference
+        self._is_missed = is_missed
         self._careless = careless
 
     async def send(self, form: Form, piece: Piece) -> None:
@@ -98,8 +102,17 @@ class Supply:
             piece.turn.why = (
                 f"chunk {piece.name.hex()} is lost; what is left of it stays until its object is deleted"
             )
+            await self._note_missing(form, piece)
         except AtollError as error:
             piece.turn.why = str(error)
+            await self._note_missing(form, piece)
+
+    async def _note_missing(self, form: Form, piece: Piece) -> None:
+        if piece.k not in (1, form.k) and await self._left(piece) < piece.k and self._replica.tag == form.tag:
+            for reference in piece.references[:ASKED_MOST]:
+                if await self._is_missed(*reference):
+                    piece.turn.missing += 1
+                    return
 
     async def _forward(self, form: Form, piece: Piece) -> bool:
         """Send the fragment of a moved seat as it is. False if it is damaged here."""
@@ -134,9 +147,12 @@ class Supply:
     async def _is_endangered(self, form: Form, piece: Piece) -> bool:
         if piece.k == 1:
             return False  # the owners repair their copies
+        return await self._left(piece) < piece.k + max(1, tolerated_losses(form.epoch.replicas))
+
+    async def _left(self, piece: Piece) -> int:
+        """How many different fragments of the piece's k the living members have."""
         found = await self._chunks.fragments.locate(piece.name)
-        left = {index for held in found.values() for k, index in held if k == piece.k}
-        return len(left) < piece.k + max(1, tolerated_losses(form.epoch.replicas))
+        return len({index for held in found.values() for k, index in held if k == piece.k})
 
     def _taker(self, form: Form, piece: Piece, index: int) -> Taker:
         member = form.places(piece.partition)[index]

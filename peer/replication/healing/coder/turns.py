@@ -45,6 +45,8 @@ class Turn:
     why: str = ""
     """What is wrong, for operators."""
     waits_for: Taker | None = None
+    missing: int = 0
+    """How many of its chunks, as far as it was read, have too few fragments and are needed."""
 
 
 @dataclass(slots=True)
@@ -75,6 +77,9 @@ class Turns:
             if waits and turn.run in self._misplaced.runs:
                 return turn.why
         return ""
+
+    def missing(self) -> int:
+        return sum(turn.missing for turn in self._all.values() if turn.run in self._misplaced.runs)
 
     def follow(self, form: Form) -> None:
         """End all pauses if the epoch or the living members have changed. Begin a round if the last is over."""

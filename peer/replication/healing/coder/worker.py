@@ -23,7 +23,7 @@ from peer.replication.garbage.attempt_state import ask_for_each
 from peer.replication.garbage.orphans import ASK_S, REFERENCES_MOST
 from peer.replication.healing.coder.forms import Form, form_of
 from peer.replication.healing.coder.misplaced import Misplaced, run_of
-from peer.replication.healing.coder.supply import Piece, Supply
+from peer.replication.healing.coder.supply import IsMissed, Piece, Supply
 from peer.replication.healing.coder.turns import Turn, Turns
 from peer.replication.messages import CODED, OK, REFERENCES
 from peer.replication.replica import Replica
@@ -45,6 +45,7 @@ class Coder(Worker):
     """One peer's coder. Its items are the misplaced copies and fragments that it deletes, whoever has coded them.
 
     `check_reference(reference, back pointer)` has the garbage collector check a reference that may be dead.
+    `is_missed(*reference)` says whether a head needs a chunk that has too few fragments.
     """
 
     name = "coder"
@@ -52,7 +53,7 @@ class Coder(Worker):
 
     def __init__(
         self, replica: Replica, chunks: Chunks, rows: RowStore, check_reference: Callable[[bytes, bytes], None],
-        unsafe: frozenset[str] = frozenset(),
+        is_missed: IsMissed, unsafe: frozenset[str] = frozenset(),
     ) -> None:  # fmt: skip
         super().__init__(replica.env)
         self._replica = replica
@@ -60,8 +61,11 @@ class Coder(Worker):
         self._unsafe = unsafe
         self.misplaced = Misplaced(replica, rows, chunks.store, self.wake)
         self._turns = Turns(replica, self.misplaced, "coder_enough" in unsafe)
+        self._since_s: float | None = None
         self._soon: dict[bytes, None] = {}  # names of chunks that probably have their form
-        self._supply = Supply(replica, chunks, self._turns, check_reference, "coder_enough" in unsafe)
+        self._supply = Supply(
+            replica, chunks, self._turns, check_reference, is_missed, "coder_enough" in unsafe
+        )
         self.detail = self._supply.counts
         replica.serve(messages.Coded, self._on_coded)
 
@@ -80,6 +84,11 @@ class Coder(Worker):
             one for one, has in zip(asked, said.indexes, strict=True) if len(has) == epoch.seats.code.width
         }
         return [one in whole for one in references]
+
+    @property
+    def missing(self) -> int:
+        """Chunks of an earlier code that cannot be read. No holder of the present seats knows of them (EVICT-8)."""
+        return self._turns.missing()
 
     def check(self, name: bytes) -> None:
         """Delete soon what is misplaced here of this chunk, if it has its form."""
@@ -122,6 +131,10 @@ class Coder(Worker):
     def queue(self) -> int:
         return sum(amount.count for amount in self.misplaced.runs.values())
 
+    def oldest_s(self) -> float | None:
+        """For how long there has been work."""
+        return None if self._since_s is None or not self.misplaced.runs else self.env.now() - self._since_s
+
     def rest_s(self) -> float:
         if not self.misplaced.runs:
             return self.every_s
@@ -131,6 +144,9 @@ class Coder(Worker):
         self.misplaced.follow()
         if not self.misplaced.runs:
             self._soon.clear()
+            self._since_s = None
+        elif self._since_s is None:
+            self._since_s = self.env.now()
         form, busy = form_of(self._replica, self._chunks), bool(self._soon)
         self._turns.follow(form)
         pieces, turns = self._take(form)
@@ -166,6 +182,7 @@ class Coder(Worker):
         while not enough() and (turn := self._turns.next(form)) is not None:
             turns.append(turn)
             start, turn.cursor = turn.cursor, b""
+            turn.missing = turn.missing if start else 0
             rows += 1
             for key, length in self.misplaced.scan(turn.run, start):
                 if enough():
