@@ -120,19 +120,7 @@ def verdict(
     tells how many of the unavailable ones lack owners."""
     lost = counts["unavailable"] if without_majority is None else without_majority
     majority = not counts["unavailable"]
-    reasons = _disks(snapshot, majority) + _down(snapshot, majority) + _outdated(snapshot)
-    if lost:
-        reasons.append(_no_quorum(snapshot, lost))
-    reasons += coded.reasons() if coded else []
-    reasons += failing_requests(snapshot.reports)
-    epoch = snapshot.epoch
-    if epoch.table.width < epoch.replicas:
-        missing = epoch.replicas - epoch.table.width
-        needed = "1 more peer is" if missing == 1 else f"{missing} more peers are"
-        reasons.append({"code": "too_few_peers", "message": f"{needed} needed for full replication"})
-    reasons += moves(snapshot)
-    reasons += unhealed(snapshot)
-    reasons += reasons_of(snapshot.reports)
+    reasons = _reasons(snapshot, coded, lost, majority)
     reasons += [{"code": "not_ready", "message": f"this peer is not ready: {why}"} for why in not_ready]
     word: Verdict = "unavailable" if counts["unavailable"] else "degraded" if reasons else "healthy"
     warnings = snapshot.disks.warnings() + warnings_of(snapshot.reports) + _clocks(snapshot)
@@ -143,7 +131,9 @@ def verdict(
     if spread is not None:
         reasons, warnings = machines.merged(snapshot, reasons), machines.merged(snapshot, warnings)
         warnings += (
-            machines.waiting(epoch) + machines.exposed(snapshot, spread, tolerates) if majority else []
+            machines.waiting(snapshot.epoch) + machines.exposed(snapshot, spread, tolerates)
+            if majority
+            else []
         )
         if coded and majority and all(one["code"] != "no_machine_may_fail" for one in warnings):
             warnings += coded.exposed(tolerates)
@@ -161,6 +151,21 @@ def verdict(
         zones = None if spread is None else max(0, coded.margin(spread.margin(snapshot.lacking)).machines)
         told["coding"] = coded.to_map(told["tolerates"], zones)
     return told
+
+
+def _reasons(snapshot: Snapshot, coded: Coded | None, lost: int, majority: bool) -> list[Reason]:
+    """`lost` partitions have no majority of owners. `majority`: none is unavailable, for that or any cause."""
+    reasons = _disks(snapshot, majority) + _down(snapshot, majority) + _outdated(snapshot)
+    if lost:
+        reasons.append(_no_quorum(snapshot, lost))
+    reasons += coded.reasons() if coded else []
+    reasons += failing_requests(snapshot.reports)
+    epoch = snapshot.epoch
+    if epoch.table.width < epoch.replicas:
+        missing = epoch.replicas - epoch.table.width
+        needed = "1 more peer is" if missing == 1 else f"{missing} more peers are"
+        reasons.append({"code": "too_few_peers", "message": f"{needed} needed for full replication"})
+    return reasons + moves(snapshot) + unhealed(snapshot) + reasons_of(snapshot.reports)
 
 
 def _outlook(snapshot: Snapshot, majority: bool) -> dict[str, str]:
