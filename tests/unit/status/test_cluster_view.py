@@ -43,6 +43,7 @@ class Peers:
         epoch.generation, epoch.number, epoch.kind, epoch.everybody = 0, 3, "final", members
         epoch.format_level, epoch.cluster_id, epoch.chunk_bytes, epoch.previous = 2, "c", 1, None
         epoch.seats, epoch.code, epoch.unsettled, epoch.has_fragments = None, None, False, False
+        epoch.holders = lambda partition: ()
         replica: Any = SimpleNamespace(
             me="one", epoch=epoch, owners_of=lambda partition: OWNERS, epochs=SimpleNamespace(current=epoch, fenced=False),
             identity=SimpleNamespace(confirmed=True, boot=1), is_member=True, serve=lambda *_, **__: None,
