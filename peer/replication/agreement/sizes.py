@@ -17,7 +17,7 @@ ASK_S = 2.0
 Reports = dict[str, dict[str, Any]]
 
 
-class Stored(NamedTuple):
+class Sizes(NamedTuple):
     """The last arguments of `ring.eviction.obstacles`."""
 
     copy_bytes: int = 0
@@ -34,10 +34,10 @@ async def copy_size(env: Env, send: Send, epoch: Epoch, alive: Callable[[str], b
     return bytes_of_a_copy(table, {member: one.get("used_bytes", 0) for member, one in reports.items()})
 
 
-async def stored(env: Env, send: Send, epoch: Epoch, alive: Callable[[str], bool]) -> Stored:
+async def sizes(env: Env, send: Send, epoch: Epoch, alive: Callable[[str], bool]) -> Sizes:
     """`copy_size`, unless the ring has fragments. Then all living members are asked, and fragments are told apart."""
     if not epoch.has_fragments:
-        return Stored(await copy_size(env, send, epoch, alive))
+        return Sizes(await copy_size(env, send, epoch, alive))
     reports = await _reports(env, send, [one.id for one in epoch.members if alive(one.id)])
     lacking = frozenset(member for member, one in reports.items() if one.get("healing", {}).get("missing"))
     copies, fragments = {}, {}
@@ -46,7 +46,7 @@ async def stored(env: Env, send: Send, epoch: Epoch, alive: Callable[[str], bool
         fragments[member] = coding.get("held_bytes", 0)
         copies[member] = max(0, one.get("used_bytes", 0) - fragments[member])
     fragment_bytes = 0 if epoch.seats is None else bytes_of_a_fragment(epoch.seats, fragments)
-    return Stored(bytes_of_a_copy(epoch.previous or epoch.table, copies), fragment_bytes, lacking)
+    return Sizes(bytes_of_a_copy(epoch.previous or epoch.table, copies), fragment_bytes, lacking)
 
 
 async def _reports(env: Env, send: Send, members: Sequence[str]) -> Reports:

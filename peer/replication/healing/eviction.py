@@ -18,7 +18,7 @@ from typing import Any
 
 from peer.errors import AtollError
 from peer.replication.agreement.removal import remove_dead
-from peer.replication.agreement.sizes import Stored, stored
+from peer.replication.agreement.sizes import Sizes, sizes
 from peer.replication.messages import EPOCH_GET
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
@@ -63,10 +63,10 @@ class Eviction(Worker):
         self._unchecked = "evict_unchecked" in unsafe
         self._sightings = Sightings(replica.me, self._unchecked)
         self._prospects: list[Prospect] = []
-        self._stored = Stored()
+        self._sizes = Sizes()
         self._lacked_s: dict[str, float] = {}  # member -> when it last reported missing chunks
-        self._measure_s = 0.0  # when to ask for `_stored` next
-        self._judged: tuple[int, frozenset[str], Stored] = (-1, frozenset(), Stored())
+        self._measure_s = 0.0  # when to ask for `_sizes` next
+        self._judged: tuple[int, frozenset[str], Sizes] = (-1, frozenset(), Sizes())
         """The epoch's tag, the dead members and the size of the data for which `_obstacles` was computed."""
         self._obstacles: dict[str, str] = {}
         """Dead member -> why it cannot be removed."""
@@ -122,8 +122,8 @@ class Eviction(Worker):
         if dead_s and self._after_s and now >= self._measure_s:
             self._measure_s = now + MEASURE_S
             self.env.spawn(self._measure(), "eviction")
-        if (judged := (self._replica.tag, frozenset(dead_s), self._stored)) != self._judged:
-            self._judged, self._obstacles = judged, obstacles(epoch, dead_s.keys(), *self._stored)
+        if (judged := (self._replica.tag, frozenset(dead_s), self._sizes)) != self._judged:
+            self._judged, self._obstacles = judged, obstacles(epoch, dead_s.keys(), *self._sizes)
         self._prospects = prospects(epoch, dead_s, self._after_s, self._obstacles)
         held_back = [one for one in self._prospects if one.why_not]
         self.detail |= {
@@ -139,11 +139,11 @@ class Eviction(Worker):
 
     async def _measure(self) -> None:
         replica = self._replica
-        found = await stored(self.env, replica.send, replica.epoch, replica.may_be_alive)
+        found = await sizes(self.env, replica.send, replica.epoch, replica.may_be_alive)
         now = self.env.now()
         lately = {member: at_s for member, at_s in self._lacked_s.items() if now - at_s < self._after_s}
         self._lacked_s = lately | dict.fromkeys(found.lacking, now)
-        self._stored = found._replace(lacking=frozenset(self._lacked_s))  # REMOVE-3
+        self._sizes = found._replace(lacking=frozenset(self._lacked_s))  # REMOVE-3
 
     @property
     def _busy(self) -> bool:
@@ -177,7 +177,7 @@ class Eviction(Worker):
             self._put_off(doubt)
             return
         await self._measure()
-        if why_not := obstacles(epoch, dead, *self._stored)[members[0]]:
+        if why_not := obstacles(epoch, dead, *self._sizes)[members[0]]:
             self._put_off(f"{names} could not be removed: {why_not}")
             return
         for one in going:
@@ -187,7 +187,7 @@ class Eviction(Worker):
             )  # fmt: skip
         try:
             decided = await remove_dead(
-                self._replica.change_ring, epoch, *members, copy_bytes=self._stored.copy_bytes
+                self._replica.change_ring, epoch, *members, copy_bytes=self._sizes.copy_bytes
             )
         except AtollError as error:
             self._put_off(f"{names} could not be removed: {error}")

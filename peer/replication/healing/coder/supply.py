@@ -29,7 +29,7 @@ IsMissed = Callable[[bytes, bytes, bytes], Awaitable[bool]]
 
 
 @dataclass(slots=True)
-class Piece:
+class Parcel:
     """A misplaced copy or fragment, and what its places have said."""
 
     key: bytes
@@ -76,109 +76,113 @@ class Supply:
         self._is_missed = is_missed
         self._careless = careless
 
-    async def send(self, form: Form, piece: Piece) -> None:
-        """Send bytes to the places that lack them. What goes wrong is noted in the piece's turn."""
-        places, wanted = form.places(piece.partition), piece.lacking
-        moved = piece.k == form.k and piece.key[3] < len(places)
+    async def send(self, form: Form, parcel: Parcel) -> None:
+        """Send bytes to the places that lack them. What goes wrong is noted in the parcel's turn."""
+        places, wanted = form.places(parcel.partition), parcel.lacking
+        moved = parcel.k == form.k and parcel.key[3] < len(places)
         if moved:
-            wanted = wanted & {piece.key[3]}
-        elif piece.k == form.k and piece.confirmed:
+            wanted = wanted & {parcel.key[3]}
+        elif parcel.k == form.k and parcel.confirmed:
             wanted = set()  # the holders repair each other
         if not wanted:
-            if piece.turn.pause_s >= DOUBT_S:  # repair fetches nothing for a dead reference
-                self._doubt(piece)
+            if parcel.turn.pause_s >= DOUBT_S:  # repair fetches nothing for a dead reference
+                self._doubt(parcel)
             return
-        wanted = {index for index in wanted if not self._is_refused(form, piece, index)}
-        finishes = len(piece.confirmed | wanted) == len(places) or self._careless
+        wanted = {index for index in wanted if not self._is_refused(form, parcel, index)}
+        finishes = len(parcel.confirmed | wanted) == len(places) or self._careless
         try:
             if not wanted or self._replica.tag != form.tag:
                 return
-            if moved and await self._forward(form, piece):
+            if moved and await self._forward(form, parcel):
                 return
-            if moved or finishes or await self._is_endangered(form, piece):  # CODER-2
-                await self._convert(form, piece, wanted, by_coder=finishes)
+            if moved or finishes or await self._is_endangered(form, parcel):  # CODER-2
+                await self._convert(form, parcel, wanted, by_coder=finishes)
         except Corrupt:
-            self._doubt(piece)
-            piece.turn.why = (
-                f"chunk {piece.name.hex()} is lost; what is left of it stays until its object is deleted"
+            self._doubt(parcel)
+            parcel.turn.why = (
+                f"chunk {parcel.name.hex()} is lost; what is left of it stays until its object is deleted"
             )
-            await self._note_missing(form, piece)
+            await self._note_missing(form, parcel)
         except AtollError as error:
-            piece.turn.why = str(error)
-            await self._note_missing(form, piece)
+            parcel.turn.why = str(error)
+            await self._note_missing(form, parcel)
 
-    async def _note_missing(self, form: Form, piece: Piece) -> None:
-        if piece.k not in (1, form.k) and await self._left(piece) < piece.k and self._replica.tag == form.tag:
-            for reference in piece.references[:ASKED_MOST]:
+    async def _note_missing(self, form: Form, parcel: Parcel) -> None:
+        if (
+            parcel.k not in (1, form.k)
+            and await self._left(parcel) < parcel.k
+            and self._replica.tag == form.tag
+        ):
+            for reference in parcel.references[:ASKED_MOST]:
                 if await self._is_missed(*reference):
-                    piece.turn.missing += 1
+                    parcel.turn.missing += 1
                     return
 
-    async def _forward(self, form: Form, piece: Piece) -> bool:
+    async def _forward(self, form: Form, parcel: Parcel) -> bool:
         """Send the fragment of a moved seat as it is. False if it is damaged here."""
-        await self._replica.throttle.spend(piece.length)
+        await self._replica.throttle.spend(parcel.length)
         failures: Failures = {}
-        fragments, reference = self._chunks.fragments, piece.references[0]
-        took = await fragments.forward(piece.key[2:], *reference[1:], by_coder=True, failures=failures)
+        fragments, reference = self._chunks.fragments, parcel.references[0]
+        took = await fragments.forward(parcel.key[2:], *reference[1:], by_coder=True, failures=failures)
         if own := failures.get(self._replica.me):
             if isinstance(own, Corrupt | NotFound):
                 return False
             raise own
-        self._note(form, piece, [piece.key[3]] * took, failures, piece.length)
+        self._note(form, parcel, [parcel.key[3]] * took, failures, parcel.length)
         self.counts["forwarded"] += took
         return True
 
-    async def _convert(self, form: Form, piece: Piece, wanted: set[int], *, by_coder: bool) -> None:
+    async def _convert(self, form: Form, parcel: Parcel, wanted: set[int], *, by_coder: bool) -> None:
         """Get the whole chunk, and send these places their bytes. Those that have refused lately come first."""
-        lease, sources = await self._chunks.fragments.whole(piece.name)
+        lease, sources = await self._chunks.fragments.whole(parcel.name)
         with lease:
-            self.counts["decoded"] += piece.k > 1 or sources != [self._replica.me]
+            self.counts["decoded"] += parcel.k > 1 or sources != [self._replica.me]
             self.counts["copied" if form.k == 1 else "encoded"] += 1
             each = form.bytes_each(lease.length)
             await self._replica.throttle.spend(max(lease.length, each * len(wanted)))
-            doubtful = {at for at in wanted if self._turns.is_doubtful(self._taker(form, piece, at))}
+            doubtful = {at for at in wanted if self._turns.is_doubtful(self._taker(form, parcel, at))}
             for indexes in filter(None, (doubtful, wanted - doubtful)):
-                if self._replica.tag != form.tag or any(self._is_refused(form, piece, at) for at in wanted):
+                if self._replica.tag != form.tag or any(self._is_refused(form, parcel, at) for at in wanted):
                     return
                 failures: Failures = {}
-                took = await form.send(lease, piece.references[0], indexes, by_coder, failures)
-                self._note(form, piece, took, failures, each)
+                took = await form.send(lease, parcel.references[0], indexes, by_coder, failures)
+                self._note(form, parcel, took, failures, each)
 
-    async def _is_endangered(self, form: Form, piece: Piece) -> bool:
-        if piece.k == 1:
+    async def _is_endangered(self, form: Form, parcel: Parcel) -> bool:
+        if parcel.k == 1:
             return False  # the owners repair their copies
-        return await self._left(piece) < piece.k + max(1, tolerated_losses(form.epoch.replicas))
+        return await self._left(parcel) < parcel.k + max(1, tolerated_losses(form.epoch.replicas))
 
-    async def _left(self, piece: Piece) -> int:
-        """How many different fragments of the piece's k the living members have."""
-        found = await self._chunks.fragments.locate(piece.name)
-        return len({index for held in found.values() for k, index in held if k == piece.k})
+    async def _left(self, parcel: Parcel) -> int:
+        """How many different fragments of the parcel's k the living members have."""
+        found = await self._chunks.fragments.locate(parcel.name)
+        return len({index for held in found.values() for k, index in held if k == parcel.k})
 
-    def _taker(self, form: Form, piece: Piece, index: int) -> Taker:
-        member = form.places(piece.partition)[index]
+    def _taker(self, form: Form, parcel: Parcel, index: int) -> Taker:
+        member = form.places(parcel.partition)[index]
         assert member is not None
-        return member, member in form.epoch.table.owners(piece.partition)
+        return member, member in form.epoch.table.owners(parcel.partition)
 
-    def _is_refused(self, form: Form, piece: Piece, index: int) -> bool:
-        taker = self._taker(form, piece, index)
+    def _is_refused(self, form: Form, parcel: Parcel, index: int) -> bool:
+        taker = self._taker(form, parcel, index)
         if why := self._turns.refuses(taker):
-            piece.turn.why, piece.turn.waits_for = why, taker
+            parcel.turn.why, parcel.turn.waits_for = why, taker
         return bool(why)
 
-    def _note(self, form: Form, piece: Piece, took: Collection[int], failures: Failures, each: int) -> None:
+    def _note(self, form: Form, parcel: Parcel, took: Collection[int], failures: Failures, each: int) -> None:
         """Note which places have taken `each` bytes, and which have not."""
-        piece.sent = piece.sent or bool(took)
-        if len(piece.backs) == 1:  # that reference went with the bytes
-            piece.confirmed.update(took)
+        parcel.sent = parcel.sent or bool(took)
+        if len(parcel.backs) == 1:  # that reference went with the bytes
+            parcel.confirmed.update(took)
         self.counts["sent_bytes"] += each * len(took)
-        for index, member in enumerate(form.places(piece.partition)):
+        for index, member in enumerate(form.places(parcel.partition)):
             if index in took:
-                self._turns.took(self._taker(form, piece, index))
+                self._turns.took(self._taker(form, parcel, index))
             elif member in failures:
-                self._turns.refused(self._taker(form, piece, index), failures[member])
-                self._is_refused(form, piece, index)
+                self._turns.refused(self._taker(form, parcel, index), failures[member])
+                self._is_refused(form, parcel, index)
 
-    def _doubt(self, piece: Piece) -> None:
+    def _doubt(self, parcel: Parcel) -> None:
         """Have the garbage collector check the references."""
-        for name, attempt, back in piece.references:
+        for name, attempt, back in parcel.references:
             self._check_reference(self._chunks.store.key_of(name) + attempt, back)

@@ -23,7 +23,7 @@ from peer.replication.garbage.attempt_state import ask_for_each
 from peer.replication.garbage.orphans import ASK_S, REFERENCES_MOST
 from peer.replication.healing.coder.forms import Form, form_of
 from peer.replication.healing.coder.misplaced import Misplaced, run_of
-from peer.replication.healing.coder.supply import IsMissed, Piece, Supply
+from peer.replication.healing.coder.supply import IsMissed, Parcel, Supply
 from peer.replication.healing.coder.turns import Turn, Turns
 from peer.replication.messages import CODED, OK, REFERENCES
 from peer.replication.replica import Replica
@@ -149,16 +149,16 @@ class Coder(Worker):
             self._since_s = self.env.now()
         form, busy = form_of(self._replica, self._chunks), bool(self._soon)
         self._turns.follow(form)
-        pieces, turns = self._take(form)
-        told = self._told({piece.key for piece in pieces})
-        await self._confirm(form, told + pieces)
+        parcels, turns = self._take(form)
+        told = self._told({parcel.key for parcel in parcels})
+        await self._confirm(form, told + parcels)
         await self._clear(form, told)  # first, as that makes room
-        lacking = [piece for piece in pieces if piece.lacking]
+        lacking = [parcel for parcel in parcels if parcel.lacking]
         await self._replica.throttle.each(lacking, partial(self._supply.send, form), AT_ONCE, rests=False)
-        sent = [piece for piece in pieces if piece.sent]
-        await self._confirm(form, [piece for piece in sent if not self._is_whole(form, piece)])
+        sent = [parcel for parcel in parcels if parcel.sent]
+        await self._confirm(form, [parcel for parcel in sent if not self._is_whole(form, parcel)])
         await self._tell(form, sent)
-        cleared = await self._clear(form, pieces)
+        cleared = await self._clear(form, parcels)
         for turn in turns:
             if not turn.cursor:
                 self.misplaced.recount(turn.run)
@@ -169,14 +169,14 @@ class Coder(Worker):
 
     # --- choosing
 
-    def _take(self, form: Form) -> tuple[list[Piece], list[Turn]]:
-        """The pieces of one step, and the runs that they are from. A run's cursor is empty after its last row."""
-        pieces: list[Piece] = []
+    def _take(self, form: Form) -> tuple[list[Parcel], list[Turn]]:
+        """The parcels of one step, and the runs that they are from. A run's cursor is empty after its last row."""
+        parcels: list[Parcel] = []
         turns: list[Turn] = []
         rows = size = references = 0
 
         def enough() -> bool:
-            most = len(pieces) >= CHUNKS_A_STEP or references >= REFERENCES_MOST
+            most = len(parcels) >= CHUNKS_A_STEP or references >= REFERENCES_MOST
             return most or rows >= ROWS_A_STEP or size >= STEP_BYTES
 
         while not enough() and (turn := self._turns.next(form)) is not None:
@@ -189,119 +189,119 @@ class Coder(Worker):
                     turn.cursor = key
                     break
                 rows += 1
-                if length is not None and (piece := self._piece(key, length)):
-                    pieces.append(piece)
-                    size += length if piece.k == form.k else length * piece.k
-                    references += len(piece.backs)
-        return pieces, turns
+                if length is not None and (parcel := self._parcel(key, length)):
+                    parcels.append(parcel)
+                    size += length if parcel.k == form.k else length * parcel.k
+                    references += len(parcel.backs)
+        return parcels, turns
 
-    def _told(self, taken: Collection[bytes]) -> list[Piece]:
+    def _told(self, taken: Collection[bytes]) -> list[Parcel]:
         """What is misplaced here of the next chunks in `_soon`, except under the keys `taken`."""
-        pieces: list[Piece] = []
+        parcels: list[Parcel] = []
         for name in list(islice(self._soon, CHUNKS_A_STEP)):
             del self._soon[name]
             for key in self.misplaced.keys_of(name):
                 length = None if key in taken else self.misplaced.length_of(key)
-                if length is not None and (piece := self._piece(key, length)):
-                    pieces.append(piece)
-            if sum(len(piece.backs) for piece in pieces) >= REFERENCES_MOST:
+                if length is not None and (parcel := self._parcel(key, length)):
+                    parcels.append(parcel)
+            if sum(len(parcel.backs) for parcel in parcels) >= REFERENCES_MOST:
                 break
-        return pieces
+        return parcels
 
-    def _piece(self, key: bytes, length: int) -> Piece | None:
+    def _parcel(self, key: bytes, length: int) -> Parcel | None:
         """None without references: such bytes are garbage, which stays for its readers."""
         run = run_of(key)
         found = self.misplaced.store_of(run).references_of(key, REFERENCES_MOST + 1)
         backs = dict(found[:REFERENCES_MOST])
-        return Piece(key, length, self._turns.of(run), backs, len(found) > len(backs)) if found else None
+        return Parcel(key, length, self._turns.of(run), backs, len(found) > len(backs)) if found else None
 
     # --- asking the places
 
-    async def _confirm(self, form: Form, pieces: Sequence[Piece]) -> None:
+    async def _confirm(self, form: Form, parcels: Sequence[Parcel]) -> None:
         """Send the references, and note the places that have them all, and those that lack their bytes."""
-        for piece in pieces:
-            piece.confirmed, piece.lacking = set(), set()
-            if None in piece.backs.values():
-                await self._mend(form, piece)
-        asked = [(piece, piece.references) for piece in pieces if piece.references]
+        for parcel in parcels:
+            parcel.confirmed, parcel.lacking = set(), set()
+            if None in parcel.backs.values():
+                await self._mend(form, parcel)
+        asked = [(parcel, parcel.references) for parcel in parcels if parcel.references]
         if not asked or self._replica.tag != form.tag:
             return
         said = await form.confirm([one for _, references in asked for one in references])
         assert said.tag == form.tag, "FRAG-4: answers of another epoch"
         indexes, lacking = iter(said.indexes), iter(said.lacking)
-        for piece, references in asked:
-            piece.confirmed = set.intersection(*islice(indexes, len(references)))
-            piece.lacking = set().union(*islice(lacking, len(references)))
-            for member in form.places(piece.partition) if said.failures else ():
-                if member in said.failures and not piece.turn.why:
-                    piece.turn.why = self._turns.failure(member, said.failures[member])
+        for parcel, references in asked:
+            parcel.confirmed = set.intersection(*islice(indexes, len(references)))
+            parcel.lacking = set().union(*islice(lacking, len(references)))
+            for member in form.places(parcel.partition) if said.failures else ():
+                if member in said.failures and not parcel.turn.why:
+                    parcel.turn.why = self._turns.failure(member, said.failures[member])
 
-    async def _mend(self, form: Form, piece: Piece) -> None:
+    async def _mend(self, form: Form, parcel: Parcel) -> None:
         """Learn the back pointers of damaged references from the places."""
-        message = (REFERENCES, form.tag, [self._chunks.store.key_of(piece.name)])
-        for member in filter(self._replica.may_be_alive, filter(None, form.places(piece.partition))):
+        message = (REFERENCES, form.tag, [self._chunks.store.key_of(parcel.name)])
+        for member in filter(self._replica.may_be_alive, filter(None, form.places(parcel.partition))):
             for theirs in await ask_for_each(self.env, self._replica.send, member, message, ASK_S) or ():
-                piece.backs |= {one: back for one, back in theirs if piece.backs.get(one, b"") is None}
-            if None not in piece.backs.values():
+                parcel.backs |= {one: back for one, back in theirs if parcel.backs.get(one, b"") is None}
+            if None not in parcel.backs.values():
                 return
-        piece.turn.why = "waits for the repair of a damaged reference; `atoll repair start scrub` begins it"
+        parcel.turn.why = "waits for the repair of a damaged reference; `atoll repair start scrub` begins it"
 
     # --- deleting
 
-    def _is_whole(self, form: Form, piece: Piece) -> bool:
+    def _is_whole(self, form: Form, parcel: Parcel) -> bool:
         if "coder_enough" in self._unsafe and form.k > 1:
-            return form.epoch.enough(piece.partition, piece.confirmed)
-        return len(piece.confirmed) == len(form.places(piece.partition))
+            return form.epoch.enough(parcel.partition, parcel.confirmed)
+        return len(parcel.confirmed) == len(form.places(parcel.partition))
 
-    async def _tell(self, form: Form, pieces: Sequence[Piece]) -> None:
+    async def _tell(self, form: Form, parcels: Sequence[Parcel]) -> None:
         """Send CODED to the peers that hold these chunks in the old form. A lost message only costs time."""
         names: dict[str, list[bytes]] = {}
         others: dict[bytes, Collection[str]] = {}
-        for piece in pieces:
-            run = piece.turn.run
-            if piece.k == form.k or not self._is_whole(form, piece):
+        for parcel in parcels:
+            run = parcel.turn.run
+            if parcel.k == form.k or not self._is_whole(form, parcel):
                 continue
-            if run not in others and piece.k == 1:
-                others[run] = form.epoch.table.owners(piece.partition)
+            if run not in others and parcel.k == 1:
+                others[run] = form.epoch.table.owners(parcel.partition)
             elif run not in others:
-                found = await self._chunks.fragments.locate(piece.name)
+                found = await self._chunks.fragments.locate(parcel.name)
                 others[run] = sorted(one for one, held in found.items() if any(k != form.k for k, _ in held))
             for member in others[run]:
-                names.setdefault(member, []).append(piece.name)
+                names.setdefault(member, []).append(parcel.name)
         for member, some in names.items():
             if member != self._replica.me and self._replica.may_be_alive(member):
                 self._replica.send(member, (CODED, self._replica.tag, some), ASK_S, lambda _: None)
 
-    async def _clear(self, form: Form, pieces: Sequence[Piece]) -> set[bytes]:
-        """Delete the pieces that all places have confirmed (FRAG-4), and return their runs."""
+    async def _clear(self, form: Form, parcels: Sequence[Parcel]) -> set[bytes]:
+        """Delete the parcels that all places have confirmed (FRAG-4), and return their runs."""
         cleared: set[bytes] = set()
         if self._replica.tag != form.tag and "coder_any_epoch" not in self._unsafe:
             return cleared
         removals, pages = [], []
-        for piece in pieces:
-            store = self.misplaced.store_of(piece.turn.run)
-            now = dict(store.references_of(piece.key, REFERENCES_MOST))
-            if not self._is_whole(form, piece) or not now:  # without references it stays for its readers
+        for parcel in parcels:
+            store = self.misplaced.store_of(parcel.turn.run)
+            now = dict(store.references_of(parcel.key, REFERENCES_MOST))
+            if not self._is_whole(form, parcel) or not now:  # without references it stays for its readers
                 continue
-            attempts = [attempt for _, attempt, _ in piece.references]
+            attempts = [attempt for _, attempt, _ in parcel.references]
             ended = self.env.future()
-            if piece.more:
-                store.drop([piece.key + attempt for attempt in attempts], ended.set_result)
-                pages.append((piece, ended))
+            if parcel.more:
+                store.drop([parcel.key + attempt for attempt in attempts], ended.set_result)
+                pages.append((parcel, ended))
             else:
                 store.remove(
-                    piece.key,
+                    parcel.key,
                     ended.set_result,
                     list(now) if "coder_any_reference" in self._unsafe else attempts,
                 )
-                removals.append((piece, ended))
-        for piece, ended in removals:
+                removals.append((parcel, ended))
+        for parcel, ended in removals:
             if await ended is not None:
-                piece.turn.pause_s = 0.0
-                cleared.add(piece.turn.run)
-                self.misplaced.cleared(piece.key, piece.length)
-                self.did(1, piece.length)
-        for piece, ended in pages:
+                parcel.turn.pause_s = 0.0
+                cleared.add(parcel.turn.run)
+                self.misplaced.cleared(parcel.key, parcel.length)
+                self.did(1, parcel.length)
+        for parcel, ended in pages:
             if await ended is None:
-                self.check(piece.name)
+                self.check(parcel.name)
         return cleared
