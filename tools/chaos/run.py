@@ -16,7 +16,7 @@ from tools.chaos.faults import FAULTS, Fault
 from tools.chaos.load import CODED_SIZES, SIZES, Load, availability, longest_outage_s
 from tools.chaos.machines import Machines, NoDisk, small_disk
 from tools.chaos.network import Network, NoNetwork
-from tools.chaos.watch import Watch, await_whole, coding_is_done, moved_bytes, scrub, seconds_until
+from tools.chaos.watch import Watch, await_whole, coding_is_done, moved_bytes, reasons, scrub, seconds_until
 from tools.dev.layout import DevError
 
 CHUNK_BYTES, CODED_CHUNK_BYTES = 128 * 1024, 384 * 1024
@@ -41,6 +41,8 @@ class Plan:
     faults: tuple[str, ...] = tuple(FAULTS)
     kill_each: bool = True
     code: str = ""
+    options: tuple[str, ...] = ()
+    """For every peer."""
 
 
 @dataclass(slots=True)
@@ -144,7 +146,9 @@ class Run:
             chunk_bytes, options = (
                 (CODED_CHUNK_BYTES, ["--scrub-rate", "1GiB"]) if plan.code else (CHUNK_BYTES, [])
             )
-            machines = Machines(self._directory, plan.peers, plan.port, network, small, chunk_bytes, options)
+            machines = Machines(
+                self._directory, plan.peers, plan.port, network, small, chunk_bytes, [*options, *plan.options]
+            )
             try:
                 yield machines
             finally:
@@ -222,10 +226,10 @@ class Run:
 
     def _await_whole(self, machines: Machines, when: str) -> float | None:
         """Seconds until the cluster reports that it is healthy and every object has all its copies. After HEAL_S adds a
-        problem, whose message ends with `when`, and returns None."""
+        problem, with `when` and the cluster's reasons, and returns None."""
         healed_s = await_whole(machines, HEAL_S)
         if healed_s is None:
-            self.outcome.problems.append(f"not healed {HEAL_S:g} s {when}")
+            self.outcome.problems.append(f"not healed {HEAL_S:g} s {when}: {reasons(machines)}")
         return healed_s
 
     # --- the end

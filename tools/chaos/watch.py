@@ -75,6 +75,15 @@ def await_whole(machines: Machines, most_s: float) -> float | None:
     return seconds_until(lambda: whole(machines), most_s)
 
 
+def reasons(machines: Machines) -> str:
+    """Why any one peer does not report health."""
+    try:
+        with machines.client(patience_s=2.0) as client:
+            return "; ".join(one["message"] for one in client.cluster().raw["reasons"])
+    except AtollError as error:
+        return str(error)
+
+
 def coding_is_done(machines: Machines) -> bool:
     """Whether any one peer reports that nothing is left to code."""
     with machines.client(patience_s=2.0) as client:

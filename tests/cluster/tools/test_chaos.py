@@ -10,6 +10,7 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 from random import Random
+from typing import Any
 from unittest.mock import Mock
 
 import pytest
@@ -18,7 +19,7 @@ from peer.errors import Corrupt, NotFound
 from peer.recovery.audit import audit
 from tests.support.cluster_steps import command
 from tests.support.cluster_tools import content
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster_world import FEW, ClusterWorld
 from tests.support.ports import free_base
 from tests.support.waiting import wait_until
 from tools.chaos.faults import FAULTS, Fault
@@ -322,7 +323,15 @@ def test_a_run_with_every_fault_loses_no_data(large_path: Path) -> None:
 
 def short(code: str, peers: int, *faults: str) -> Plan:
     return Plan(
-        peers, clients=2, keys=16, seconds=0, hold_s=2.0, port=free_base(peers), faults=faults, code=code
+        peers,
+        clients=2,
+        keys=16,
+        seconds=0,
+        hold_s=2.0,
+        port=free_base(peers),
+        faults=faults,
+        code=code,
+        options=FEW,
     )
 
 
@@ -332,35 +341,46 @@ def test_a_short_run_with_a_code_loses_no_data(large_path: Path, code: str, peer
     chaos(large_path / "run", short(code, peers, "kill", "freeze", "corrupt", "lose"))
 
 
+def rot_unread(machines: Machines, peer: int, chance: Random) -> None:
+    """Damage every fragment on the peer, also that of an object which no client reads."""
+    with machines.client() as client:
+        client.put(BUCKET, "unread", content(1, 300_000))
+    wait_until(lambda: (found := audit(machines.directories)).coded and not found.uncoded, "it is coded")
+    machines.kill(peer)
+    for segment in (machines.directory(peer) / "segments").glob("0*"):
+        data = segment.read_bytes()
+        with segment.open("r+b") as file:
+            for at in range(50_001, len(data), 100_000):
+                if any(data[at : at + 16]):
+                    os.pwrite(file.fileno(), bytes((data[at] ^ 1,)), at)
+
+
+def leave_copies(machines: Machines, peer: int, chance: Random) -> None:
+    with machines.client() as client:
+        client.command_workers("pause", "coder")
+        machines.kill(peer)
+        client.put(BUCKET, "copies", content(1, 300_000))
+
+
 @pytest.mark.full
 @pytest.mark.parametrize(
-    ("idle", "fault", "problem"),
+    ("begin", "says_done", "problem"),
     [
-        ("scrub", "corrupt", "fragments are missing on the disks, but status reports health"),
-        ("coder", "kill", "coding is not done"),
-        ("coder, unreported", "kill", "chunks are still copies, but status reports"),
+        (rot_unread, True, "fragments are missing on the disks, but status reports health"),
+        (leave_copies, True, "chunks are still copies, but status reports"),
+        (leave_copies, False, "coding is not done"),
     ],
+    ids=["unscrubbed", "uncoded", "unfinished"],
 )
-def test_a_run_with_a_code_fails_if_a_worker_does_nothing(
-    large_path: Path, monkeypatch: pytest.MonkeyPatch, idle: str, fault: str, problem: str
+def test_a_run_with_a_code_fails_if_fragments_are_not_there_in_the_end(
+    large_path: Path, monkeypatch: pytest.MonkeyPatch, begin: Any, says_done: bool, problem: str
 ) -> None:
-    real = FAULTS[fault]
-
-    def begin(machines: Machines, peer: int, chance: Random) -> None:
-        with machines.client() as client:
-            if idle != "scrub":
-                client.command_workers("pause", "coder")
-            if idle == "scrub":
-                wait_until(lambda: audit(machines.directories).coded > 12, "there are fragments")
-            real.begin(machines, peer, chance)
-            if idle != "scrub":
-                client.put(BUCKET, "copies", content(1, 300_000))
-
-    monkeypatch.setitem(FAULTS, fault, replace(real, begin=begin, hidden=False))
-    monkeypatch.setattr("tools.chaos.run.HEAL_S", 45.0)
-    if idle.endswith("unreported"):
+    monkeypatch.setitem(FAULTS, "kill", replace(FAULTS["kill"], begin=begin))
+    if says_done:
         monkeypatch.setattr("tools.chaos.run.coding_is_done", lambda _: True)
-    plan = replace(short("2+1", 3, fault), kill_each=False)
+    else:
+        monkeypatch.setattr("tools.chaos.run.HEAL_S", 30.0)
+    plan = replace(short("2+1", 3, "kill"), clients=1, kill_each=False)
     problems = Run(plan, large_path, lambda _: None).run().problems
     assert any(problem in one for one in problems), problems
 
