@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Awaitable, Callable
-from importlib.metadata import PackageNotFoundError, version
 
 import mmh3
 import msgpack
@@ -126,6 +125,8 @@ TRIALS: tuple[tuple[str, str, Callable[[], bool | Awaitable[bool]]], ...] = (
 
 def _named(package: str) -> str:
     """The package with its installed version, as the subject of an error message."""
+    from importlib.metadata import PackageNotFoundError, version  # memory that only a failed start needs
+
     if package == "SQLite":
         return f"SQLite {sqlite3.sqlite_version}, which this Python uses,"
     try:
