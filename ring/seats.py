@@ -19,6 +19,7 @@ import struct
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 from itertools import chain
 
 from ring.code import Code
@@ -140,8 +141,12 @@ def reseated(before: Seats, members: Sequence[Member], heirs: Mapping[str, str])
 
 
 def _seated(code: Code, least_bytes: int, before: Sequence[Row], members: Sequence[Member]) -> Seats:
-    before = [(*row, *(None,) * code.width)[: code.width] for row in before]
-    active = [member for member in members if member.state == ACTIVE]
+    rows = tuple((*row, *(None,) * code.width)[: code.width] for row in before)
+    return _placed(code, least_bytes, rows, tuple(member for member in members if member.state == ACTIVE))
+
+
+@lru_cache(maxsize=1)  # a change asks for its plan, for each proposal and for its completion
+def _placed(code: Code, least_bytes: int, before: tuple[Row, ...], active: tuple[Member, ...]) -> Seats:
     rows = []
     for old, holders in zip(before, place_rows(before, active, code.width, zone_most=code.m), strict=True):
         new = (one for one in holders if one not in old)

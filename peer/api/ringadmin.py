@@ -292,6 +292,11 @@ class RingAdmin:
         risk = lost_fragments(base, dead)
         if not risk and base.unsettled and len(dead) > 1:
             risk = "Several peers are down while fragments are being moved or recoded"
+        snapshot = self._view.snapshot()
+        if not risk and any(
+            snapshot.info(one.id).get("healing", {}).get("missing") for one in snapshot.answering
+        ):
+            risk = "Chunks are missing"
         if gone and risk:
             yield f"{risk}: without {names(gone)}, large objects may be lost for good. Start what is down first, if you can."
         if base.code != wanted.code and (down := [one.name for one in dead.values() if one.state == ACTIVE]):

@@ -14,6 +14,7 @@ from peer.machine.rollcall import LEAST_SIZE, RollCall
 from peer.machine.roster import Entry
 from peer.machine.settings import MachineConfig
 from peer.storage.datadir import USE_FILE
+from ring.wishes import OFF
 
 IdleState = Literal["not_mounted", "failed", "waiting", "left"]
 _CHECK = "read the kernel's log (`dmesg`), then mount the disk again, or an empty one in its place"
@@ -200,12 +201,15 @@ class Triage:
 
     def _refuse_shared_disks(self) -> None:
         """Refuse a new directory if it could hold a copy of what another on its disk holds. With as many zones as
-        replicas, a machine has one copy at most."""
+        replicas, a machine has one copy at most, but it may have several fragments."""
         machine, roll = self._machine, self._roll
         members = {path: roll.seen[path] for path, entry in roll.present.items() if not entry.retired}
         known = [seen.known for seen in members.values()]
         replicas = max([machine.given.get("replicas", 3), *(one.replicas for one in known)])
         zones = max([len(set(machine.join)) + (not self._listed), *(one.zones for one in known)])
+        codes = [one.code for one in known] or [machine.code]
+        coded = any(code not in ("", OFF) for code in codes) and not machine.trial
+        stores = {seen.place.disk: path for path, seen in members.items() if seen.place}
         users = {
             place.disk: path for path, seen in members.items() for place in (seen.place, seen.rows) if place
         }
@@ -221,8 +225,12 @@ class Triage:
                 self._refuse(
                     path, f"--rows {machine.rows} lies inside {outer[0]}", "give a directory beside the disks"
                 )
+            elif coded and seen.place and (first := stores.get(seen.place.disk)):
+                problem = f"it shares a disk with {first}, so two fragments could be lost at once"
+                self._refuse(path, problem, "give each its own disk, or accept that with --trial")
             elif shared is None or machine.trial or zones >= replicas:
                 users |= dict.fromkeys(disks, path)
+                stores |= {seen.place.disk: path} if seen.place else {}
             else:
                 what = "it shares a disk" if shared == disks[0] else "its rows would share a disk"
                 remedy = f"give each its own disk, name {replicas} machines with --join, or accept that with --trial"

@@ -24,6 +24,8 @@ from ring.seats import Seats
 
 CODER: Final = "coder"
 """The name of the worker."""
+RATED_S: Final = 10.0
+"""A coder's rate tells little in its first seconds."""
 USUAL_RATIO: Final = 2 / 3
 """Data for each byte of fragments, where their code is no longer known."""
 
@@ -171,7 +173,7 @@ class Coded:
         times: list[float] = []
         for member in self._snapshot.living:
             if (coder := self._coder(member.id)) and coder["queue"]:
-                if not coder["rate"]:
+                if not coder["rate"] or (coder.get("oldest_s") or RATED_S) < RATED_S:
                     return None
                 times.append(coder["queue"] / coder["rate"])
         return round(max(times), 1) if times else None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 from typing import Any, cast
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -413,6 +413,9 @@ def test_the_removal_of_a_dead_peer_warns_if_its_fragments_are_needed(large_chun
         await admin.set_code("4+1", plan=False)
         gossip.states[others[0].id] = "dead"
         assert "lost for good" not in (await admin.remove("p2", plan=True))["outlook"]["afterwards"]
+        lacking = Mock(answering=[a], info=lambda _: {"healing": {"missing": 1}})
+        with patch.object(admin._view, "snapshot", return_value=lacking):
+            assert "Chunks are missing" in (await admin.remove("p2", plan=True))["outlook"]["afterwards"]
         gossip.states[others[1].id] = "dead"
         admin._refuse_lost_majority = Mock()
         assert (

@@ -287,6 +287,12 @@ def test_two_copies_on_one_disk_are_refused(join: Any) -> None:
         on_one_disk(2, join=join).plan()
 
 
+def test_two_fragments_on_one_disk_are_refused_also_among_three_machines() -> None:
+    with pytest.raises(Invalid, match=r"shares a disk with /mnt/disk1, so two fragments .* --trial"):
+        on_one_disk(2, join=THREE, code="4+2").plan()
+    on_one_disk(2, join=THREE, code="4+2", trial=True).plan()
+
+
 def test_rows_on_one_disk_follow_the_same_rule() -> None:
     box = Box(2, rows=Path("/fast"))
     fast = box.look(Path("/fast"))

@@ -209,6 +209,8 @@ def test_copies_that_wait_for_the_coder_are_whole_and_show_their_progress() -> N
     assert told["coding"]["message"].endswith(
         "33 % of the data is still copies, and is being coded; about 3 h left."
     )
+    world.healing["m2-1"]["workers"][0]["oldest_s"] = 2.0
+    assert world.told()["coding"]["left_s"] is None
     world.healing["m2-1"]["workers"][0]["state"] = "paused"
     assert world.told()["coding"]["message"].endswith("is still copies; coding is paused on m2.")
     world.dead = {"m3-1"}
