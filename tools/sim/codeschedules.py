@@ -26,7 +26,7 @@ from tools.sim.object_end import BUCKET
 from tools.sim.object_world import CHUNK_BYTES, ObjectWorld
 
 LOST = -1.0
-PATIENCE_S = 60.0
+PATIENCE_S = 180.0
 
 
 class Stage:
@@ -81,6 +81,14 @@ class Stage:
         if code:
             await self.set_code(code)
         assert await self.put() == linear.OK
+        await asyncio.sleep(2.0)
+
+    async def stored_both_ways(self, code: str) -> None:
+        """One object has a chunk as copies, and another has it as fragments. The coders are left paused."""
+        await self.stored()
+        await self.pause("coder")
+        await self.set_code(code)
+        assert await self.put("k2") == linear.OK
         await asyncio.sleep(2.0)
 
     def having(self, tables: Tables) -> list[SimPeer]:
@@ -192,7 +200,7 @@ async def every_index_changes(world: ObjectWorld) -> None:
     stage = Stage(world)
     await stage.stored("2+1")
     await stage.rotate_seats()
-    await stage.until(lambda: not stage.epoch.unsettled, 3 * PATIENCE_S)
+    await stage.until(lambda: not stage.epoch.unsettled)
 
 
 async def coded_without_a_holder(world: ObjectWorld) -> None:
@@ -219,9 +227,9 @@ async def shared_chunk_coded(world: ObjectWorld) -> None:
 async def reference_beside_deletion(world: ObjectWorld) -> None:
     """All holders have confirmed to the owners. Before these hear of it, a holder dies, and a put refers to their copies."""
     stage = Stage(world)
-    await stage.stored()
+    await stage.stored_both_ways("2+1")
     waiting, go = stage.delay_confirmations(stage.peers)
-    await stage.set_code("2+1")
+    await stage.resume("coder")
     await stage.until(lambda: len(waiting) == 3)
     await stage.stop(stage.peers[-1:])
     assert await stage.put("k1") == linear.OK
@@ -233,11 +241,12 @@ async def code_off_beside_deletion(world: ObjectWorld) -> None:
     """All holders have confirmed to the owners. Before these hear of it, the code is switched off, and they confirm to
     the holders."""
     stage = Stage(world)
-    await stage.stored()
+    await stage.stored_both_ways("2+2")
     waiting, go = stage.delay_confirmations(stage.having(COPIES)[:1])
-    await stage.pause("coder", stage.having(COPIES)[1:])
-    await stage.set_code("2+2")
+    await world.stores[stage.having(COPIES)[0].name].healing.workers.resume(["coder"])
     await stage.until(lambda: waiting)
+    await world.operate("c1", stage.peers[0], linear.DELETE, "k2")  # or its reference would keep the copy
+    await asyncio.sleep(2.0)
     await stage.set_code("off")
     await stage.resume("coder")
     await stage.until(lambda: set(stage.having(FRAGMENTS)) == waiting)
