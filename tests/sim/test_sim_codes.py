@@ -43,6 +43,7 @@ def test_many_seeds_with_a_code_pass_and_use_every_path() -> None:
     assert [name for name in CODE_SAFEGUARDS if not totals.safeguards[name]] == []
 
 
+@pytest.mark.full
 def test_fragments_stay_until_the_old_owners_of_a_joint_epoch_have_copies() -> None:
     """Goal (FRAG-4): the new owners may be joining, and an abort would remove them with the only copies."""
 
@@ -69,6 +70,7 @@ def test_fragments_stay_until_the_old_owners_of_a_joint_epoch_have_copies() -> N
     play(schedule, 3)
 
 
+@pytest.mark.full
 def test_a_holder_that_is_being_removed_counts_for_no_put_and_no_coder() -> None:
     """Goal (FRAG-2, FRAG-4): it still runs, but its fragment is gone once the change is complete."""
 

@@ -31,6 +31,7 @@ FOUND_BUGS = {
 SLOW = (
     "expired_by_age_alone", "confirm_bytes_only", "leave_with_fragments", "extents_chunks_only", "seats_in_joint",
     "fragment_remove_unchecked", "fragment_orphan_hasty", "fragment_held_by_owners", "references_k_only",
+    "coder_any_reference", "coder_any_epoch", "search_once", "fragments_any_seat",
 )  # fmt: skip
 """Controls that need many whole runs, or long ones, to be noticed."""
 RARE = (
