@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 from itertools import accumulate
+from types import MappingProxyType
 
 from ring.code import MAX_PARITY, Code, tolerated_losses
 from ring.epoch import Epoch
@@ -33,11 +34,18 @@ class Survives:
     zones: int
 
 
-def usable_bytes(epoch: Epoch) -> int:
+def room_of(member: Member, rooms: Mapping[str, int]) -> int:
+    """A member's weight, or less if its disk is known to hold less. `rooms` has what disks hold, by member id."""
+    return max(1, min(member.weight, rooms.get(member.id, member.weight)))
+
+
+def usable_bytes(epoch: Epoch, rooms: Mapping[str, int] = MappingProxyType({})) -> int:
     """How many bytes of large objects the ring holds when its first member is full."""
     seats, partitions = epoch.seats, epoch.table.partitions
     held, parts = (epoch.table.partitions_of, 1) if seats is None else (seats.seats_of, seats.code.k)
-    return min(one.weight * parts * partitions // held(one.id) for one in epoch.everybody if held(one.id))
+    return min(
+        room_of(one, rooms) * parts * partitions // held(one.id) for one in epoch.everybody if held(one.id)
+    )
 
 
 def survives(epoch: Epoch) -> Survives:

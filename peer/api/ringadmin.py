@@ -268,7 +268,7 @@ class RingAdmin:
         self, change: RingChange, nodes: Sequence[Node], base: Epoch, wanted: Epoch, data: Stored
     ) -> RingChange:
         """The plan with the outlook of a ring that has a code, or had one, or was asked for one."""
-        before, after = forecast.terms(base), forecast.terms(wanted)
+        before, after = forecast.terms(base, data), forecast.terms(wanted, data)
         differs = (wanted.members, wanted.replicas, wanted.code) != (base.members, base.replicas, base.code)
         words = [self._view.afterwards(wanted)] if differs else []
         if any(after[lost] < before[lost] for lost in _LOSSES):
@@ -281,7 +281,7 @@ class RingAdmin:
             if one in gaining or part > now.get(one, 0)
         }
         change = plans.judged(change, nodes, None, afterwards=" ".join(filter(None, words)), fills=fills)
-        size = round(sum(data) * base.table.partitions)
+        size = round(data.total * base.table.partitions)
         change["outlook"].update({"before": before, "after": after, "stored_bytes": size})
         return change
 

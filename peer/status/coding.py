@@ -13,6 +13,7 @@ from peer.base.erasure import PLAIN
 from peer.base.remedies import names
 from peer.state.records import Coding, Reason
 from peer.state.report import WorkerReport
+from peer.status.forecast import rooms
 from peer.status.members import Snapshot
 from peer.status.reasons import counted, span
 from peer.status.seatmap import SeatMap
@@ -21,6 +22,7 @@ from peer.status.standing import ACT, FINE, MIND
 from ring.epoch import Epoch
 from ring.members import ACTIVE
 from ring.seats import Seats
+from ring.space import usable_bytes
 
 CODER: Final = "coder"
 """The name of the worker."""
@@ -146,7 +148,9 @@ class Coded:
         told: Coding = {
             "code": str(self._code) if self._code else None,
             "raw_bytes": sum(one.weight for one in epoch.members if one.state == ACTIVE),
-            "usable_bytes": seatmap.usable_bytes,
+            "usable_bytes": usable_bytes(
+                epoch, rooms({one.id: snapshot.info(one.id) for one in epoch.members})
+            ),
             "used_bytes": round(stored * ratio),
             "survives_disks": survives_disks,
             "survives_machines": survives_machines,

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
+from types import MappingProxyType
 from typing import NamedTuple
 
 from peer.state.records import Gain, Terms
@@ -16,11 +17,11 @@ from peer.status.reasons import counted
 from ring.changes import ChangeRefused, zones_of
 from ring.epoch import Epoch
 from ring.members import ACTIVE
-from ring.space import survives, usable_bytes
+from ring.space import room_of, survives, usable_bytes
 from ring.table import moves
 
 FULLEST = 0.95
-"""A code must leave this part of a member's capacity or less in use: the rest is for the disk's floor and the rows."""
+"""A code must leave this part of a member's room or less in use: the rest is for rows, and for uneven partitions."""
 
 
 class Stored(NamedTuple):
@@ -30,6 +31,12 @@ class Stored(NamedTuple):
     """Chunks that are copies under any code."""
     copies: float
     coded: float
+    rooms: Mapping[str, int] = MappingProxyType({})
+    """Those of `rooms`."""
+
+    @property
+    def total(self) -> float:
+        return self.small + self.copies + self.coded
 
     def of(self, member: str, ring: Epoch) -> float:
         """What a member holds once all data has the form that `ring` asks for."""
@@ -47,6 +54,17 @@ class Writes(NamedTuple):
     """By the members' names."""
 
 
+def rooms(reports: Mapping[str, Report]) -> dict[str, int]:
+    """What the members' disks hold beside their floors and other files, by id. Eight binary digits of it, so that the
+    figure stays the same while rows are written."""
+    told = {member: one.get("storage", {}).get("room_bytes") for member, one in reports.items()}
+    return {
+        member: room - room % (1 << max(0, room.bit_length() - 8))
+        for member, room in told.items()
+        if room is not None
+    }
+
+
 def stored(ring: Epoch, reports: Mapping[str, Report]) -> Stored:
     """`reports`: of the members that answer, by id. What the others hold is inferred from their shares."""
     told = {one.id: reports[one.id] for one in ring.members if "used_bytes" in reports.get(one.id, {})}
@@ -57,13 +75,13 @@ def stored(ring: Epoch, reports: Mapping[str, Report]) -> Stored:
     # Until a member has looked, any of its fragments may be data of another code.
     misplaced = sum(one["data_bytes" if one["looked"] else "held_bytes"] for one in codings)
     if (seats := ring.seats) is None:
-        return Stored(0.0, plain, misplaced * ring.table.width / owned)
+        return Stored(0.0, plain, misplaced * ring.table.width / owned, rooms(told))
     placed = sum(max(0, one["held_bytes"] - one["moving_bytes"]) for one in codings if one["looked"])
     data = placed * seats.code.k + misplaced * seats.code.width
     copies = plain
     if len(codings) == len(told) and all(one["looked"] for one in codings):
         copies = min(plain, sum(one["copy_bytes"] for one in codings) / owned)
-    return Stored(plain - copies, copies, data / max(1, sum(map(seats.seats_of, told))))
+    return Stored(plain - copies, copies, data / max(1, sum(map(seats.seats_of, told))), rooms(told))
 
 
 def writes(base: Epoch, wanted: Epoch, data: Stored) -> Writes:
@@ -99,8 +117,12 @@ def writes(base: Epoch, wanted: Epoch, data: Stored) -> Writes:
 
 
 def fills(wanted: Epoch, data: Stored) -> dict[str, float]:
-    """The part of its capacity that each active member uses in the end, by id."""
-    return {one.id: data.of(one.id, wanted) / one.weight for one in wanted.members if one.state == ACTIVE}
+    """The part of its room that each active member uses in the end, by id."""
+    return {
+        one.id: data.of(one.id, wanted) / room_of(one, data.rooms)
+        for one in wanted.members
+        if one.state == ACTIVE
+    }
 
 
 def refuse_overfull(base: Epoch, wanted: Epoch, data: Stored) -> None:
@@ -119,7 +141,7 @@ def refuse_overfull(base: Epoch, wanted: Epoch, data: Stored) -> None:
         )
 
 
-def terms(ring: Epoch) -> Terms:
+def terms(ring: Epoch, data: Stored) -> Terms:
     """What a ring offers once it is whole."""
     lost, zones = survives(ring), zones_of(ring.members)
     if not lost.peers:
@@ -133,7 +155,7 @@ def terms(ring: Epoch) -> Terms:
     return {
         "code": None if ring.code is None else str(ring.code),
         "replicas": ring.table.width,
-        "usable_bytes": usable_bytes(ring),
+        "usable_bytes": usable_bytes(ring, data.rooms),
         "survives_disks": lost.peers,
         "survives_machines": lost.zones,
         "survives": words,

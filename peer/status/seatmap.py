@@ -9,7 +9,6 @@ from functools import cached_property, lru_cache
 from peer.replication.quorum import Owners
 from peer.status.spread import Spread
 from ring.epoch import Epoch
-from ring.space import usable_bytes
 
 
 class SeatMap:
@@ -29,10 +28,6 @@ class SeatMap:
     def copies(self) -> Spread:
         """Of heads and short chunks, where one copy is enough: they are not lost, although they may not answer."""
         return Spread((self._epoch.previous or self._epoch.table).all_owners, self._zones, 1)
-
-    @cached_property
-    def usable_bytes(self) -> int:
-        return usable_bytes(self._epoch)
 
     def hit(self, owners: Owners, short: frozenset[str], absent: frozenset[str]) -> tuple[int, int]:
         """Of the partitions with these owners: how many lack a holder, and how many have fewer than k living ones."""

@@ -120,6 +120,8 @@ class SegmentsStats:
     preallocated_bytes: int
     free_bytes: int
     below_floor: bool
+    room_bytes: int
+    """How many bytes of records the disk holds when it reaches its floor."""
 
 
 class Stage(Enum):
@@ -533,16 +535,19 @@ class Segments:
     def stats(self) -> SegmentsStats:
         """The present counts of segments, extents and bytes, summed over all segments."""
         homes = [self.all[segment] for segment in self._with_dying]
+        live, dying = self._live_bytes + self._uncounted, sum(s.dying_bytes for s in homes)
+        preallocated = sum(s.size - s.end for s in self._unsealed.values())
         return SegmentsStats(
             segments=len(self.all),
             live_count=self._live_count,
-            live_bytes=self._live_bytes + self._uncounted,
+            live_bytes=live,
             dying_count=sum(len(s.dying) for s in homes),
-            dying_bytes=sum(s.dying_bytes for s in homes),
+            dying_bytes=dying,
             pinned=self._pinned,
-            preallocated_bytes=sum(s.size - s.end for s in self._unsealed.values()),
+            preallocated_bytes=preallocated,
             free_bytes=self._free_bytes,
             below_floor=self._free_bytes < self.limits.floor,
+            room_bytes=max(0, live + dying + preallocated + self._free_bytes - self.limits.floor),
         )
 
     # --- inside ---

@@ -158,6 +158,9 @@ def test_a_cluster_full_of_copies_shrinks_by_itself(tmp_path: Path) -> None:
         world.set_code("4+2")
         data.wait(1.5)
         wait_until(lambda: data.put(10_000), "the space is free again")
+        assert data.state()["usable_bytes"] < 4 * (400 - 64) * MIB  # the floor is not usable
+        refused = world.atoll("ring", "set-code", "off", "--yes")
+        assert refused.returncode == 6 and "would not fit as copies" in refused.stderr
 
 
 def test_a_disk_without_any_room_stops_the_coders_until_space_is_freed(tmp_path: Path) -> None:

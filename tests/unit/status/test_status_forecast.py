@@ -63,8 +63,8 @@ def written(base: Epoch, wanted: Epoch, **sizes: int) -> Any:
 def test_the_data_is_inferred_from_the_members_that_answer() -> None:
     epoch = ring(3, 4, "4+2")
     some = dict(list(reports(epoch, small=TB, copies=2 * TB, coded=8 * TB).items())[:5])
-    assert [256 * size for size in forecast.stored(epoch, some)] == pytest.approx([TB, 2 * TB, 8 * TB])
-    assert forecast.stored(epoch, {}) == (0, 0, 0)
+    assert [256 * size for size in forecast.stored(epoch, some)[:3]] == pytest.approx([TB, 2 * TB, 8 * TB])
+    assert forecast.stored(epoch, {}) == Stored(0, 0, 0)
 
 
 def test_what_is_not_known_is_not_taken_for_less_than_it_is() -> None:
@@ -87,6 +87,17 @@ def test_data_that_is_being_recoded_counts_with_its_own_size() -> None:
         coding |= {"moving_bytes": coding["held_bytes"], "data_bytes": coding["held_bytes"] // 2}
     for code in (Code(4, 2), None):
         assert 256 * forecast.stored(with_code(before, code), told).coded == pytest.approx(8 * TB)
+
+
+def test_a_disk_that_holds_less_than_its_weight_limits_the_plan() -> None:
+    coded = ring(3, 1, "2+1")
+    told, plain = reports(coded, coded=7 * TB), with_code(coded, None)
+    forecast.refuse_overfull(coded, plain, forecast.stored(coded, told))
+    told[coded.members[0].id]["storage"] = {"room_bytes": 6 * TB}
+    data = forecast.stored(coded, told)
+    assert forecast.terms(coded, data)["usable_bytes"] == pytest.approx(12 * TB, rel=0.01)
+    with pytest.raises(ChangeRefused, match=f"{coded.members[0].name} would be 117 % full"):
+        forecast.refuse_overfull(coded, plain, data)
 
 
 def test_each_change_of_code_writes_what_it_must() -> None:
@@ -135,7 +146,7 @@ def test_a_code_is_refused_if_the_data_would_not_fit_but_never_if_it_needs_less(
     ],
 )
 def test_the_terms_of_a_ring(shape: tuple[int, int, str], code: str, usable_tb: float, survives: str) -> None:
-    terms = forecast.terms(ring(*shape))
+    terms = forecast.terms(ring(*shape), Stored(0, 0, 0))
     assert (terms["code"], terms["survives"]) == (code, survives)
     assert terms["usable_bytes"] == pytest.approx(usable_tb * TB, rel=0.03)
 

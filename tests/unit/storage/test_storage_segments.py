@@ -481,7 +481,8 @@ def test_below_the_floor_chunks_are_refused_and_nothing_is_preallocated() -> Non
     machine.space(1 << 30)
     appended(machine)
     machine.space(LIMITS.floor - 1)
-    assert machine.stats.below_floor
+    stats = machine.stats
+    assert stats.below_floor and stats.room_bytes == stats.live_bytes + stats.preallocated_bytes - 1
     with pytest.raises(Full, match="floor"):
         machine.allocate(10)
     assert machine.operations() == []
