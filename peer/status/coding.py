@@ -198,13 +198,10 @@ class Coded:
         coders = {one.id: coder for one in snapshot.answering if (coder := self._coder(one.id))}
         if paused := [member for member, coder in coders.items() if coder["state"] == "paused"]:
             return f"is paused on {snapshot.named(paused)}"
-        held_up = any(coder["last_error"] for coder in coders.values())
-        if (
-            held_up
-            and not any(coder["rate"] for coder in coders.values())
-            and (full := targets & snapshot.full)
-        ):
-            return f"waits for space on {snapshot.named(full)}"
+        if not any(coder["rate"] for coder in coders.values() if coder["queue"]):
+            for member, coder in coders.items():
+                if why := coder["last_error"]:
+                    return why if why.startswith("waits ") else f"fails on {snapshot.named([member])}: {why}"
         return ""
 
     def _vacant(self) -> int:

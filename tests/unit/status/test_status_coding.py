@@ -7,6 +7,7 @@ from dataclasses import replace
 from itertools import combinations
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -14,6 +15,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.base.erasure import PLAIN
+from peer.replication.healing.coder.worker import Coder
+from peer.replication.workers import Worker
 from peer.state import records
 from peer.status import answers
 from peer.status.health_journal import HealthJournal
@@ -215,6 +218,28 @@ def test_copies_that_wait_for_the_coder_are_whole_and_show_their_progress() -> N
     assert world.told()["coding"]["message"].endswith("is still copies; coding is paused on m2.")
     world.dead = {"m3-1"}
     assert world.told()["coding"]["message"].endswith("is still copies; coding waits for m3.")
+
+
+def test_coders_that_all_stall_say_why_and_promise_no_end() -> None:
+    world, why = unsettled(Machines(1, 1, 1, code="2+1")), "waits for room on m3-1, whose disk is full"
+    world.healing = {"m1-1": misplaced(9, last_error=why), "m2-1": misplaced(9, rate=1.0)}
+    assert why not in world.told()["coding"]["message"]
+    world.healing["m2-1"] = misplaced(0, rate=1.0)  # it has just finished
+    summary = world.told()["summary"]
+    assert summary["told"].endswith(f"; coding {why}.")
+    assert summary["answers"][3]["answer"] == "Not yet"
+
+
+def test_a_coder_that_is_held_up_loses_its_rate_within_seconds() -> None:
+    clock, coder = Mock(return_value=0.0), Coder.__new__(Coder)
+    Worker.__init__(coder, Mock(now=clock))
+    coder.did(100)
+    coder.last_error = "waits for room"
+    assert coder.rate() > 0
+    clock.return_value = 5.0
+    assert coder.rate() == 0
+    coder.last_error = ""
+    assert coder.rate() > 0
 
 
 def test_coding_is_not_done_before_every_peer_has_looked() -> None:

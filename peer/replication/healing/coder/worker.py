@@ -39,6 +39,8 @@ AT_ONCE = 2
 SOON_MOST = 4_096
 WATCH_S = 2.0
 """How often a waiting coder looks whether members have died or returned."""
+STALLED_S = 3.0
+"""A coder that is held up, and has cleared nothing for so long, has no rate."""
 
 
 class Coder(Worker):
@@ -134,6 +136,10 @@ class Coder(Worker):
     def oldest_s(self) -> float | None:
         """For how long there has been work."""
         return None if self._since_s is None or not self.misplaced.runs else self.env.now() - self._since_s
+
+    def rate(self) -> float:
+        """0 while it stalls: the average would go on promising an end for a minute."""
+        return 0.0 if self.last_error and self.env.now() - self._did_s > STALLED_S else super().rate()
 
     def rest_s(self) -> float:
         if not self.misplaced.runs:
