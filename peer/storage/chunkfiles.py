@@ -34,6 +34,7 @@ from peer.storage.records import (
     described,
     lay_out,
     pack_header,
+    record_bytes,
     verified_name,
 )
 from peer.storage.segmentdir import SegmentDir
@@ -259,13 +260,15 @@ class ChunkFiles:
 
     def _write(self, buffer: Buffer, length: int, name: bytes, leeway: float = 0) -> tuple[Extent, int]:
         """Write one record, unsynced. Returns its extent and the descriptor of the segment's file. Raises as `append`.
-        If no extent can be allocated for lack of room, that is recorded for `full`."""
+        If no segment can be created for lack of room, that is recorded for `full`."""
         record = lay_out(buffer.record, name, length)
         try:
             extent = self._allocate(length, leeway)
         except Full as error:
             with self._lock:
-                self._refusal = _Refusal(time.monotonic(), str(error), self._machine.stats.free_bytes)
+                machine = self._machine
+                if not machine.no_room(record_bytes(length)):  # `full` sees the limits for itself
+                    self._refusal = _Refusal(time.monotonic(), str(error), machine.stats.free_bytes)
             raise
         if len(name) > NAME_BYTES:
             record[:HEADER_BYTES] = pack_header(name, length, extent)
@@ -543,8 +546,8 @@ class ChunkFiles:
         """Measure the free space, and return why this peer counts as full, or None. Gossip tells the others if it is.
 
         It is full if `Limits.least` more bytes would not fit above the floor or within the capacity, or if the free
-        space cannot be measured. After `_allocate` raised Full, it stays full for `full_for_s`, or until `Limits.least`
-        more bytes are free.
+        space cannot be measured. After a segment could not be created, it stays full for `full_for_s`, or until
+        `Limits.least` more bytes are free.
         """
         try:
             free_bytes = self._files.free_bytes()

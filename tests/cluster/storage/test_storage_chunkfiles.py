@@ -372,6 +372,22 @@ def test_the_full_state_ends_at_once_when_there_is_room_for_a_segment(
     store(files, 1000)
 
 
+def test_the_full_state_ends_at_once_when_deletions_make_room_within_the_capacity(
+    opened: Opener, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Also if the file system has no more free space than before."""
+    limits = Limits(floor=0, capacity=MIB, smallest=MIB, largest=MIB, least=512 * KIB)
+    files = opened(limits=limits, full_for_s=1e9)
+    monkeypatch.setattr(files._files, "free_bytes", lambda: 200 * MIB)
+    extents = [store(files, 250_000)[1] for _ in range(4)]
+    with pytest.raises(Full, match="capacity"):
+        store(files, 250_000)
+    assert files.full
+    for extent in extents:
+        files.unnamed(extent)
+    assert not files.full
+
+
 def test_free_space_is_measured_again_after_each_new_segment(
     opened: Opener, monkeypatch: pytest.MonkeyPatch
 ) -> None:
