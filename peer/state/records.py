@@ -285,7 +285,7 @@ class Coding(TypedDict):
     usable_bytes: Count
     """Large objects of this size in all would fill the first member."""
     used_bytes: Count
-    """About how much of `usable_bytes` is taken. Under a code, copies take more than their size."""
+    """About how much of `usable_bytes` the data takes once it is recoded. Small chunks take more than their size."""
     survives_disks: Count | None
     """So many more peers may be lost for good, and no byte is. Null while that is not known, as during recoding.
     `tolerates` says how many may fail while clients go on."""

@@ -13,7 +13,7 @@ from peer.base.erasure import PLAIN
 from peer.base.remedies import names
 from peer.state.records import Coding, Reason
 from peer.state.report import WorkerReport
-from peer.status.forecast import rooms
+from peer.status import forecast
 from peer.status.members import Snapshot
 from peer.status.reasons import counted, span
 from peer.status.seatmap import SeatMap
@@ -149,9 +149,9 @@ class Coded:
             "code": str(self._code) if self._code else None,
             "raw_bytes": sum(one.weight for one in epoch.members if one.state == ACTIVE),
             "usable_bytes": usable_bytes(
-                epoch, rooms({one.id: snapshot.info(one.id) for one in epoch.members})
+                epoch, forecast.rooms({one.id: snapshot.info(one.id) for one in epoch.members})
             ),
-            "used_bytes": round(stored * ratio),
+            "used_bytes": self._used(ratio),
             "survives_disks": survives_disks,
             "survives_machines": survives_machines,
             "vacant": self._vacant(),
@@ -211,6 +211,12 @@ class Coded:
     def _sum(self, what: Literal["copy_bytes", "moving_bytes", "misplaced"]) -> int:
         reports = (self._snapshot.coding(member.id) for member in self._snapshot.living)
         return sum(told[what] for told in reports if told)
+
+    def _used(self, ratio: float) -> int:
+        """What the data takes of the usable space once it has its form. `ratio`: data for each byte on the disks."""
+        snapshot, table = self._snapshot, self._snapshot.epoch.table
+        data = forecast.stored(snapshot.epoch, {one.id: snapshot.info(one.id) for one in snapshot.living})
+        return round((data.small * table.width * ratio + data.copies + data.coded) * table.partitions)
 
     def _stored(self) -> float:
         """Bytes on all disks. A member that has never reported is taken to be as full as the others."""

@@ -53,6 +53,7 @@ class Machines:
         self.epoch = ring_of(counts, replicas or min(3, sum(counts)), code)
         self.healing: dict[str, dict[str, Any]] = {}
         self.codec = "ISA-L"
+        self.used_bytes = 10**11
         self.dead: set[str] = set()
         self.behind: set[str] = set()
         self.full: set[str] = set()
@@ -101,7 +102,7 @@ class Machines:
             "healing": healing | self.healing.get(one.name, {}),
             "replication": {"epoch_tag": tag_of(self.epoch)},
             "codec": self.codec,
-            "used_bytes": 10**11,
+            "used_bytes": self.used_bytes,
             "disks": list(self.disks.get(one.zone, {}).values()),
         }
 

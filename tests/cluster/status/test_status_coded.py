@@ -51,7 +51,10 @@ def test_status_follows_copies_into_fragments_and_back(tmp_path: Path) -> None:
             check(world.call("GET", f"/v1/cluster{route}{query}"), "GET", f"/v1/cluster{route}")
 
         client.command_workers("resume", "coder")
-        wait_until(lambda: whole(told()) and told()["coding"]["used_bytes"] < 13 * MIB, "all is coded")
+        wait_until(
+            lambda: whole(told()) and told()["coding"]["done"] and told()["coding"]["used_bytes"] < 13 * MIB,
+            "all is coded",
+        )
         assert told()["coding"]["used_bytes"] > 12 * MIB
         assert told()["summary"]["told"].startswith("Every object is whole: 2+1")
         shown = world.atoll("ring", "lookup", "some/big").stdout

@@ -160,6 +160,19 @@ def test_space_is_counted_in_data_also_of_a_machine_that_never_answered() -> Non
     assert "code 4+2: 372.5 GiB of 3.6 TiB usable space are taken (5.5 TiB raw)" in cluster_text.summary(told)
 
 
+@pytest.mark.parametrize("code", ["2+1", ""])
+@pytest.mark.parametrize("coded", [0, 100, 300])
+def test_the_same_data_uses_the_same_space_while_it_is_recoded(code: str, coded: int) -> None:
+    world = unsettled(Machines(1, 1, 1, code="2+1"), **({} if code else {"seats": None}))
+    copies, held = 300 - coded, coded // 2
+    form = {"copy_bytes": copies} if code else {"moving_bytes": held, "data_bytes": coded // 3}
+    world.used_bytes = copies + held
+    world.healing = {
+        one.name: {"coding": SETTLED | form | {"held_bytes": held}} for one in world.epoch.members
+    }
+    assert world.told()["coding"]["used_bytes"] == pytest.approx(300, abs=1)
+
+
 def test_without_a_machine_nothing_may_fail_and_new_data_is_copies() -> None:
     world = Machines(4, 4, 4, code="4+2")
     world.kill("m2")
