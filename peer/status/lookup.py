@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
+from peer.base import remedies
 from peer.errors import Invalid, NotFound
 from peer.objects.heads import Head
 from peer.objects.layout import Piece, Pieces
@@ -226,6 +227,7 @@ def with_fragments(chunk: records.Chunk, snapshot: Snapshot, located: Located) -
         standing = {"word": str(epoch.code), "look": FINE}
     elif copies:
         word = ("1 copy" if copies == 1 else f"{copies} copies") + (", to be coded" if seated else "")
+        word += _stand_ins(chunk, epoch.table.owners(partition))
         standing = {"word": word, "look": FINE if copies >= epoch.table.width else MIND}
     elif not readable:
         standing = {"word": f"unreadable: {counted(len(there), 'fragment')} found", "look": ACT}
@@ -238,6 +240,13 @@ def with_fragments(chunk: records.Chunk, snapshot: Snapshot, located: Located) -
         standing = {"word": f"{in_seats} of {len(seated)} fragments", "look": MIND}
     shown = chunk["copies"] if copies or not there else []
     return chunk | {"copies": shown, "fragments": seated + fragments, "standing": standing}
+
+
+def _stand_ins(chunk: records.Chunk, owners: Collection[str]) -> str:
+    """Says why more peers are listed than there are copies; "" unless others keep copies for owners."""
+    away = [one["name"] for one in chunk["copies"] if one["id"] in owners and not one["holds"]]
+    others = sum(one["id"] not in owners for one in chunk["copies"] if one["holds"])
+    return f" ({min(others, len(away))} in place of {remedies.names(away)})" if away and others else ""
 
 
 def _copy(snapshot: Snapshot, member: str, holds: bool | None) -> records.ChunkCopy:

@@ -121,7 +121,7 @@ def test_status_tells_what_a_dead_disk_and_a_dead_machine_cost(tmp_path: Path) -
             "m3 is down. Clients go on through the others. No further disk may fail. New data is stored as copies."
         )
         client.put("some", "new", os.urandom(MIB))
-        assert stored_as("new").endswith("copies, to be coded")
+        assert "copies, to be coded" in stored_as("new")
         assert client.get("some", "old").read() == body
 
         second.kill()

@@ -404,3 +404,15 @@ def test_a_lookup_shows_each_fragment(held: list[Any], copies: bool, word: str, 
     assert found.FOUND_COLUMNS[-1].cell(row)[0] == f"{word}: {in_top}"
     small = chunk | {"size": 1000}
     assert with_fragments(small, world.view.snapshot(), {}) == small
+
+
+def test_a_lookup_says_for_whom_a_fallback_keeps_a_copy() -> None:
+    world = Machines(2, 2, 2, code="4+2")
+    dead, *owners = map(world.member, world.epoch.table.owners(7))
+    fallback = next(one for one in world.epoch.members if one not in (dead, *owners))
+    copies = [
+        {"id": one.id, "name": one.name, "holds": one != dead or None} for one in (dead, *owners, fallback)
+    ]
+    chunk: Any = {"partition": 7, "size": 2**20, "copies": copies}
+    word = with_fragments(chunk, world.view.snapshot(), {})["standing"]["word"]
+    assert word == f"3 copies, to be coded (1 in place of {dead.name})"
