@@ -264,9 +264,8 @@ def moves(snapshot: Snapshot) -> list[Reason]:
     if fetching:
         message = f"new owners still have to fetch the chunks of {counted(fetching, 'partition replica')}"
         if snapshot.coded:
-            message = (
-                f"new owners and holders still have to fetch the chunks of {counted(fetching, 'partition')}"
-            )
+            most = min(snapshot.epoch.table.partitions, max(info.get("fetching", 0) for info in healing))
+            message = f"new owners and holders still have to fetch chunks, each of up to {counted(most, 'partition')}"
         found.append({"code": "chunks_moving", "message": message})
     return found
 

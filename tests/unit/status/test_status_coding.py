@@ -324,6 +324,12 @@ def test_top_ranks_partitions_as_the_peer_does() -> None:
     ]
 
 
+def test_no_more_partitions_are_said_to_be_fetched_than_there_are() -> None:
+    world = Machines(1, 1, 1, code="2+1")
+    world.healing = {"m2-1": {"fetching": 200}, "m3-1": {"fetching": 150}}
+    assert world.told()["reasons"][0]["message"].endswith("each of up to 200 partitions")
+
+
 def test_a_ring_is_not_whole_before_it_is_settled() -> None:
     assert codes(unsettled(Machines(1, 1, 1, code="2+1")).told()) == ["fragments_moving"]
 
