@@ -272,7 +272,7 @@ class RingAdmin:
         differs = (wanted.members, wanted.replicas, wanted.code) != (base.members, base.replicas, base.code)
         words = [self._view.afterwards(wanted)] if differs else []
         if any(after[lost] < before[lost] for lost in _LOSSES):
-            words.append(f"Bytes then survive fewer losses than now: {after['survives']}.")
+            words.append(f"The data then survives fewer losses than now: {after['survives']}.")
         words += self._warnings(base, wanted)
         now, gaining = forecast.fills(base, data), {one["id"] for one in change["nodes"]}
         fills = {

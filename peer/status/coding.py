@@ -235,9 +235,12 @@ class Coded:
         if survives is None:
             down = not self._snapshot.non_voting.isdisjoint(self.seatmap.copies.owners)
             return f"No further {noun} may fail." if down else "What may fail is not known yet."
+        if not (peers or survives):
+            return f"No further {noun} may fail."
         may = _may_fail(peers, machines)
         lost = counted(survives, noun if peers else f"more {noun}")
-        return f"{may}; bytes survive the loss of {lost}." if survives > peers else f"{may}."
+        kept = ", but no data is lost" if survives == 1 else f"; no data is lost even if {lost} do"
+        return f"{may}{kept if survives > peers else ''}."
 
     def _new_data(self, told: Coding) -> str:
         part = told["as_copies"] / self._snapshot.epoch.table.partitions
@@ -280,18 +283,19 @@ def afterwards(wanted: Epoch, seats: Seats, dead: Collection[str], by_machine: b
         told += f", up to {most} fragments on one machine"
     if down := [one.name for one in wanted.members if one.id in holders.owners and one.id in dead]:
         return f"{told}. {_may_fail(peers, machines)} while {names(down)} {'are' if down[1:] else 'is'} down."
-    return f"{told}. {_may_fail(peers, machines).replace(' further', '')}."
+    return f"{told}. {_may_fail(peers, machines).replace('another', 'a')}."
 
 
 def _may_fail(peers: int, machines: int | None) -> str:
-    """`machines` is None unless the cluster is shown by machine."""
+    """What clients would notice. `machines` is None unless the cluster is shown by machine."""
     noun = "peer" if machines is None else "disk"
     if not peers:
-        return f"No further {noun} may fail"
+        return f"Some requests fail if another {noun} does"
     some = noun if peers == 1 else f"{peers} {noun}s"
-    if not machines:
-        return f"Any {some} may fail{'' if machines is None else ', but no machine'}"
-    return f"Any {some} or {'machine' if peers == 1 else counted(machines, 'machine')} may fail"
+    if machines:
+        some += f" or {'machine' if peers == 1 else counted(machines, 'machine')}"
+    but = ", but not if a machine does" if machines == 0 else ""
+    return f"Clients go on if any {some} {'fails' if peers == 1 else 'fail'}{but}"
 
 
 def percent(part: float) -> str:

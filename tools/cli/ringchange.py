@@ -238,7 +238,7 @@ def _has_code(answer: Answer) -> bool:
 
 def _comparison(outlook: Answer) -> list[str]:
     """The lines of a table: the ring before and after a change."""
-    rows = [("", "stored as", "usable space", "bytes survive the loss of")]
+    rows = [("", "stored as", "usable space", "data survives the loss of")]
     for title, terms in (("now", outlook["before"]), ("afterwards", outlook["after"])):
         form = terms["code"] or f"{terms['replicas']} cop{'y' if terms['replicas'] == 1 else 'ies'}"
         rows.append((title, form, size_text(terms["usable_bytes"]), terms["survives"]))

@@ -133,10 +133,22 @@ def test_a_cluster_without_a_code_says_nothing_of_one() -> None:
 @pytest.mark.parametrize(
     ("counts", "replicas", "code", "served", "margin"),
     [
-        ((4, 4, 4), 3, "4+2", True, "Any disk or machine may fail; bytes survive the loss of 2 disks."),
-        ((1, 1, 1), 3, "2+1", False, "Any peer may fail."),
-        ((4,), 3, "2+2", True, "Any disk may fail, but no machine; bytes survive the loss of 2 disks."),
-        ((2,) * 5, 5, "3+2", True, "Any 2 disks or 1 machine may fail."),
+        (
+            (4, 4, 4),
+            3,
+            "4+2",
+            True,
+            "Clients go on if any disk or machine fails; no data is lost even if 2 disks do.",
+        ),
+        ((1, 1, 1), 3, "2+1", False, "Clients go on if any peer fails."),
+        (
+            (4,),
+            3,
+            "2+2",
+            True,
+            "Clients go on if any disk fails, but not if a machine does; no data is lost even if 2 disks do.",
+        ),
+        ((2,) * 5, 5, "3+2", True, "Clients go on if any 2 disks or 1 machine fail."),
     ],
 )
 def test_a_whole_cluster_names_its_code_and_what_may_fail(
@@ -181,6 +193,14 @@ def test_without_a_machine_nothing_may_fail_and_new_data_is_copies() -> None:
     assert told["summary"]["answers"][1]["answer"] == "No"
     assert (
         told["redundancy"]["message"] == "Some objects lack a copy or a fragment until m2 is back or removed."
+    )
+
+
+def test_what_clients_would_notice_is_told_apart_from_a_loss_of_data() -> None:
+    world = Machines(2, 2, 2, code="4+2")
+    world.dead = {"m2-1"}
+    assert world.told()["coding"]["message"].startswith(
+        "Some requests fail if another disk does, but no data is lost."
     )
 
 
@@ -374,10 +394,10 @@ def test_a_plain_codec_is_one_warning_for_a_machine() -> None:
 def test_a_plan_says_what_may_fail_by_the_seats() -> None:
     world = Machines(2, 2, 2)
     assert world.view.afterwards(Machines(2, 2, 2, code="4+2").epoch) == (
-        "Afterwards large objects are stored as 4+2 on 3 machines. Any disk or machine may fail."
+        "Afterwards large objects are stored as 4+2 on 3 machines. Clients go on if any disk or machine fails."
     )
     assert world.view.afterwards(Machines(2, 2, 2, code="5+1").epoch).endswith(
-        "up to 2 fragments on one machine. Any disk may fail, but no machine."
+        "up to 2 fragments on one machine. Clients go on if any disk fails, but not if a machine does."
     )
 
 

@@ -305,7 +305,7 @@ function terms({ before, after, stored_bytes }) {
       {},
       row("Stored as", (one) => one.code ?? copies(one.replicas)),
       row("Usable space", (one) => size(one.usable_bytes)),
-      row("Bytes survive losing", (one) => one.survives),
+      row("Data survives the loss of", (one) => one.survives),
     ),
   );
 }

@@ -26,7 +26,7 @@ const space = ({ used_bytes, usable_bytes, raw_bytes }) => ({
 
 /** @param {Told} coding @returns {Fact} */
 function margin({ survives_disks: disks, survives_machines: machines, unreadable, vacant, as_copies, look }) {
-  const title = "Bytes survive the loss of";
+  const title = "Data survives the loss of";
   const more = unreadable
     ? `${counted(unreadable, "partition")} cannot be read.`
     : as_copies
