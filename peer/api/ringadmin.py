@@ -18,6 +18,7 @@ from peer.replication.replica import Replica
 from peer.state.records import Node, RingChange
 from peer.status import forecast, plans
 from peer.status.cluster import ClusterView
+from peer.status.coding import percent
 from peer.status.forecast import Stored
 from peer.status.ringview import epoch_of
 from ring.changes import (
@@ -273,6 +274,8 @@ class RingAdmin:
         words = [self._view.afterwards(wanted)] if differs else []
         if any(after[lost] < before[lost] for lost in _LOSSES):
             words.append(f"The data then survives fewer losses than now: {after['survives']}.")
+        if wanted.code != base.code and (less := before["usable_bytes"] - after["usable_bytes"]) > 0:
+            words.append(f"Usable space shrinks by {percent(less / before['usable_bytes']).lower()}.")
         words += self._warnings(base, wanted)
         now, gaining = forecast.fills(base, data), {one["id"] for one in change["nodes"]}
         fills = {

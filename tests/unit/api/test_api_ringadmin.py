@@ -396,6 +396,11 @@ def test_a_code_is_planned_then_set_and_a_refused_one_changes_nothing(large_chun
         coded = a.replica.epoch
         assert str(coded.code) == "2+1"
         assert (await admin.set_code("auto", plan=False))["bytes"] == 0
+        assert "shrinks" not in outlook["afterwards"]
+        assert (
+            "Usable space shrinks by 50 %."
+            in (await admin.set_code("off", plan=True))["outlook"]["afterwards"]
+        )
         gossip.used_bytes = coded.members[0].weight
         assert (await error_of(admin.set_code("off", plan=False))).code == "NoRoom"
         assert a.replica.epoch is coded
