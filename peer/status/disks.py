@@ -50,7 +50,8 @@ class Disks:
 
     def warnings(self) -> list[Reason]:
         """For disks on which no copy is missing: their member was removed, or they never had one."""
-        return [_fault(machine, disk) for (machine, _), disk in self.others.items() if disk["state"] in CODES]
+        ailing = [(machine, disk) for (machine, _), disk in self.others.items() if disk["state"] in CODES]
+        return [_fault(machine, _dispensable(disk)) for machine, disk in ailing]
 
 
 def trouble(disk: Disk | DiskReport) -> str:
@@ -72,6 +73,14 @@ def _disk(told: DiskReport) -> Disk:
         "problem": told["problem"],
         "remedy": told["remedy"],
     }
+
+
+def _dispensable(disk: Disk) -> Disk:
+    """A lost disk that the ring does not need, with the other way to end its warning."""
+    if disk["state"] == "waiting" or not disk["remedy"]:
+        return disk
+    other = "If it is gone for good, restart `atoll serve` without this path."
+    return disk | {"remedy": f"{disk['remedy'].rstrip('.')}. {other}"}
 
 
 def _fault(machine: str, disk: Disk) -> Reason:

@@ -227,7 +227,9 @@ def test_a_failed_disk_whose_copies_were_made_anew_is_a_warning() -> None:
     world.epoch, world.dead = removed(world.epoch, world.member("m2-2").id), set()
     told = world.told()
     assert short(told) == ("healthy", "Working, with a disk out of use", "Yes, one", ["disk_failed"])
-    assert told["summary"]["advice"] == ["For /mnt/disk2 on m2: mend m2-2."]
+    assert told["summary"]["advice"] == [
+        "For /mnt/disk2 on m2: mend m2-2. If it is gone for good, restart `atoll serve` without this path."
+    ]
     assert ["  /mnt/disk2", "", "disk failed", "", "", "", ""] in list(cluster_text.by_machine(told))
 
 
@@ -248,6 +250,17 @@ def test_a_member_that_answers_elsewhere_is_not_down_with_its_former_place() -> 
     world = Machines(2, 2, 2)
     world.disk("m1", "/mnt/old", "not_mounted", world.member("m2-2").id)
     assert short(world.told())[::3] == ("healthy", ["disk_not_mounted"])
+
+
+def test_the_path_of_a_lost_disk_may_be_dropped_once_its_member_is_removed() -> None:
+    world = Machines(2, 2, 2)
+    world.disk("m1", "/mnt/old", "not_mounted", "removed", remedy="Mount it: `mount /mnt/old`")
+    assert world.told()["summary"]["todo"]["remedy"].endswith(
+        "`mount /mnt/old`. If it is gone for good, restart `atoll serve` without this path."
+    )
+    world = Machines(2, 2, 2)
+    world.fail("m2-2", "not_mounted")
+    assert "without this path" not in str(world.told()["summary"])
 
 
 def test_nobody_is_told_to_start_a_peer_that_serve_starts() -> None:
