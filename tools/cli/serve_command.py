@@ -29,7 +29,7 @@ from tools.cli.rules import excludes
 _HELP = {
     "name": "The peers are NAME-disk1 and so on.  [the zone]",
     "zone": "The name of this machine.  [its entry in --join, or the host name]",
-    "capacity": "The weight and limit of each disk, as in 500GB.  [its file system]",
+    "capacity": "The weight and limit of each disk, as in 500GB; directories on one disk split it.  [its file system]",
     "replicas": "Copies of everything, once there are as many disks.  [3]",
     "port": "S3 port; the API is one above, and the peers count up from the next.  [7400]",
     "peer_port": "Only the first of the peers' ports.",
