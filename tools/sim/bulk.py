@@ -118,7 +118,7 @@ class SimBulk:
         self._env.call_later(0.0002, send)
         return transfer
 
-    def serve(self, store: ChunkStore, message: Bulk, reply: Reply) -> None:
+    def serve(self, store: ChunkStore, message: Bulk, reply: Reply, *, verify: bool = True) -> None:
         """Reply with (OK, the chunk's bytes), with MISSING, or with FAILED if no buffer is free or the read fails."""
         name = message.name
         if store.find(name) is None:
@@ -135,10 +135,11 @@ class SimBulk:
             return reply((MISSING,) if isinstance(result, NotFound) else (FAILED, "Corrupt", "damaged here"))
 
         with lease:
-            return store.read(name, lease, read)
+            return store.read(name, lease, read, verify=verify)
 
     def _get_fragment(self, store: ChunkStore, message: BulkFragment, reply: Reply) -> None:
-        self.serve(store.fragments, Bulk(message.tag, fragment_name(*message[1:4])), reply)
+        wanted = Bulk(message.tag, fragment_name(*message[1:4]))
+        self.serve(store.fragments, wanted, reply, verify=not message.unverified)
 
     def _put(self, store: ChunkStore, message: BulkPut, reply: Reply) -> None:
         lease = self._pool.try_take()

@@ -14,7 +14,8 @@ from blake3 import blake3
 
 from peer.base.buffers import Buffer
 from peer.errors import AtollError, Corrupt, Full, NotFound
-from peer.storage.records import FRAGMENT_NAME_BYTES, NAME_BYTES, Extent, lay_out
+from peer.replication.fragments.names import fragment_name
+from peer.storage.records import FRAGMENT_NAME_BYTES, NAME_BYTES, Extent, lay_out, unpack_trailer
 from tools.sim.cluster import SimPeer
 
 APPEND_S, READ_S, NAME_S = 0.002, 0.001, 0.0005
@@ -68,8 +69,9 @@ class SimExtents:
         self._later(APPEND_S, act)
 
     def read(
-        self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
-    ) -> None:
+        self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None], *,
+        verify: bool = True,
+    ) -> None:  # fmt: skip
         """Read the chunk into `buffer`. `done` gets its length, NotFound, or Corrupt if its hash is not `name`."""
         if extent not in self._disk.extents or extent in self._dying:
             return self._later(0.0, lambda: done(NotFound(f"{extent} is gone")))
@@ -78,6 +80,9 @@ class SimExtents:
         def act() -> None:
             """Unpin the extent, which frees it if it was released, and deliver its bytes or Corrupt."""
             data, found = self._disk.extents[extent], self._disk.name_in(extent)
+            if not verify and extent in self._disk.sums:
+                chunk, k, index, _ = unpack_trailer(data)
+                found = fragment_name(k, index, chunk)
             header = name + self._disk.sums.get(extent, b"")
             self._pins[extent] -= 1
             self._punch(extent)
@@ -105,7 +110,13 @@ class SimExtents:
         self._named.discard(extent)
         self._release(extent)
 
-    verify = read_unverified = read
+    verify = read
+
+    def read_unverified(
+        self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
+    ) -> None:
+        """As `read`, but of a fragment only the trailer is checked."""
+        self.read(extent, name, buffer, done, verify=False)
 
     def waste(self, done: Callable[[dict[int, int] | AtollError], None]) -> None:
         """Report 1 MiB for every segment of an earlier process that contains bytes without a row."""
