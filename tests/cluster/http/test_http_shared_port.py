@@ -127,7 +127,9 @@ def test_an_unfit_peer_sends_its_clients_to_a_sibling_and_calls_the_machine_read
     uvloop.run(main())
 
 
-def test_a_burst_of_connections_spreads_evenly() -> None:
+def test_a_burst_of_connections_spreads_evenly(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("peer.http.sharing.PATIENCE_S", 60.0)  # on a busy machine, siblings would seem frozen
+
     async def main() -> None:
         async with shared_port() as port:
             burst = [await port.connect() for _ in range(128)]  # they wait, as no peer has started
