@@ -26,7 +26,8 @@ def service() -> BulkService:
     store: Any = SimpleNamespace(find=lambda name: None, of=lambda name: store)
     pool = BufferPool(1, chunk_bytes=4096)
     nothing: Any = None
-    return BulkService(nothing, replica, store, nothing, pool)
+    files: Any = SimpleNamespace(read=None)
+    return BulkService(nothing, replica, store, files, pool)
 
 
 @pytest.mark.parametrize("sender", ["", "f" * 16], ids=["stranger", "no member"])

@@ -13,6 +13,7 @@ import pytest
 
 from peer.base import logs
 from peer.errors import Refused, StartupError, Unavailable
+from peer.replication.fragments.memory import parity_buffer_bytes
 from peer.replication.messages import FAILED, OK
 from peer.runtime import join
 from peer.runtime.join import JOIN_FOR_S, SEED_CALL_S, LeftOut, check_membership
@@ -168,7 +169,8 @@ def test_only_a_founder_sizes_its_buffers_by_the_configured_chunk_size(
             directory.write_cluster_key(bytes(32))
             peer = Peer(config, directory, asyncio.get_running_loop())
             await peer.stop()
-        assert {pool.chunk_bytes for pool in (*peer._parts.sources.pools, peer._parts.bulk.seals)} == {size}
+        sizes = {pool.name: pool.chunk_bytes for pool in (*peer._parts.sources.pools, peer._parts.bulk.seals)}
+        assert sizes.pop("parity") == parity_buffer_bytes(size) and set(sizes.values()) == {size}
 
     asyncio.run(scenario())
 
