@@ -34,6 +34,7 @@ from peer.api.context import Call
 from peer.api.declare import Answer, route
 from peer.api.headers import DISPOSITION
 from peer.api.objects import permitted_page
+from peer.base.filetimes import changed_us
 from peer.base.shapes import Count, about
 from peer.console.archive import Archive, Member, Plan, plan
 from peer.errors import AtollError, Invalid, NotFound, Unavailable
@@ -95,7 +96,7 @@ class ArchivedObject(NamedTuple):
 
     key: bytes
     size: int
-    modified_us: int
+    changed_us: int
     etag: str
     version: str | None
     """None in a bucket that keeps no versions."""
@@ -290,7 +291,8 @@ async def _planned(
                     room.take(MAX_LIMIT, guest=guest)
                     held += MAX_LIMIT
                 version = None if head.is_null else head.version
-                found[key] = ArchivedObject(key, head.size, head.modified_us, head.etag, version)
+                changed = changed_us(head.metadata, head.modified_us)
+                found[key] = ArchivedObject(key, head.size, changed, head.etag, version)
         if not found:
             raise NotFound("there is no file in this folder", code="NoSuchKey")
         stored = list(found.values())
@@ -308,7 +310,7 @@ async def _need_object(call: Call, permit: Permit, bucket: str, key: bytes, head
 def _plan(stored: list[ArchivedObject], behind: int) -> Plan:
     """Plan the archive of these objects. Their names in it are their keys without the first `behind` bytes, unless
     `_name` or `plan` has to change them."""
-    return plan([Member(_name(one, behind), one.size, one.modified_us) for one in stored])
+    return plan([Member(_name(one, behind), one.size, one.changed_us) for one in stored])
 
 
 def _name(one: ArchivedObject, behind: int) -> str:

@@ -33,6 +33,7 @@ from peer.api.headers import (
     tags_of,
     version_header,
 )
+from peer.base.filetimes import changed_us
 from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_time
 from peer.errors import Invalid
@@ -91,6 +92,10 @@ class Object(Struct, gc=False):
     etag: ETag
     modified: Time
     content_type: str
+    changed: Time | UnsetType = UNSET
+    """The file's own time, from the metadata entry mtime or s3cmd-attrs. Without one, take stored, or else modified."""
+    stored: Time | UnsetType = UNSET
+    """Only after a rename: when it was stored under its first name."""
     metadata: dict[str, str] | UnsetType = UNSET
     """The entries of x-atoll-meta-*, if they were asked for. Empty if the bucket's policy denies reading the object."""
     cut: str | UnsetType = UNSET
@@ -229,17 +234,16 @@ async def permitted_page(
 
 
 def listing_of(page: listing.Listing) -> Listing:
-    """A page as an answer, without the objects' optional fields."""
-    objects = [
-        Object(
-            key.decode("utf-8", "replace"),
-            head.size,
-            head.etag,
-            iso_time(head.modified_us),
-            head.content_type,
+    """A page as an answer, without the objects' metadata and cut."""
+    objects = []
+    for key, head in page.objects:
+        at_us = head.modified_us
+        entry = Object(
+            key.decode("utf-8", "replace"), head.size, head.etag, iso_time(at_us), head.content_type
         )
-        for key, head in page.objects
-    ]
+        if head.metadata and (own_us := changed_us(head.metadata, at_us)) != at_us:
+            entry.changed = iso_time(own_us)
+        objects.append(entry)
     return Listing(
         objects, [text_of(one) for one in page.prefixes], None if page.next is None else text_of(page.next)
     )

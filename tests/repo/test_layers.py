@@ -164,6 +164,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.client",
         "peer.errors",
         "peer.base.etag",
+        "peer.base.filetimes",
         "peer.runtime.settings",
         "peer.base.system",
         "peer.base.textfile",

@@ -1,59 +1,18 @@
-"""Keeps a file's modification time in its object's metadata, and sets it again when the object is fetched.
-
-`put` writes the entry `mtime`: seconds since 1970 with up to nine decimals, as rclone and s3fs do. The times that s3cmd
-keeps in `s3cmd-attrs` are read as well.
-"""
+"""Compares and sets the modification times of files. `peer.base.filetimes` keeps them in the metadata of objects."""
 
 from __future__ import annotations
 
 import os
-import re
-from collections.abc import Mapping
 from contextlib import suppress
 
-MTIME = "mtime"
-METADATA_BYTES = 2048
-"""The most metadata that an object may have: bytes of all names and values together, in UTF-8."""
+from peer.base.filetimes import METADATA_BYTES, MTIME, modified_ns, mtime_text, with_entry, with_time
+
+__all__ = [
+    "METADATA_BYTES", "MTIME", "modified_ns", "mtime_text", "same_time", "set_modified", "with_entry", "with_time",
+]  # fmt: skip
+
 _UNITS = (2 * 10**9, 10**9, 10**6, 10**3, 100, 1)
 """The possible precisions of times in file systems, in ns: FAT, ext3, and so on."""
-_SECONDS = re.compile(r"(-?)([0-9]{1,11})(?:\.([0-9]{1,30}))?")
-_S3CMD = re.compile(r"(?:^|/)mtime:([^/]*)")
-
-
-def mtime_text(modified_ns: int) -> str:
-    """Convert ns since 1970 to the text of the metadata entry `mtime`: seconds with up to nine decimals."""
-    whole, part = divmod(abs(modified_ns), 10**9)
-    return ("-" if modified_ns < 0 else "") + f"{whole}.{part:09}".rstrip("0").rstrip(".")
-
-
-def with_time(metadata: Mapping[str, str], modified: int) -> dict[str, str]:
-    """A copy of the metadata with the entry `mtime` for `modified` (ns since 1970). An existing `mtime` is kept, and
-    none is added if the total would exceed METADATA_BYTES."""
-    return with_entry(metadata, MTIME, mtime_text(modified))
-
-
-def with_entry(metadata: Mapping[str, str], name: str, value: str) -> dict[str, str]:
-    """A copy of an object's metadata with one more entry. The entry is left out if there is one of that name, or if the
-    total would exceed METADATA_BYTES."""
-    used = sum(len(text.encode(errors="replace")) for entry in metadata.items() for text in entry)
-    taken = name in (given.lower() for given in metadata)  # objects have them in lower case
-    if taken or used + len(name) + len(value) > METADATA_BYTES:
-        return dict(metadata)
-    return {**metadata, name: value}
-
-
-def modified_ns(metadata: Mapping[str, str], stored_ns: int) -> int:
-    """The original file's modification time from an object's metadata, in ns since 1970. Returns `stored_ns` if the
-    metadata has no valid time."""
-    text = metadata.get(MTIME)
-    if text is None:
-        attributes = _S3CMD.search(metadata.get("s3cmd-attrs", ""))
-        text = attributes[1] if attributes else ""
-    match = _SECONDS.fullmatch(text)
-    if match is None:
-        return stored_ns
-    found = int(match[2]) * 10**9 + int((match[3] or "")[:9].ljust(9, "0"))
-    return -found if match[1] else found
 
 
 def same_time(one: int, other: int) -> bool:

@@ -3,7 +3,8 @@
 
 import { kindOf } from "./kinds.js";
 
-/** @typedef {{name: string, key: string, folder: boolean, kind: import("../core/icons.js").IconName, shown: string, size: number, modified: number, type: string, etag: string}} Entry */
+/** `modified`: the file's own time, shown as "Changed". `stored`: when it came into the drive; a rename keeps both.
+ * @typedef {{name: string, key: string, folder: boolean, kind: import("../core/icons.js").IconName, shown: string, size: number, modified: number, stored?: number, type: string, etag: string}} Entry */
 /** @typedef {{by: "name" | "size" | "modified", down: boolean}} Order */
 
 const language = new Intl.Collator(undefined, { numeric: true, sensitivity: "base" });
@@ -106,13 +107,15 @@ export class Names {
 /** The entry for an object from the API. @param {any} object @param {string} prefix @returns {Entry} */
 export function entryOf(object, prefix) {
   const name = object.key.slice(prefix.length);
+  const stored = Date.parse(object.stored ?? object.modified);
   return {
     name,
     key: object.key,
     folder: false,
     ...kindOf(name, object.content_type),
     size: object.size,
-    modified: Date.parse(object.modified),
+    modified: object.changed ? Date.parse(object.changed) : stored,
+    stored,
     type: object.content_type,
     etag: object.etag,
   };
