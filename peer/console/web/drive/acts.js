@@ -1,9 +1,7 @@
 /** The actions for selected files. Menus, the bar, keys and the palette offer the same ones. */
 
 import { fail } from "../ui/toast.js";
-import { download } from "./download.js";
-import { bring, remove, rename } from "./later.js";
-import { share } from "./share.js";
+import { bring, download, remove, rename, share } from "./later.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
 /** `first`: shown even where there is little room. @typedef {import("../ui/menu.js").Item & {first?: boolean}} Act */

@@ -14,16 +14,12 @@ import { shell, themeButton } from "../ui/shell.js";
 import { fail } from "../ui/toast.js";
 import { waiting } from "../ui/waiting.js";
 import { stored, uploadWorker } from "../upload/queue.js";
-import { tray } from "../upload/tray.js";
-import { allDrives } from "./all.js";
 import { dropTarget } from "./carried.js";
-import { driveItems } from "./drive-menu.js";
 import { drives, KEPT_DAYS, loadDrives, make } from "./drives.js";
 import { narrow } from "./files.js";
 import { foundPage } from "./find.js";
 import { folderPage } from "./folder.js";
-import { account, deleted, place as put, recent, rest as others } from "./later.js";
-import { links } from "./share.js";
+import { account, allDrives, deleted, driveItems, links, place as put, recent, rest as others, tray } from "./later.js";
 import { learnUsage, usageBar } from "./usage.js";
 
 /** Pages other than folders. Their names in the address begin with `~`, which no bucket name contains. */
@@ -82,11 +78,13 @@ function sheet() {
   if (first === "~find") return untracked(() => foundPage(rest[0] ?? "", rest[1] ?? "", rest[2] ?? ""));
   if (first in PAGES) {
     const page = PAGES[/** @type {keyof typeof PAGES} */ (first)];
-    return [
-      h("header", { class: "bar" }, h("div", { class: "crumbs" }, h("h1", {}, page.name)), themeButton()),
-      untracked(page.make),
-      h("aside", { class: "lone" }, tray()),
-    ];
+    return untracked(() =>
+      [
+        h("header", { class: "bar" }, h("div", { class: "crumbs" }, h("h1", {}, page.name)), themeButton()),
+        page.make(),
+        h("aside", { class: "lone" }, tray()),
+      ].flat()
+    );
   }
   const [drive] = known;
   if (!first) {
@@ -138,7 +136,7 @@ export function room() {
     ...dropTarget({ bucket: drive.name, prefix: "" }, (carried, target) => put(carried, target).catch(fail)),
     oncontextmenu(/** @type {MouseEvent} */ event) {
       event.preventDefault();
-      menu({ x: event.clientX, y: event.clientY }, driveItems(drive));
+      driveItems(drive).then((items) => menu({ x: event.clientX, y: event.clientY }, items));
     },
   });
   const groups = () => [

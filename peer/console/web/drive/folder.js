@@ -16,12 +16,11 @@ import { stored } from "../upload/queue.js";
 import { cut, dropTarget, filesIn } from "./carried.js";
 import { follow } from "./changes.js";
 import { order, sortItems } from "./columns.js";
-import { driveItems } from "./drive-menu.js";
 import { drives } from "./drives.js";
 import { narrow } from "./files.js";
 import { searchField } from "./find.js";
 import { typeOf } from "./kinds.js";
-import { newFolder, place, upload } from "./later.js";
+import { driveItems, newFolder, place, upload } from "./later.js";
 import { openFolder } from "./listing.js";
 import { entryOf, folderAround, folderOf } from "./names.js";
 import { listPage } from "./page.js";
@@ -194,9 +193,9 @@ export function folderPage(bucket, prefix) {
       { name: "Upload a folder", icon: /** @type {const} */ ("folder"), run: pick(true) },
     ]),
   ];
-  const all = () => [...more(), ...sortItems(), ...(drive && !prefix ? driveItems(drive) : [])];
-  const open = (/** @type {() => Item[]} */ items) => (/** @type {Event} */ event) =>
-    menu(/** @type {Element} */ (event.currentTarget), items());
+  const all = async () => [...more(), ...sortItems(), ...(drive && !prefix ? await driveItems(drive) : [])];
+  const open = (/** @type {() => Item[] | Promise<Item[]>} */ items) => async (/** @type {Event} */ event) =>
+    menu(/** @type {Element} */ (event.currentTarget), await items());
   for (
     const end of [
       shortcut("Escape", "Back", () => prefix && go(bucket, ...folderAround(prefix).split("/"))),
@@ -251,7 +250,7 @@ export function folderPage(bucket, prefix) {
       button,
       nothing: () => nothing(bucket, pick(false)),
       about: () => about(reading, place, deleted),
-      ground: (at) => menu(at, all()),
+      ground: async (at) => menu(at, await all()),
       area: dropTarget(place, put),
     })
   );

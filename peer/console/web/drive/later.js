@@ -5,16 +5,30 @@ import { h } from "../core/dom.js";
 import { soon } from "../core/soon.js";
 import { fail } from "../ui/toast.js";
 
-/** A module that is loaded later. `run` calls `use` at once if the module is there, so that a dialog is open before the
- * user's next key.
+/** @typedef {import("../core/dom.js").Child} Child */
+
+/** @type {(() => Promise<unknown>)[]} */
+const parts = [];
+let wake = () => {};
+const idle = new Promise((go) => (wake = () => go(null)));
+
+/** A module that is loaded later.
  * @template M @param {() => Promise<M>} load */
 function part(load) {
   /** @type {M | null} */
   let its = null;
   const ready = async () => (its ??= await load());
-  /** @template T @param {(its: M) => T | Promise<T>} use */
+  parts.push(ready);
+  /** Calls `use` at once if the module is there, so that a dialog is open before the user's next key.
+   * @template T @param {(its: M) => T | Promise<T>} use */
   const run = async (use) => await use(its ?? await ready());
-  return { ready, run };
+  /** What `make` builds, or a placeholder for it until the module is there.
+   * @param {(its: M) => Child | Child[]} make */
+  const view = (make) => its ? make(its) : soon(() => ready().then((its) => () => make(its)), fail);
+  /** Like `view`, for what stands beside a folder: the module is not asked for before the page is idle.
+   * @param {(its: M) => Child} make @returns {Child} */
+  const beside = (make) => its ? make(its) : soon(() => idle.then(ready).then((its) => () => make(its)), () => {});
+  return { ready, run, view, beside };
 }
 
 const organise = part(() => import("./organise.js"));
@@ -22,8 +36,17 @@ const looks = part(() => import("./preview.js"));
 const places = part(() => import("./places.js"));
 const you = part(() => import("../you/account.js"));
 const start = part(() => import("../upload/start.js"));
+const uploads = part(() => import("../upload/tray.js"));
+const sharing = part(() => import("./share.js"));
+const facts = part(() => import("./details.js"));
+const saving = part(() => import("./download.js"));
+const all = part(() => import("./all.js"));
+const whole = part(() => import("./drive-menu.js"));
 
-export const rest = () => Promise.all([organise, looks, places, you, start].map((one) => one.ready()));
+export function rest() {
+  wake();
+  return Promise.all(parts.map((ready) => ready()));
+}
 
 /** @type {typeof import("./organise.js").place} */
 export const place = (...given) => organise.run((its) => its.place(...given));
@@ -50,6 +73,20 @@ export function preview(...given) {
   return box;
 }
 
-export const recent = () => soon(async () => (await places.ready()).recent, fail);
-export const deleted = () => soon(async () => (await places.ready()).deleted, fail);
-export const account = () => soon(async () => (await you.ready()).account, fail);
+/** @type {typeof import("./share.js").share} */
+export const share = (...given) => sharing.run((its) => its.share(...given));
+/** @type {typeof import("./download.js").download} */
+export const download = (...given) => saving.run((its) => its.download(...given));
+/** The menu of a drive; empty if its module cannot be loaded. @param {import("./drives.js").Drive} drive */
+export const driveItems = (drive) => whole.run((its) => its.driveItems(drive)).catch(() => []);
+
+/** @param {Parameters<typeof import("./details.js").details>} given */
+export const details = (...given) => facts.view((its) => its.details(...given));
+export const tray = () => uploads.beside((its) => its.tray());
+
+/** @param {() => void} make */
+export const allDrives = (make) => all.view((its) => its.allDrives(make));
+export const recent = () => places.view((its) => its.recent());
+export const deleted = () => places.view((its) => its.deleted());
+export const links = () => sharing.view((its) => its.links());
+export const account = () => you.view((its) => its.account());

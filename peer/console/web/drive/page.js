@@ -11,17 +11,14 @@ import { dialog } from "../ui/dialog.js";
 import { menu } from "../ui/menu.js";
 import { say } from "../ui/say.js";
 import { fail } from "../ui/toast.js";
-import { tray } from "../upload/tray.js";
 import { actsOf } from "./acts.js";
 import { chosenBar, chosenDetails } from "./chosen.js";
 import { heads, order } from "./columns.js";
-import { details } from "./details.js";
 import { fileList } from "./files.js";
-import { place, viewer } from "./later.js";
+import { details, place, share, tray, viewer } from "./later.js";
 import { listenToKeys } from "./list-keys.js";
 import { listState } from "./list-state.js";
 import { Selection } from "./selection.js";
-import { share } from "./share.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
 /** @typedef {import("../core/dom.js").Child} Child */
