@@ -6,6 +6,7 @@ judge     what a bucket's policy and ACLs say about one request
 facts     what the conditions of a policy see of a request
 policy    the language of policies: parses one, and finds the statements that apply
 rules     what a bucket's tenant has set: policy, ACL, public access block, object ownership
+public    what a bucket's rules open to everybody, for display
 notice    the buckets whose Deny binds more since this peer was upgraded
 
 May import `peer.accounts`, which finds out who the sender is, and `peer.objects`, which finds only the buckets that a

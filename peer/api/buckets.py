@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Sequence
 from typing import Annotated, Final
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from peer.access.actions import Action
+from peer.access.public import Public, public_of
+from peer.accounts.principal import READ
 from peer.accounts.records import limits_of
+from peer.accounts.tables import READS_AT_ONCE
 from peer.api.context import Call
 from peer.api.declare import OPERATION, Answer, Reply, route
 from peer.api.limits import Limits
@@ -24,7 +29,7 @@ from peer.bucketsettings.table import (
     State,
     checked_title,
 )
-from peer.errors import Invalid, NotFound, UnknownArgument
+from peer.errors import Invalid, NotFound, Unavailable, UnknownArgument
 from peer.objects import heads
 from peer.objects.buckets import DEFAULT_SHARDS, LIST_MOST, MAX_SHARDS
 from peer.objects.levels import need
@@ -50,6 +55,8 @@ class Bucket(Struct):
     """Its name for people, if it has one."""
     tenant: str | UnsetType = UNSET
     """For operators: whose bucket it is; empty if that tenant is gone."""
+    public: Public | UnsetType | None = UNSET
+    """Null if it is not public; missing if not known now. Who may not read the policy gets `*` for any pattern."""
 
 
 class Buckets(Struct):
@@ -81,23 +88,24 @@ async def list_buckets(
     after: Annotated[str, about("Go on after this name: `next` of the page before.")] = "",
     limit: Annotated[int, Meta(ge=1, le=LIST_MOST, description="Most names of a page.")] = LIST_MOST,
     tenant: Annotated[str, about("For operators: the buckets of this tenant.")] | None = None,
+    all_: Annotated[bool, about("For operators: the buckets of all tenants.")] = False,
 ) -> Buckets:
     """The buckets of your tenant by name, a page at a time. An access key with grants sees only those that they cover."""
-    if tenant is None:
+    if tenant is None and not all_:
         found, rest = await call.objects.buckets.list(after, limit, call.permit.shows)
-        return Buckets([entry_of(bucket) for bucket in found], rest)
+        return Buckets(await _entries(call, found, with_tenant=False), rest)
     call.context.gate.check(call.principal, Action.Operate)
-    owner = await call.context.accounts.tenants.find(tenant)
-    with call.permit.of_tenant(owner.id):
+    owner = None if tenant is None else await call.context.accounts.tenants.find(tenant)
+    with call.permit.everywhere() if owner is None else call.permit.of_tenant(owner.id):
         found, rest = await call.objects.buckets.list(after, limit)
-    return Buckets([entry_of(bucket, owner.name) for bucket in found], rest)
+    return Buckets(await _entries(call, found, with_tenant=True), rest)
 
 
 @route(f"GET {PATH}", "get_bucket", Action.DescribeBucket)
 async def get_bucket(call: Call, bucket: str) -> Bucket:
     """One bucket. Operators see those of all tenants."""
     if not call.principal.operator:
-        return entry_of(await call.objects.buckets.find(bucket, fresh=True))
+        return await entry_of(call, await call.objects.buckets.find(bucket, fresh=True))
     with call.permit.everywhere():
         return await _with_tenant(call, await call.objects.buckets.find(bucket, fresh=True))
 
@@ -116,7 +124,7 @@ async def create_bucket(call: Call, bucket: str, body: NewBucket) -> Reply[Bucke
     operation, more = operation_of(call.request.headers), {TITLE.name: title} if title else None
     tenants = call.context.accounts.tenants
     found, created = await tenants.create_bucket(call.objects.buckets, bucket, shards, operation, more)
-    return Reply(entry_of(found), 201 if created else 200)
+    return Reply(await entry_of(call, found), 201 if created else 200)
 
 
 @route(
@@ -129,10 +137,10 @@ async def change_bucket(call: Call, bucket: str, body: BucketChange) -> Bucket:
     changed.
     """
     if body.title is not UNSET and body == BucketChange(title=body.title):
-        objects = (await call.need(TITLE.put, bucket)).objects
-        await TITLE.change(objects, call.context, bucket, body.title)
-        return entry_of(await objects.buckets.find(bucket))
-    permit = await call.need(LIMITS.put, bucket)
+        call.permit = await call.need(TITLE.put, bucket)
+        await TITLE.change(call.objects, call.context, bucket, body.title)
+        return await entry_of(call, await call.objects.buckets.find(bucket))
+    permit = call.permit = await call.need(LIMITS.put, bucket)
     need(call.context.replica.epoch, LIMITS.level)
     if body.title is not UNSET:
         raise UnknownArgument("the bucket: a title is the only field of its request", argument="title")
@@ -165,10 +173,31 @@ async def delete_bucket(call: Call, bucket: str) -> None:
 
 async def _with_tenant(call: Call, bucket: heads.Bucket) -> Bucket:
     tenant = await call.context.accounts.tenants.fresh.get(bucket.tenant)
-    return entry_of(bucket, "" if tenant is None else tenant.name)
+    return await entry_of(call, bucket, "" if tenant is None else tenant.name)
 
 
-def entry_of(bucket: heads.Bucket, tenant: str | UnsetType = UNSET) -> Bucket:
+async def _entries(call: Call, buckets: Sequence[heads.Bucket], *, with_tenant: bool) -> list[Bucket]:
+    describe = _with_tenant if with_tenant else entry_of
+    entries: list[Bucket] = []
+    for at in range(0, len(buckets), READS_AT_ONCE):
+        entries += await asyncio.gather(*(describe(call, one) for one in buckets[at : at + READS_AT_ONCE]))
+    return entries
+
+
+async def _public(call: Call, bucket: heads.Bucket) -> Public | UnsetType | None:
+    try:
+        rights = await call.objects.rights.of(bucket)
+    except Unavailable:
+        rights = None
+    if rights is None:
+        return UNSET
+    public, principal = public_of(rights, bucket.name), call.principal
+    if public is None or (principal.caller.tenant == bucket.tenant and principal.may(READ, bucket.name)):
+        return public
+    return Public(["*"] if public.read else [], [], public.lists, public.writes)
+
+
+async def entry_of(call: Call, bucket: heads.Bucket, tenant: str | UnsetType = UNSET) -> Bucket:
     """A bucket as answers describe it."""
     default = Default.of(bucket)
     return Bucket(
@@ -181,4 +210,5 @@ def entry_of(bucket: heads.Bucket, tenant: str | UnsetType = UNSET) -> Bucket:
         lock=None if default is None else Retention(*default),
         title=(bucket.more or {}).get(TITLE.name, UNSET),
         tenant=tenant,
+        public=await _public(call, bucket),
     )

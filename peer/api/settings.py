@@ -39,7 +39,7 @@ def _declare(setting: Setting[Any]) -> None:
         else:
             await setting.change(call.objects, call.context, bucket, value)
         if setting in OF_ENTRY:
-            return buckets.entry_of(await call.objects.buckets.find(bucket, fresh=True))
+            return await buckets.entry_of(call, await call.objects.buckets.find(bucket, fresh=True))
         return own.show(value) if own else value
 
     async def put_own(call: Call, bucket: str) -> Any:

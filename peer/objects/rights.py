@@ -62,14 +62,18 @@ class Rights:
         rights keep changing. With `fresh`, the bucket's record is read again, not taken from the cache."""
         for tries in range(TRIES):
             bucket = await self._buckets.find(name, fresh=fresh or tries > 0)
-            if not (id := rights_id(bucket)):
-                return bucket, NONE
-            if (known := self._known.get(id)) is not None:
-                return bucket, known
-            content = await self._settings.of(bucket, _setting(id))
-            if content is not None:
-                return bucket, remember(self._known, id, json.loads(content), CACHED)
+            if (rights := await self.of(bucket)) is not None:
+                return bucket, rights
         raise Unavailable(f"the rights in bucket {name!r} keep changing; try again")
+
+    async def of(self, bucket: Bucket) -> Mapping[str, str] | None:
+        """Return the rights that a record names; None if they were replaced since it was read."""
+        if not (id := rights_id(bucket)):
+            return NONE
+        if (known := self._known.get(id)) is not None:
+            return known
+        content = await self._settings.of(bucket, _setting(id))
+        return None if content is None else remember(self._known, id, json.loads(content), CACHED)
 
     async def change(self, name: str, changes: Mapping[str, str | None]) -> None:
         """Set these entries of a bucket's rights, such as its policy; None removes one, and the others stay. When this

@@ -21,7 +21,16 @@ def test_creating_a_bucket_again_returns_the_same_bucket(cluster: ClusterWorld) 
     """Goal: the first PUT of a bucket answers 201. Further ones answer 200 with the same bucket, through every peer."""
     first = cluster.call("PUT", "/v1/buckets/created-once")
     assert first.status == 201
-    assert set(first.json) == {"name", "created", "shards", "versioning", "limits", "encrypted", "lock"}
+    assert set(first.json) == {
+        "name",
+        "created",
+        "shards",
+        "versioning",
+        "limits",
+        "encrypted",
+        "lock",
+        "public",
+    }
     assert first.json["shards"] == 64
     for peer in range(3):
         again = cluster.call("PUT", "/v1/buckets/created-once", b"{}", peer=peer)

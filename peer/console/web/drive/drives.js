@@ -7,7 +7,7 @@ import { ask, at, Problem, user } from "../link/api.js";
 import { setSetting } from "../link/settings.js";
 
 /** `versions`: it keeps what is deleted or replaced. `suspended`: it did so earlier, and still has those versions.
- * @typedef {{name: string, title: string, versions: boolean, suspended: boolean}} Drive */
+ * @typedef {{name: string, title: string, versions: boolean, suspended: boolean} & Partial<import("../buckets/public.js").Facts>} Drive */
 
 /** How long a drive that the page makes keeps old versions. Other drives have their own rules (`retention.js`). */
 export const KEPT_DAYS = 30;
@@ -17,7 +17,7 @@ export const drives = signal(null);
 
 /** @param {any} bucket @returns {Drive} */
 const driveOf = (bucket) => ({
-  name: bucket.name,
+  ...bucket,
   title: bucket.title || bucket.name,
   versions: bucket.versioning === "enabled",
   suspended: bucket.versioning === "suspended",

@@ -1,0 +1,89 @@
+"""What a bucket's rules open to everybody, for display. No request is judged by it; `judge` does that.
+
+It errs towards public: a statement counts whatever its conditions are, unless they admit only narrow networks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from peer.access.policy import ACTIONS, DENY, EVERYBODY, LISTINGS, Statement
+from peer.access.rules import CANNED, RESTRICT, blocks, obeys_acls, policy_in
+from peer.objects.heads import ACL
+
+READS: Final = frozenset(("s3:getobject", "s3:getobjectversion"))
+WRITES: Final = frozenset(one for one in ACTIONS if one.startswith(("s3:put", "s3:delete", "s3:abort")))
+
+
+class Public(Struct):
+    """What everybody may do through the S3 port, by the bucket's policy and ACL. ACLs of single objects are not counted."""
+
+    read: list[str]
+    """Patterns of the keys whose objects they may read: `*` stands for any characters, `?` for one."""
+    closed: list[str]
+    """Patterns of the keys that are excepted from `read`."""
+    lists: bool
+    """Whether they may list keys."""
+    writes: bool
+    """Whether they may store, delete or change something."""
+
+
+def public_of(rights: Mapping[str, str], bucket: str) -> Public | None:
+    """None if the bucket is not public, neither by its policy nor by its ACL."""
+    policy = policy_in(rights, bucket)
+    statements = () if policy is None else policy.statements
+    opening = [one for one in statements if one.is_public]
+    if opening and RESTRICT in blocks(rights):  # which closes the bucket to its ACL, too
+        return None
+    by_acl = CANNED[rights.get(ACL, "private")] if obeys_acls(rights) else ()
+    if not opening and not by_acl:
+        return None
+    reading = [one for one in opening if _names(one, READS)]
+    read = [key for one in reading for key in (["*"] if one.other_resources else _keys(one))]
+    closed = [key for one in statements if _closes(one, reading) for key in _keys(one)]
+    return Public(
+        read=sorted(set(read)),
+        closed=sorted(set(closed)) if read else [],
+        lists="READ" in by_acl or any(_names(one, LISTINGS) and _on(one, bucket) for one in opening),
+        writes="WRITE" in by_acl or any(_names(one, WRITES) for one in opening),
+    )
+
+
+def _names(statement: Statement, actions: frozenset[str]) -> frozenset[str]:
+    """Those of the actions that the statement is about."""
+    return frozenset(
+        action
+        for action in actions
+        if any(one.matches(action) for one in statement.actions) != statement.other_actions
+    )
+
+
+def _on(statement: Statement, bucket: str) -> bool:
+    return any(one.matches(bucket) for one in statement.resources) != statement.other_resources
+
+
+def _closes(statement: Statement, reading: Sequence[Statement]) -> bool:
+    """Whether strangers can certainly not read the keys that the statement lists."""
+    if statement.effect != DENY:
+        return statement.other_resources and list(reading) == [statement]
+    opened = frozenset[str]().union(*(_names(one, READS) for one in reading))
+    for_strangers = (EVERYBODY in statement.who) != statement.others
+    certain = for_strangers and not statement.conditions and not statement.other_resources
+    return certain and opened <= _names(statement, READS)
+
+
+def _keys(statement: Statement) -> list[str]:
+    """The patterns of keys in the statement's resources."""
+    found = []
+    for resource in statement.resources:
+        name, slash, key = resource.text.partition("/")
+        if name.endswith("*") and not slash:
+            found.append("*")
+        elif key:
+            # A `*` in the bucket's part also stands for the beginning of a key.
+            opens = statement.effect != DENY and not statement.other_resources
+            found += [key, f"*/{key}"] if opens and "*" in name and key != "*" else [key]
+    return found
