@@ -249,6 +249,11 @@ class Permit(Judged):
         principal = self.ask.principal
         return principal.knows(bucket) if key is None else principal.may(READ, bucket, key)
 
+    def shows_policy(self, bucket: Bucket) -> bool:
+        """Whether the sender may read the policy of a bucket that a list shows. Operators may not, in other tenants."""
+        principal = self.ask.principal
+        return principal.caller.tenant == bucket.tenant and principal.may(READ, bucket.name)
+
     def of_tenant(self, tenant: bytes) -> AbstractContextManager[None]:
         """Within a `with` block, an operator finds the buckets of this tenant. Never for access to their objects."""
         self.ask.principal.need_operator()

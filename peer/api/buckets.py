@@ -10,7 +10,6 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from peer.access.actions import Action
 from peer.access.public import Public, public_of
-from peer.accounts.principal import READ
 from peer.accounts.records import limits_of
 from peer.accounts.tables import READS_AT_ONCE
 from peer.api.context import Call
@@ -191,8 +190,8 @@ async def _public(call: Call, bucket: heads.Bucket) -> Public | UnsetType | None
         rights = None
     if rights is None:
         return UNSET
-    public, principal = public_of(rights, bucket.name), call.principal
-    if public is None or (principal.caller.tenant == bucket.tenant and principal.may(READ, bucket.name)):
+    public = public_of(rights, bucket.name)
+    if public is None or call.permit.shows_policy(bucket):
         return public
     return Public(["*"] if public.read else [], [], public.lists, public.writes)
 
