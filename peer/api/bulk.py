@@ -40,6 +40,10 @@ class UnwantedObject(Struct):
 
 class UnwantedObjects(Struct):
     objects: Annotated[list[UnwantedObject], Meta(min_length=1, max_length=KEYS_MOST)]
+    batch: Annotated[str, Meta(pattern=r"^[0-9A-Za-z._-]*$", max_length=32)] = ""
+    """A label that the new delete markers keep, and that lists of versions show: which objects were deleted together."""
+    spare_current: bool = False
+    """Do not remove a version that a read of its key would find: its result is PreconditionFailed."""
 
 
 class DeletionError(Struct):
@@ -76,7 +80,7 @@ async def delete_objects(call: Call, bucket: str, body: UnwantedObjects) -> Dele
     bucket's policy denies it. An object that does not exist counts as deleted. While no majority answers, the rest is not
     tried. A malformed entry, or one outside the grants of the access key, refuses the whole request."""
     operation = operation_of(call.request.headers)
-    unwanted = [_deletion(one) for one in body.objects]
+    unwanted = [_deletion(one, body) for one in body.objects]
     gate, sender, action = call.context.gate, call.principal, Action.DeleteObject
     for one in unwanted:
         gate.check(sender, action, bucket, one.key)
@@ -106,7 +110,9 @@ async def delete_objects(call: Call, bucket: str, body: UnwantedObjects) -> Dele
     return DeletionResults(results)
 
 
-def _deletion(asked: UnwantedObject) -> Deletion:
+def _deletion(asked: UnwantedObject, body: UnwantedObjects) -> Deletion:
     key = check_key(asked.key.encode())
-    conditions = None if asked.if_match is None else Conditions(parse_etags(asked.if_match, "if_match"))
-    return Deletion(key, asked.version, conditions)
+    etags = frozenset() if asked.if_match is None else parse_etags(asked.if_match, "if_match")
+    spare = body.spare_current and asked.version is not None
+    conditions = Conditions(etags, spare=spare) if asked.if_match is not None or spare else None
+    return Deletion(key, asked.version, conditions, batch=body.batch)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
 from peer.access.facts import Does
@@ -13,6 +13,7 @@ from peer.api.declare import route
 from peer.api.objects import After, Delimiter, ETag, Limit, Prefix, text_of
 from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_time
+from peer.objects.heads import BATCH
 from peer.objects.pages import MAX_LIMIT
 from peer.objects.versionlist import Listed
 
@@ -31,6 +32,8 @@ class Version(Struct):
     etag: ETag | None
     modified: Time
     content_type: str | None
+    batch: str | UnsetType = UNSET
+    """The label that a delete marker was given when its object was deleted with others."""
 
 
 class Versions(Struct):
@@ -66,5 +69,5 @@ def _version(listed: Listed) -> Version:
     etag, content_type = (None, None) if head.is_marker else (head.etag, head.content_type)
     return Version(
         text_of(listed.key), head.version, listed.latest, head.is_marker, head.has_moved, head.size, etag,
-        iso_time(head.modified_us), content_type,
+        iso_time(head.modified_us), content_type, batch=(head.more or {}).get(BATCH, UNSET),
     )  # fmt: skip

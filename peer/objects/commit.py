@@ -27,6 +27,7 @@ from peer.errors import Conflict, Corrupt, Unavailable
 from peer.objects.conditions import Conditions, undecided
 from peer.objects.events import Announcement, Events
 from peer.objects.heads import (
+    BATCH,
     DELETE_MARKER,
     ENABLED,
     INLINE,
@@ -74,6 +75,8 @@ class HeadChange:
     moves: bool = False
     """Whether the deletion is the end of a move. The delete marker records that."""
     how: str = PUT
+    batch: str = ""
+    """A label for the delete marker."""
 
 
 class Cancelled(Conflict):
@@ -257,7 +260,9 @@ class Commit:
             return None
         attempt = attempts.enter_context(self._replica.attempts.one())
         now_us = self._replica.env.wall_us()
-        more = {MOVED: True} if self._head_change.moves else None
+        more: dict[str, Any] | None = {MOVED: True} if self._head_change.moves else None
+        if self._head_change.batch:
+            more = {BATCH: self._head_change.batch}
         return Head(0, "", now_us, "", None, attempt, INLINE, b"", flags=DELETE_MARKER | null, more=more)
 
     async def _renew(self, head: Head, known: Bucket, above: bytes, attempts: contextlib.ExitStack) -> Head:

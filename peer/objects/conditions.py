@@ -22,6 +22,8 @@ class Conditions:
     judged: Head | None = None
     old: bool = False
     user: bytes | None = None
+    spare: bool = False
+    """Like `old`, but a delete marker may be the current version."""
 
     def refusal(self, current: Head | None) -> Conflict | Denied | NotFound | None:
         """Return the error to raise instead of writing; None if the conditions hold. `current` is None if there is no

@@ -21,6 +21,7 @@ class Deletion(NamedTuple):
     version: str | None = None
     conditions: Conditions | None = None
     bypass: bool = False
+    batch: str = ""
 
 
 class Deletions:
@@ -72,8 +73,8 @@ class _Call:
             return Unavailable("not tried, as no majority answered for the objects before it; try again")
         try:
             done = await self._objects.delete(
-                self._bucket, one.key, one.conditions, self._operation, one.version, bypass=one.bypass
-            )
+                self._bucket, one.key, one.conditions, self._operation, one.version, bypass=one.bypass, batch=one.batch
+            )  # fmt: skip
         except AtollError as error:
             self._unavailable = self._unavailable + 1 if isinstance(error, Unavailable) else 0
             return error

@@ -583,8 +583,15 @@ def _check(conditions: Conditions | None, head: Head | None, *, current: bool = 
     version (`Conditions.old`) and this one is `current`."""
     if conditions is not None and (refusal := conditions.refusal(head)):
         raise refusal
-    if conditions is not None and conditions.old and current:
-        raise Conflict("this old version has become the current one meanwhile, so it stays")
+    if conditions is None or head is None or not current:
+        return
+    if conditions.old or (conditions.spare and not head.is_marker):
+        raise is_current()
+
+
+def is_current() -> Conflict:
+    """Return the error for a version that may only be removed while it is an old one."""
+    return Conflict("this old version has become the current one meanwhile, so it stays")
 
 
 # --- names

@@ -28,7 +28,7 @@ from peer.objects.commit import HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Copies
 from peer.objects.heads import ACL, INLINE, NEVER, NULL, SUMS, USER, Bucket, Found, Head
-from peer.objects.history import GarbageCan, Version
+from peer.objects.history import GarbageCan, Version, is_current
 from peer.objects.layout import Pieces, too_large
 from peer.objects.locks import UNLOCKED, Default, Lock, no_locks
 from peer.objects.masters import Masters
@@ -192,12 +192,12 @@ class Objects:
 
     async def delete(
         self, bucket: str, key: bytes, conditions: Conditions | None = None, operation: bytes = b"",
-        version: str | None = None, *, bypass: bool = False,
+        version: str | None = None, *, bypass: bool = False, batch: str = "",
     ) -> Deleted:  # fmt: skip
         """Delete an object. In a bucket that keeps versions, a delete marker hides it. While versioning is suspended,
         that marker replaces the null version, which is lost. With `version`, that version is removed for good. Raises
         as `put`, and Denied if the version is locked. `bypass` overrides a retention in governance mode. `operation`:
-        the id of a deletion without `version`, as for `put`.
+        the id of a deletion without `version`, as for `put`. `batch`: a label that the marker keeps.
 
         Without `version`, a tombstone or delete marker is written even if there is no object. A put whose outcome is
         unknown may have reached a minority of the owners; only a tombstone with a higher ballot keeps it from appearing
@@ -207,7 +207,7 @@ class Objects:
             return await self._remove(bucket, key, version, conditions, bypass)
         with contextlib.ExitStack() as attempts:
             done = await self._writes.commit(
-                bucket, key, HeadChange(None, None, conditions, operation), attempts
+                bucket, key, HeadChange(None, None, conditions, operation, batch=batch), attempts
             )
         marker = done.head
         return Deleted(done.found is not None, None if marker is None else marker.version, marker is not None)
@@ -226,6 +226,8 @@ class Objects:
             if known.versioning == NEVER:
                 if version != NULL:
                     return Deleted(False, version, False)
+                if conditions is not None and conditions.spare:
+                    raise is_current()
                 done = await self._writes.delete_plain(known, key, conditions)
                 return Deleted(done.found is not None, version, False)
             gone = await self._writes.events.removing(

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from peer.objects.heads import BATCH, Head
 from tests.support.cluster_world import ClusterWorld
 
 
@@ -63,3 +64,48 @@ def test_a_missing_bucket_gets_one_404_and_no_error_per_key(cluster: ClusterWorl
     """Goal: a missing bucket gets one 404, and not an error for each key."""
     answer = cluster.call("POST", "/v1/buckets/no-such-one/delete", b'{"objects": [{"key": "k"}]}')
     assert (answer.status, answer.code) == (404, "NoSuchBucket")
+
+
+def test_markers_keep_the_label_of_their_batch(cluster: ClusterWorld, bucket: str) -> None:
+    """Goal: a list of versions tells which objects were deleted together."""
+    path = f"/v1/buckets/{bucket}"
+    assert cluster.call("PUT", f"{path}/versioning", b'{"versioning": "enabled"}').status == 200
+    for batch, status in (("1.a0", 200), ("x" * 33, 400), ("ü", 400)):
+        body = json.dumps({"objects": [{"key": "a"}], "batch": batch}).encode()
+        assert cluster.call("POST", f"{path}/delete", body).status == status
+    delete(cluster, bucket, {"key": "b"})
+    listed = cluster.json_of(f"{path}/versions", peer=1)["versions"]
+    assert [(one["key"], one.get("batch")) for one in listed] == [("a", "1.a0"), ("b", None)]
+
+
+def test_a_stored_marker_with_a_batch_opens() -> None:
+    stored = (
+        b"\x9f\x02\x00\xa0\x01\xa0\xc0\xc4\x00\x00\xc4\x00\x02\xc0\xc4\x00\x00\xc4\x00\x81\xa5batch\xa41.a0"
+    )
+    head = Head.decode(stored)
+    assert head.is_marker and head.more == {BATCH: "1.a0"} and head.encode() == stored
+
+
+@pytest.mark.parametrize("versioning", ["", "enabled", "suspended"])
+def test_the_current_object_can_be_spared(cluster: ClusterWorld, bucket: str, versioning: str) -> None:
+    """Goal: with spare_current, old versions and delete markers are removed, but never the object that reads find."""
+    path = f"/v1/buckets/{bucket}"
+
+    def remove(at: int) -> str:
+        version = cluster.json_of(f"{path}/versions")["versions"][at]["version"]
+        body = json.dumps({"objects": [{"key": "k", "version": version}], "spare_current": True}).encode()
+        (result,) = cluster.call("POST", f"{path}/delete", body).json["results"]
+        return str(result["error"]["code"]) if "error" in result else "removed"
+
+    for state in ("enabled", versioning) if versioning else ():
+        cluster.call("PUT", f"{path}/versioning", json.dumps({"versioning": state}).encode())
+        cluster.call("PUT", f"{path}/objects/k", b"earlier")
+    cluster.call("PUT", f"{path}/objects/k", b"now")
+    assert remove(0) == "PreconditionFailed"
+    if versioning == "enabled":
+        delete(cluster, bucket, {"key": "k"})
+        assert remove(0) == "removed", "the marker"
+        assert remove(0) == "PreconditionFailed", "the object that is back"
+    if versioning:
+        assert remove(1) == "removed"
+    assert cluster.call("GET", f"{path}/objects/k").body == b"now"
