@@ -14,6 +14,7 @@ arguments     JSON bodies and parameters
 paging        pages of records
 headers       headers about objects
 objects       /v1/buckets/{bucket}/objects
+previews      ?preview= at objects, signed addresses and share links
 forms         /v1/buckets/{bucket}/upload, for HTML forms
 bulk          /v1/buckets/{bucket}/delete: many objects in one request
 copies        /v1/buckets/{bucket}/copy and /move

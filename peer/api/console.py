@@ -18,6 +18,7 @@ from peer.access.actions import Action
 from peer.accounts.passes import PASS_S, PREFIX, SIGNED_S, VIEWS
 from peer.accounts.principal import Principal
 from peer.api.archives import ARCHIVES, get_signed_archive
+from peer.api.arguments import decode
 from peer.api.auth import Me, me
 from peer.api.context import Call
 from peer.api.declare import Later, as_json, route
@@ -26,6 +27,7 @@ from peer.base.shapes import about
 from peer.console.headers import STORED, by_https, for_other_page, page_headers, preflight
 from peer.console.linkpage import TEXT, kind_of
 from peer.console.pages import ASSETS, File, pages
+from peer.console.previews.kinds import Size, type_of
 from peer.errors import Denied, NotFound
 from peer.http.dispositions import disposition_of
 from peer.http.urls import decode_name, decode_segment
@@ -215,17 +217,22 @@ async def signed(call: Call, path: str) -> web.StreamResponse:
     call.operation = "head_object" if call.method == "HEAD" else "get_object"
     bucket, version = decode_name(name), call.query.get("version")
     call.permit = await call.need(Action.GetObject, bucket, key, version)
-    call.only("version")
+    call.only("version", "preview")
+    if "preview" in call.query:
+        size = decode(call.query["preview"], Size, "the query", "preview")
+        return await get_object(call, bucket, key, version=version, preview=size)
     found = await call.objects.find(bucket, key, inline=False, version=version)
-    kind = found.head.content_type
-    is_plain = kind.partition(";")[0].strip().lower() == "text/plain"
+    stored = found.head.content_type
+    kind = type_of(key.decode("utf-8", "replace"), stored)
     # Any other text could be a page with scripts. Browsers save what they are not told to show.
-    shown = not save and (is_plain or kind_of(kind) not in (TEXT, ""))
+    shown = not save and (kind == "text/plain" or kind_of(kind) not in (TEXT, ""))
     disposition = disposition_of(key).replace("inline", "inline" if shown else "attachment", 1)
     call.extra_headers |= STORED | {
         "Content-Disposition": disposition or "attachment",
-        "Cache-Control": "private, no-cache",
+        "Cache-Control": "no-store" if found.head.key_number else "private, no-cache",
     }
+    if shown and not stored.lower().startswith(kind):
+        call.extra_headers["Content-Type"] = kind
     return await get_object(call, bucket, key, version=version)
 
 

@@ -9,6 +9,7 @@ from typing import Final, TypeAlias
 
 from peer.api.ringadmin import RingAdmin
 from peer.console.lab import Lab
+from peer.console.previews.service import Previews
 from peer.errors import Unavailable
 from peer.http import context
 from peer.http.accounting import OTHER, STREAMS, Requests
@@ -110,6 +111,7 @@ class ApiContext(context.Context):
     requests: Requests = field(default_factory=lambda: Requests("api", OPERATIONS))
     lab: Lab = field(default_factory=lambda: Lab(""))
     archived: ArchiveNames = field(default_factory=ArchiveNames)
+    previews: Previews = field(default_factory=Previews)
 
 
 Call: TypeAlias = context.Call[ApiContext]

@@ -85,7 +85,7 @@ ETAG: Final = Header(
     '^"[0-9a-f]{32}(-[0-9]+)?"$',
 )
 VALIDATORS: Final = (ETAG, Header("Last-Modified", "When the object was stored."))
-RANGES: Final = Header("Accept-Ranges", "Always bytes.", "^bytes$")
+RANGES: Final = Header("Accept-Ranges", "bytes; none for a preview.", "^(bytes|none)$")
 RANGE: Final = Header("Content-Range", "bytes FIRST-LAST/SIZE.", "^bytes [0-9]+-[0-9]+/[0-9]+$")
 VERSION: Final = Header(
     "x-atoll-version", "The object's version id, in a bucket that keeps versions.", "^[0-9a-v]{32}$"

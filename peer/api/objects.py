@@ -33,6 +33,7 @@ from peer.api.headers import (
     tags_of,
     version_header,
 )
+from peer.api.previews import NO_PREVIEW, PreviewSize, answer_preview
 from peer.base.filetimes import changed_us
 from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_time
@@ -144,7 +145,7 @@ async def put_object(call: Call, bucket: str, key: bytes) -> Reply[Stored]:
 
 
 @route(
-    f"GET {OBJECT}", "get_object", Action.GetObject, headers=OF_GET, errors=[405, 412, 416, 500],
+    f"GET {OBJECT}", "get_object", Action.GetObject, headers=OF_GET, errors=[405, 412, NO_PREVIEW, 416, 500],
     answers=[
         Answer(200, "The whole object.", _SENT, BYTES),
         Answer(206, "The bytes that Range asks for.", (*_SENT, RANGE), BYTES), _UNCHANGED,
@@ -152,15 +153,20 @@ async def put_object(call: Call, bucket: str, key: bytes) -> Reply[Stored]:
 )  # fmt: skip
 @route(
     f"HEAD {OBJECT}", "head_object", Action.GetObject, id="headObject", summary="The headers of the whole object.",
-    headers=OF_HEAD, answers=[Answer(200, "The object's headers.", _SENT), _UNCHANGED], errors=[405, 412],
+    headers=OF_HEAD, answers=[Answer(200, "The object's headers.", _SENT), _UNCHANGED], errors=[405, 412, NO_PREVIEW],
 )  # fmt: skip
-async def get_object(call: Call, bucket: str, key: bytes, *, version: VersionId = None) -> web.StreamResponse:
+async def get_object(
+    call: Call, bucket: str, key: bytes, *, version: VersionId = None, preview: PreviewSize = None
+) -> web.StreamResponse:
     """An object, or a part of it.
 
     Every byte is checked against its hash before it is sent. An answer that cannot be finished ends short of its
     Content-Length."""
     request, permit = call.request, call.permit
-    found = await permit.objects.find(bucket, key, inline=request.method == "GET", version=version)
+    inline = request.method == "GET" or preview is not None
+    found = await permit.objects.find(bucket, key, inline=inline, version=version)
+    if preview is not None:
+        return await answer_preview(call, permit, found, preview)
     head = found.head
     headers = object_headers(head, METADATA_PREFIX)
     headers |= UNTRUSTED

@@ -31,6 +31,7 @@ from peer.api.context import Call
 from peer.api.declare import JSON, Answer, Raw, Reply, route
 from peer.api.headers import CONTENT, OF_GET, OF_HEAD, RANGE, RANGES, VALIDATORS
 from peer.api.objects import BYTES, Listing, listing_of, permitted_page, text_of
+from peer.api.previews import NO_PREVIEW, PreviewSize, answer_preview
 from peer.base.shapes import about
 from peer.console.headers import SECRET, STORED, link_headers
 from peer.console.linkpage import (
@@ -45,6 +46,8 @@ from peer.console.linkpage import (
     password_page,
     style_hash,
 )
+from peer.console.previews.kinds import Size
+from peer.console.previews.service import no_preview
 from peer.errors import AtollError, Denied, NotFound, Unavailable
 from peer.http.dispositions import disposition, names_in
 from peer.http.headers import UNTRUSTED, object_headers
@@ -90,6 +93,7 @@ _OF_READS: Final = (
     *_ERRORS,
     (403, "The bucket's policy denies this to the user who made the link."),
     412,
+    NO_PREVIEW,
     500,
 )
 _FORM: Final = {"type": "object", "required": ["password"], "properties": {"password": {"type": "string"}}}
@@ -111,6 +115,7 @@ class _Wanted(NamedTuple):
     download: bool
     show: bool
     zip: bool
+    preview: Size | None
 
 
 async def open_link(
@@ -121,11 +126,14 @@ async def open_link(
     download: Annotated[bool, about("Of an object: the bytes as an attachment, also for a browser.")] = False,
     show: Annotated[bool, about("Of an object: for the page to show it, if it is a picture, film, sound or PDF.")] = False,
     zip_: Annotated[bool, about("Of a folder: everything in it as one zip file, which counts as one download.")] = False,
+    preview: PreviewSize = None,
 ) -> Opened:  # fmt: skip
     """What a share link opens.
 
     Below a shared prefix, a key names an object, or with a slash at its end the list of a folder."""
-    return await _open(call, token, key, _Wanted(after, limit, delimiter.encode(), download, show, zip_))
+    return await _open(
+        call, token, key, _Wanted(after, limit, delimiter.encode(), download, show, zip_, preview)
+    )
 
 
 async def unlock_link(call: Call, token: Token, key: Below = b"") -> web.StreamResponse:
@@ -251,11 +259,16 @@ async def _object(
     Sending the content counts as a download of the link. If the link has a limit, only a Range request that continues a
     download is exempt (GUEST-3). Without a limit, all Range requests and previews are.
     """
-    call.only("download", "show")
+    call.only("download", "show", "preview")
     _check(link, key)
     permit, shows = await call.need(Action.GetObject, link.bucket, key, version), wanted.show
-    found = await permit.objects.find(link.bucket, key, inline=call.method == "GET", version=version)
+    inline = call.method == "GET" or wanted.preview is not None
+    found = await permit.objects.find(link.bucket, key, inline=inline, version=version)
     await _same_bucket(permit, link)
+    if wanted.preview is not None:
+        if link.most:
+            raise no_preview("its link has a limit of downloads")
+        return await answer_preview(call, permit, found, wanted.preview)
     if _is_person(call) and not shows and not wanted.download:
         return await _file(permit, link, key, found)
     headers = _headers(found, key)

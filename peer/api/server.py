@@ -71,6 +71,10 @@ class ApiServer(Server[ApiContext]):
             return await in_bucket(call, raw)
         return await elsewhere(call, raw)
 
+    async def stop(self) -> None:
+        await super().stop()
+        await self.context.previews.close()
+
     async def _sender(self, call: Call, path: str) -> Principal:
         """Return the user that the Authorization header proves. If accounts are unavailable, the pass in the header
         VIEW is accepted instead, for views only (PASS-3). Raises Denied, Unavailable, and WrongPort for an S3

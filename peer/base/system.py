@@ -24,6 +24,7 @@ SEEK_HOLE: int = getattr(os, "SEEK_HOLE", 4)
 CLOCK_BOOTTIME: int = getattr(time, "CLOCK_BOOTTIME", 7)
 TCP_USER_TIMEOUT: int = getattr(socket, "TCP_USER_TIMEOUT", 18)
 _RWF_NOWAIT, _MFD_CLOEXEC, _PR_SET_PDEATHSIG = 8, 1, 1
+_PR_SET_SECCOMP, _PR_SET_NO_NEW_PRIVS, _SECCOMP_MODE_FILTER = 22, 38, 2
 
 _libc = ctypes.CDLL(None)
 _preadv2 = getattr(_libc, "preadv64v2", None)
@@ -32,6 +33,10 @@ _memfd_create = getattr(_libc, "memfd_create", None)
 
 class _IoVector(ctypes.Structure):
     _fields_ = (("start", ctypes.c_void_p), ("size", ctypes.c_size_t))
+
+
+class _Filter(ctypes.Structure):
+    _fields_ = (("steps", ctypes.c_ushort), ("program", ctypes.c_char_p))
 
 
 if _preadv2 is not None:
@@ -87,6 +92,15 @@ def die_with_parent(parent: int) -> None:
     _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     if os.getppid() != parent:
         os._exit(1)
+
+
+def filter_system_calls(program: bytes) -> bool:
+    """Put this thread under a seccomp filter, a BPF program, for good. Return whether the kernel has accepted it."""
+    word, wanted = ctypes.c_ulong, _Filter(len(program) // 8, program)
+    _libc.prctl(_PR_SET_NO_NEW_PRIVS, word(1), word(0), word(0), word(0))
+    return not _libc.prctl(
+        _PR_SET_SECCOMP, word(_SECCOMP_MODE_FILTER), ctypes.byref(wanted), word(0), word(0)
+    )
 
 
 def exists(path: Path) -> bool:

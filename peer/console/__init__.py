@@ -3,6 +3,7 @@
 pages      the files of the page, `web/`, in memory
 archive    zip files that are made while they are sent, with file names that every disk accepts
 linkpage   the page that a share link opens
+previews/  small forms of pictures, made in other processes
 bidi       makes characters visible that change the order of a name
 headers    what browsers may do with the page, and with what users stored
 lab        failures on purpose, for clusters of `atoll dev`

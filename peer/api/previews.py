@@ -1,0 +1,60 @@
+"""`?preview=`, wherever an object is read: at its route, at a signed address, and through a share link."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Annotated, Final, TypeAlias
+
+from aiohttp import web
+
+from peer.access.gate import Permit
+from peer.api.context import Call
+from peer.base.shapes import about
+from peer.console.headers import SECRET, STORED
+from peer.console.previews.kinds import Size, kind_for
+from peer.console.previews.service import Source, no_preview
+from peer.errors import Invalid
+from peer.http.conditions import read_status
+from peer.http.headers import http_time
+from peer.objects.heads import Found
+from peer.objects.metadata import split
+
+PreviewSize: TypeAlias = Annotated[
+    Size | None,
+    about(
+        "In place of a picture, a JPEG or WebP of it of at most 320 (small) or 2,048 (large) pixels: upright, and"
+        " without its metadata. Range is ignored."
+    ),
+]
+NO_PREVIEW: Final = (415, "NoPreview: the object is of another kind, too large, or damaged.")
+
+
+async def answer_preview(call: Call, permit: Permit, found: Found, size: Size) -> web.Response:
+    """Answer a GET or HEAD with the preview of an object that was found with its inline bytes."""
+    head, request = found.head, call.request
+    kind = kind_for(found.key.decode("utf-8", "replace"), head.content_type, size)
+    if kind is None:
+        raise no_preview("there is none for its type")
+    bucket = await permit.objects.buckets.find(found.bucket)
+    etag = hashlib.sha256(f"{head.etag} {size}".encode()).hexdigest()[:32]
+    validators = {"ETag": f'"{etag}"', "Last-Modified": http_time(head.modified_us)}
+    headers = SECRET | STORED | validators | {"Accept-Ranges": "none"}
+    if head.key_number or bucket.key_number:
+        headers["Cache-Control"] = "no-store"  # PREVIEW-2
+    status = read_status(request.headers, etag, head.modified_us)
+    if status == 304:
+        return web.Response(status=304, headers=headers)
+    if status == 412:
+        raise Invalid(
+            f"the preview (ETag {etag}) does not meet the request's conditions", code="PreconditionFailed", status=412
+        )  # fmt: skip
+    source = Source(
+        id=(found.bucket_id, found.key, head.attempt, head.etag),
+        tenant=bucket.tenant,
+        length=head.size,
+        gzipped=split(head.metadata)[0].get("Content-Encoding", "").lower() == "gzip",
+        read=lambda: permit.objects.read(found, 0, head.size),
+        is_wanted=lambda: request.transport is not None and not request.transport.is_closing(),
+    )
+    made = await call.context.previews.get(source, kind, size)
+    return web.Response(body=made.content, headers=headers | {"Content-Type": made.content_type})

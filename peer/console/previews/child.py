@@ -1,0 +1,100 @@
+"""The child process: reads requests from its standard input, and answers on its standard output (`kinds`).
+
+It imports the decoders once, and forks a worker for each request. The worker reads the object, and writes the preview into
+a file in memory. The child never holds the bytes of either, so no worker inherits another's (PREVIEW-1).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import importlib
+import os
+import warnings
+import zlib
+from collections.abc import Callable
+from typing import NoReturn
+
+from peer.base.system import die_with_parent, file_in_memory
+from peer.console.previews.confinement import confine
+from peer.console.previews.kinds import (
+    ANSWER,
+    KINDS,
+    MADE,
+    REQUEST,
+    SIZES,
+    STOPPED,
+    TOO_LARGE,
+    UNREADABLE,
+    Size,
+    TooLarge,
+)
+
+Make = Callable[[bytes, Size], bytes]
+
+
+def main() -> None:
+    """Answer until the input ends, as it does when the peer dies."""
+    os.closerange(3, 1 << 16)
+    warnings.simplefilter("ignore")
+    with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as score:
+        score.write("1000")  # if memory runs out, the kernel kills a worker and not the peer
+    makers: list[Make] = [importlib.import_module(kind.module).make for kind in KINDS]
+    gc.freeze()
+    with contextlib.suppress(EOFError, ConnectionError):
+        while True:
+            kind, size, gzipped, length = REQUEST.unpack(_read(REQUEST.size))
+            with file_in_memory() as made:
+                parent = os.getpid()
+                if not (worker := os.fork()):
+                    die_with_parent(parent)
+                    unpacked = KINDS[kind].most_bytes if gzipped else 0
+                    _work(makers[kind], SIZES[size], length, unpacked, made.fileno())
+                code = os.waitstatus_to_exitcode(os.waitpid(worker, 0)[1])
+                outcome = code if code in (MADE, UNREADABLE, TOO_LARGE) else STOPPED
+                _answer(outcome, made.fileno())
+            if outcome == STOPPED:
+                return
+
+
+def _read(length: int) -> bytes:
+    """Read without a buffer, because child and worker take turns on the input."""
+    parts = []
+    while length:
+        if not (part := os.read(0, min(length, 1 << 20))):
+            raise EOFError
+        parts.append(part)
+        length -= len(part)
+    return b"".join(parts)
+
+
+def _work(make: Make, size: Size, length: int, unpacked_bytes: int, made: int) -> NoReturn:
+    """Exit with the outcome. `unpacked_bytes`: the limit of a gzipped object; 0 for others."""
+    outcome = STOPPED
+    try:
+        data = _read(length)
+        os.closerange(0, 3)
+        confine()
+        outcome = UNREADABLE
+        try:
+            preview = make(_unpacked(data, unpacked_bytes) if unpacked_bytes else data, size)
+            outcome = MADE if os.write(made, preview) == len(preview) else TOO_LARGE
+        except (TooLarge, MemoryError):
+            outcome = TOO_LARGE
+    finally:
+        os._exit(outcome)
+
+
+def _unpacked(data: bytes, most_bytes: int) -> bytes:
+    whole = zlib.decompressobj(wbits=31).decompress(data, most_bytes + 1)
+    if len(whole) > most_bytes:
+        raise TooLarge
+    return whole
+
+
+def _answer(outcome: int, made: int) -> None:
+    length = os.fstat(made).st_size if outcome == MADE else 0
+    os.write(1, ANSWER.pack(outcome, length))
+    sent = 0
+    while sent < length:
+        sent += os.sendfile(1, made, sent, length - sent)

@@ -1,0 +1,68 @@
+"""Which objects have a preview. The peer and the child both read this table."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Mapping
+from typing import Final, Literal, NamedTuple, TypeAlias
+
+Size: TypeAlias = Literal["small", "large"]
+SIZES: Final[tuple[Size, ...]] = ("small", "large")
+REQUEST: Final = struct.Struct("!BB?I")
+"""To the child: index in KINDS, index in SIZES, whether the object is gzipped, and its length. The object follows."""
+ANSWER: Final = struct.Struct("!BI")
+"""From the child: the outcome, and the length of the preview, which follows."""
+MADE, UNREADABLE, TOO_LARGE, STOPPED = range(4)
+"""After STOPPED the child ends, because its worker may have left a part of the object unread."""
+PREVIEW_BYTES: Final = 8 << 20
+
+
+class TooLarge(Exception):
+    """Raised by a kind's `make` for content beyond its limits."""
+
+
+class Kind(NamedTuple):
+    module: str
+    """Has `make(data: bytes, size: Size) -> bytes`. A worker cannot open files, so the module imports all at its top."""
+    types: frozenset[str]
+    """The objects' types, as `type_of` gives them."""
+    sizes: tuple[Size, ...]
+    most_bytes: int
+    made: Mapping[bytes, str]
+    """How a preview begins -> its Content-Type."""
+
+
+KINDS: Final = (
+    Kind(
+        "peer.console.previews.pictures",
+        frozenset(f"image/{one}" for one in ("jpeg", "jpg", "png", "gif", "webp", "avif", "bmp", "tiff")),
+        SIZES,
+        64 << 20,
+        {b"\xff\xd8": "image/jpeg", b"RIFF": "image/webp"},
+    ),
+)
+
+UNKNOWN: Final = frozenset(
+    ("", "application/octet-stream", "binary/octet-stream", "application/x-www-form-urlencoded")
+)
+"""What clients send if they are not told a type."""
+BY_ENDING: Final = {
+    **{one: f"image/{one}" for one in ("jpeg", "png", "gif", "webp", "avif", "bmp", "tiff")},
+    **{one: f"audio/{one}" for one in ("ogg", "flac", "wav", "aac")},
+    "jpg": "image/jpeg", "tif": "image/tiff", "svg": "image/svg+xml", "pdf": "application/pdf",
+    "mp4": "video/mp4", "m4v": "video/mp4", "webm": "video/webm", "mov": "video/quicktime", "ogv": "video/ogg",
+    "mp3": "audio/mpeg", "m4a": "audio/mp4", "oga": "audio/ogg", "opus": "audio/ogg",
+}  # fmt: skip
+
+
+def type_of(name: str, content_type: str) -> str:
+    """The type as which a file is shown, without parameters: the stored one, or by the name if that says nothing."""
+    stored = content_type.partition(";")[0].strip().lower()
+    _, dot, ending = name.rpartition(".")
+    return BY_ENDING.get(ending.lower(), stored) if dot and stored in UNKNOWN else stored
+
+
+def kind_for(name: str, content_type: str, size: Size) -> Kind | None:
+    """The kind that makes a file's preview of this size. It refuses files above its `most_bytes`."""
+    shown = type_of(name, content_type)
+    return next((kind for kind in KINDS if shown in kind.types and size in kind.sizes), None)

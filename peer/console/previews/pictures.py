@@ -1,0 +1,57 @@
+"""Scales a picture down. The result is upright, and has none of the original's metadata but its colour profile."""
+
+from __future__ import annotations
+
+import importlib
+import io
+from typing import Final
+
+from PIL import AvifImagePlugin, Image, ImageOps
+
+from peer.console.previews.kinds import Size, TooLarge
+
+EDGES: Final = {"small": 320, "large": 2048}
+FORMATS: Final = ("JPEG", "PNG", "GIF", "WEBP", "AVIF", "BMP", "TIFF")
+MOST_PIXELS: Final = 250_000_000
+DECODED_PIXELS: Final = 50_000_000
+"""Only JPEGs can have more, because they are decoded at down to an eighth of their width."""
+PROFILE_BYTES: Final = 16 * 1024
+
+for _format in ("Jpeg", "Mpo", "Png", "Gif", "WebP", "Bmp", "Tiff"):
+    importlib.import_module(f"PIL.{_format}ImagePlugin")
+importlib.import_module("copy")  # for GIF
+Image.preinit()
+AvifImagePlugin.DEFAULT_MAX_THREADS = 1
+Image.MAX_IMAGE_PIXELS = MOST_PIXELS // 2  # Pillow refuses twice as many
+
+
+def make(data: bytes, size: Size) -> bytes:
+    """A JPEG, or a WebP if the picture is transparent. Of an animation, the first frame."""
+    picture = _decoded(data, EDGES[size])
+    profile = picture.info.get("icc_profile") if picture.mode in ("RGB", "RGBA", "P") else None
+    if picture.mode.startswith("I;16"):  # `convert` would clip at 255
+        picture = picture.convert("I").point(lambda value: value / 256)
+    mode = "RGBA" if picture.has_transparency_data else "RGB"
+    if picture.mode != mode:
+        picture = picture.convert(mode)
+    picture.thumbnail((EDGES[size], EDGES[size]))
+    ImageOps.exif_transpose(picture, in_place=True)
+    picture.info = {}
+    made = io.BytesIO()
+    kept = profile if profile and len(profile) <= PROFILE_BYTES else b""
+    picture.save(made, "WEBP" if mode == "RGBA" else "JPEG", quality=82, method=0, icc_profile=kept)
+    return made.getvalue()
+
+
+def _decoded(data: bytes, edge: int) -> Image.Image:
+    try:
+        picture = Image.open(io.BytesIO(data), formats=FORMATS)
+    except Image.DecompressionBombError:
+        raise TooLarge from None
+    # A little less than the edge will do: so 12 megapixels are decoded at half their width, three times as fast.
+    scale = min(1.0, 0.9 * edge / max(picture.size))
+    picture.draft(None, (max(1, int(picture.width * scale)), max(1, int(picture.height * scale))))
+    if picture.width * picture.height > DECODED_PIXELS:
+        raise TooLarge
+    picture.load()
+    return picture

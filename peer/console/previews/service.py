@@ -1,0 +1,221 @@
+"""The previews of one peer: a queue in which tenants take turns, a cache in memory, and the child processes.
+
+Children start when they are needed. They end, and the cache is emptied, when nobody has asked for a while.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import sys
+from collections import OrderedDict
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Hashable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from peer.base.buffers import Lease
+from peer.console.previews.kinds import (
+    ANSWER,
+    KINDS,
+    MADE,
+    REQUEST,
+    SIZES,
+    STOPPED,
+    TOO_LARGE,
+    UNREADABLE,
+    Kind,
+    Size,
+)
+from peer.errors import Invalid, Unavailable
+
+CHILDREN: Final = 2
+WAITING: Final = 256
+WAITING_OF_TENANT: Final = 64
+WAIT_S: Final = 20.0
+WORK_S: Final = 30.0
+"""To fetch an object and decode it. A worker also has a limit of CPU time."""
+CHILD_IDLE_S: Final = 60.0
+CACHE_IDLE_S: Final = 600.0
+CACHE_BYTES: Final = 32 << 20
+ENTRY_BYTES: Final = 512
+"""What an entry of the cache takes besides its preview."""
+WHY: Final = {
+    UNREADABLE: "it is damaged, or not what its type says",
+    TOO_LARGE: "it is too large",
+    STOPPED: "decoding it failed, or took too much time or memory",
+}
+_START: Final = "import sys; sys.path[:] = sys.argv[1:]; from peer.console.previews.child import main; main()"
+
+
+class Source(NamedTuple):
+    """An object of which a preview is wanted."""
+
+    id: Hashable
+    """Two sources with the same id have the same bytes, and the same readers."""
+    tenant: Hashable
+    length: int
+    gzipped: bool
+    read: Callable[[], AsyncGenerator[Lease, None]]
+    is_wanted: Callable[[], bool]
+    """Whether the client still waits."""
+
+
+class Preview(NamedTuple):
+    content: bytes
+    content_type: str
+
+
+def no_preview(why: str) -> Invalid:
+    return Invalid(f"this file has no preview: {why}; download it instead", code="NoPreview", status=415)
+
+
+def _busy() -> Unavailable:
+    return Unavailable("this peer is making too many previews; try again later", code="SlowDown")
+
+
+@dataclass(slots=True)
+class _Line:
+    """The requests of one tenant. Only CHILDREN of them are in the common queue at a time."""
+
+    count: int = 0
+    front: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(CHILDREN))
+
+
+class Previews:
+    """Makes and caches previews. It judges no rights."""
+
+    def __init__(self) -> None:
+        self._cache: OrderedDict[Hashable, tuple[int, bytes]] = OrderedDict()
+        self._cached_bytes = 0
+        self._lines: dict[Hashable, _Line] = {}
+        self._turns = asyncio.Semaphore(CHILDREN)
+        self._idle: list[asyncio.subprocess.Process] = []
+        self._timers: list[asyncio.TimerHandle] = []
+
+    async def get(self, source: Source, kind: Kind, size: Size) -> Preview:
+        """Raises Invalid (415) if the object has none, Unavailable, and ConnectionError if the client has left."""
+        if source.length > kind.most_bytes:
+            raise no_preview(f"it is larger than {kind.most_bytes >> 20} MiB")
+        key = source.id, kind.module, size
+        try:
+            if (found := self._cached(key)) is None:
+                async with self._turn(source.tenant):
+                    if (found := self._cached(key)) is None:
+                        found = await self._make(source, kind, size)
+                        self._keep(key, found)
+        finally:
+            self._postpone_rest()
+        outcome, content = found
+        content_type = next((told for start, told in kind.made.items() if content.startswith(start)), None)
+        if outcome != MADE or content_type is None:
+            raise no_preview(WHY.get(outcome, WHY[UNREADABLE]))
+        return Preview(content, content_type)
+
+    async def close(self) -> None:
+        """End the children. Call it when no request is left."""
+        for timer in self._timers:
+            timer.cancel()
+        children = list(self._idle)
+        self._end_children()
+        await asyncio.gather(*(child.wait() for child in children))
+
+    @contextlib.asynccontextmanager
+    async def _turn(self, tenant: Hashable) -> AsyncIterator[None]:
+        if sum(line.count for line in self._lines.values()) >= WAITING:
+            raise _busy()
+        line = self._lines.setdefault(tenant, _Line())
+        if line.count >= WAITING_OF_TENANT:
+            raise _busy()
+        line.count += 1
+        try:
+            async with asyncio.timeout(WAIT_S) as waiting, line.front, self._turns:
+                waiting.reschedule(None)
+                yield
+        except TimeoutError:
+            raise _busy() from None
+        finally:
+            line.count -= 1
+            if not line.count:
+                del self._lines[tenant]
+
+    async def _make(self, source: Source, kind: Kind, size: Size) -> tuple[int, bytes]:
+        if not source.is_wanted():
+            raise ConnectionResetError("the client has left")
+        child = None
+        try:
+            async with asyncio.timeout(WORK_S):
+                child = await self._child()
+                made = await _ask(child, source, kind, size)
+            if made[0] != STOPPED:
+                self._idle.append(child)
+                child = None
+            return made
+        except (OSError, EOFError) as error:  # also the timeout
+            raise Unavailable(
+                f"the process that makes previews gave no answer ({type(error).__name__}); try again"
+            ) from error
+        finally:
+            if child is not None:
+                _end(child)
+
+    async def _child(self) -> asyncio.subprocess.Process:
+        while self._idle:
+            if (child := self._idle.pop()).returncode is None:
+                return child
+        paths = [str(Path(__file__).parents[3]), *(path for path in sys.path if os.path.isabs(path))]
+        return await asyncio.create_subprocess_exec(
+            sys.executable, "-ISB", "-c", _START, *paths, stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
+            env={name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}, cwd="/",
+            start_new_session=True,
+        )  # fmt: skip
+
+    def _cached(self, key: Hashable) -> tuple[int, bytes] | None:
+        if key in self._cache:
+            self._cache.move_to_end(key)
+        return self._cache.get(key)
+
+    def _keep(self, key: Hashable, made: tuple[int, bytes]) -> None:
+        """Refusals are kept too, so that a bad file is decoded once."""
+        if key not in self._cache:
+            self._cache[key] = made
+            self._cached_bytes += len(made[1]) + ENTRY_BYTES
+        while self._cached_bytes > CACHE_BYTES:
+            self._cached_bytes -= len(self._cache.popitem(last=False)[1][1]) + ENTRY_BYTES
+
+    def _postpone_rest(self) -> None:
+        for timer in self._timers:
+            timer.cancel()
+        later = asyncio.get_running_loop().call_later
+        self._timers = [later(CHILD_IDLE_S, self._end_children), later(CACHE_IDLE_S, self._empty_cache)]
+
+    def _end_children(self) -> None:
+        while self._idle:
+            _end(self._idle.pop())
+
+    def _empty_cache(self) -> None:
+        self._cache.clear()
+        self._cached_bytes = 0
+
+
+async def _ask(
+    child: asyncio.subprocess.Process, source: Source, kind: Kind, size: Size
+) -> tuple[int, bytes]:
+    """Return the outcome and the preview."""
+    assert child.stdin is not None and child.stdout is not None
+    child.stdin.write(REQUEST.pack(KINDS.index(kind), SIZES.index(size), source.gzipped, source.length))
+    async with contextlib.aclosing(source.read()) as pieces:
+        async for piece in pieces:
+            if child.stdin.is_closing():
+                raise BrokenPipeError
+            child.stdin.write(bytes(piece.data))
+            await child.stdin.drain()
+    outcome, length = ANSWER.unpack(await child.stdout.readexactly(ANSWER.size))
+    return outcome, await child.stdout.readexactly(length)
+
+
+def _end(child: asyncio.subprocess.Process) -> None:
+    """Its worker dies with it."""
+    with contextlib.suppress(ProcessLookupError):
+        child.kill()

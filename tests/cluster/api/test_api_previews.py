@@ -1,0 +1,105 @@
+"""`?preview=` at objects, signed addresses and share links."""
+
+from __future__ import annotations
+
+import gzip
+import json
+import struct
+from typing import Any
+from urllib.parse import urlsplit
+
+from PIL import Image
+
+from tests.support.api_steps import put
+from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.openapi_check import check
+from tests.support.photos import CAMERA, opened, photo, saved
+
+OBJECT = "/v1/buckets/{bucket}/objects/{key}"
+
+
+def preview(cluster: ClusterWorld, bucket: str, key: str, size: str = "small", **headers: str) -> Answer:
+    sent = {name.replace("_", "-"): value for name, value in headers.items()}
+    answer = cluster.call("GET", f"/v1/buckets/{bucket}/objects/{key}?preview={size}", headers=sent)
+    check(answer, "GET", OBJECT)
+    return answer
+
+
+def test_a_preview_is_small_upright_and_without_metadata(cluster: ClusterWorld, bucket: str) -> None:
+    put(cluster, bucket, "a.JPG", photo(2560, 1920, turned=True), Content_Type="binary/octet-stream")
+    small, large = preview(cluster, bucket, "a.JPG"), preview(cluster, bucket, "a.JPG", "large")
+    assert (opened(small.body).size, opened(large.body).size) == ((240, 320), (1536, 2048))
+    assert small.headers["content-type"] == "image/jpeg" and CAMERA.encode() not in small.body + large.body
+    assert small.headers["cache-control"] == "private, no-cache"
+    assert preview(cluster, bucket, "a.JPG", If_None_Match=small.headers["etag"]).status == 304
+    assert preview(cluster, bucket, "a.JPG", "large", If_None_Match=small.headers["etag"]).status == 200
+    head = cluster.call("HEAD", f"/v1/buckets/{bucket}/objects/a.JPG?preview=small")
+    assert head.headers["content-length"] == str(len(small.body))
+    put(cluster, bucket, "a.JPG", photo(100, 50))
+    replaced = preview(cluster, bucket, "a.JPG", If_None_Match=small.headers["etag"])
+    assert opened(replaced.body).size == (100, 50)
+    listed = cluster.json_of(f"/v1/buckets/{bucket}/objects")["objects"]
+    assert [one["key"] for one in listed] == ["a.JPG"]
+    assert preview(cluster, bucket, "a.JPG", "huge").status == 400
+
+
+def test_every_format_is_decoded_in_confinement(cluster: ClusterWorld, bucket: str) -> None:
+    """Goal: no decoder needs a file, a thread or an import that the worker is denied."""
+    grey = Image.new("RGB", (640, 400), (128, 128, 128))
+    files = {f"a.{one}": saved(grey, one) for one in ("png", "gif", "webp", "avif", "bmp", "tiff")} | {
+        "cmyk.jpg": saved(grey.convert("CMYK"), "JPEG"),
+        "progressive.jpg": saved(grey, "JPEG", progressive=True),
+        "two.jpg": saved(grey, "MPO", save_all=True, append_images=[grey]),
+        "lzw.tif": saved(grey, "TIFF", compression="tiff_lzw"),
+        "deep.png": saved(Image.new("I;16", grey.size, 128 << 8), "PNG"),
+        "misnamed.png": saved(grey, "JPEG"),
+        "clear.png": saved(Image.new("RGBA", grey.size, (128, 128, 128, 100)), "PNG"),
+    }
+    for name, content in files.items():
+        put(cluster, bucket, name, content)
+    put(cluster, bucket, "packed.bmp", gzip.compress(files["a.bmp"]), Content_Encoding="gzip")
+    for name in (*files, "packed.bmp"):
+        answer = preview(cluster, bucket, name)
+        assert answer.status == 200, name
+        made = opened(answer.body)
+        assert made.size == (320, 200) and made.mode == ("RGBA" if name == "clear.png" else "RGB"), name
+        assert abs(made.getchannel("G").getpixel((9, 9)) - 128) < 5, name
+
+
+def test_files_without_a_preview_are_refused_with_the_reason(cluster: ClusterWorld, bucket: str) -> None:
+    bmp = saved(Image.new("RGB", (1, 1)), "BMP")
+    cases = {
+        "a.txt": (b"words", "its type"),
+        "a.svg": (b"<svg/>", "its type"),
+        "empty.jpg": (b"", "damaged"),
+        "cut.jpg": (photo()[:3000], "damaged"),
+        "other.jpg": (saved(Image.new("RGB", (9, 9)), "PCX"), "damaged"),
+        "large.bmp": (bmp[:18] + struct.pack("<ii", 8000, 8000) + bmp[26:], "too large"),
+        "huge.bmp": (bmp[:18] + struct.pack("<ii", 60_000, 60_000) + bmp[26:], "too large"),
+    }
+    for name, (content, why) in cases.items():
+        put(cluster, bucket, name, content)
+        answer = preview(cluster, bucket, name)
+        assert (answer.status, answer.code) == (415, "NoPreview") and why in answer.message, name
+    put(cluster, bucket, "good.jpg", photo())
+    assert preview(cluster, bucket, "good.jpg").status == 200
+
+
+def test_a_preview_is_judged_as_a_read_and_counts_as_no_download(cluster: ClusterWorld, bucket: str) -> None:
+    def link(**asked: Any) -> str:
+        made = cluster.call("POST", "/v1/shares", json.dumps({"bucket": bucket, **asked}).encode())
+        return str(urlsplit(made.json["url"]).path)
+
+    def as_guest(path: str) -> int:
+        return cluster.call("GET", f"{path}?preview=small", authorised=False).status
+
+    put(cluster, bucket, "p/a.jpg", photo())
+    folder = link(prefix="p/")
+    assert as_guest(f"{folder}/a.jpg") == as_guest(link(key="p/a.jpg")) == 200
+    assert as_guest(link(key="p/a.jpg", downloads=1)) == 415
+    assert as_guest(link(key="p/a.jpg", password="correct horse")) == 401
+    assert as_guest(f"/v1/buckets/{bucket}/objects/p/a.jpg") == 401
+    shares = [one for one in cluster.json_of("/v1/shares")["shares"] if one["bucket"] == bucket]
+    assert {one["used"] for one in shares} == {0}
+    assert cluster.call("DELETE", f"/v1/buckets/{bucket}/objects/p/a.jpg").status == 204
+    assert as_guest(f"{folder}/a.jpg") == 404
