@@ -147,9 +147,9 @@ class Quotas:
         self.refused = {"bucket": 0, "tenant": 0, "user": 0}
         usage.reserved = self._reserved
 
-    async def of(self, bucket: Bucket, user: bytes) -> Allowance | None:
+    async def of(self, bucket: Bucket, user: bytes, *, only_bucket: bool = False) -> Allowance | None:
         """Return the allowance through which a write reserves room within the limits of this bucket, its tenant and
-        `user` (b"" for none). Nothing is reserved yet.
+        `user` (b"" for none). Nothing is reserved yet. `only_bucket`: for bytes that tenant and user hold already.
 
         Return None if none of the three has limits, if the ring's format level is too low for accounts, or if no client
         caused the write, as in upkeep. If a tenant or user cannot be read, its last known limits apply, if any.
@@ -163,7 +163,7 @@ class Quotas:
             found.append(
                 LimitedAccount(b"b" + bucket.id, "bucket", limits, labels, partial(self._of_bucket, bucket))
             )
-        limits = await self._limits_in(self._tenants.fresh, bucket.tenant)
+        limits = UNLIMITED if only_bucket else await self._limits_in(self._tenants.fresh, bucket.tenant)
         if limits != UNLIMITED:
             tenant = bucket.tenant
             labels = partial(self._buckets.ids_of, tenant)
@@ -172,7 +172,7 @@ class Quotas:
                     b"t" + tenant, "tenant", limits, labels, partial(_read, self._tenants.get, tenant)
                 )
             )
-        limits = await self._limits_in(self._users.fresh, user) if user else UNLIMITED
+        limits = await self._limits_in(self._users.fresh, user) if user and not only_bucket else UNLIMITED
         if limits != UNLIMITED:
             labels = _fixed_labels(user_label(user))
             found.append(

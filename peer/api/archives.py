@@ -291,7 +291,7 @@ async def _planned(
                     room.take(MAX_LIMIT, guest=guest)
                     held += MAX_LIMIT
                 version = None if head.is_null else head.version
-                changed = changed_us(head.metadata, head.modified_us)
+                changed = changed_us(head.metadata, head.stored_us)
                 found[key] = ArchivedObject(key, head.size, changed, head.etag, version)
         if not found:
             raise NotFound("there is no file in this folder", code="NoSuchKey")

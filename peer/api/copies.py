@@ -19,7 +19,7 @@ from peer.http.conditions import parse_etags, write_conditions
 from peer.http.headers import content_type_of, metadata_of
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Changes
-from peer.objects.heads import Found, Head
+from peer.objects.heads import NEVER, Found, Head
 from peer.objects.metadata import HEADERS, RESERVED, split
 from peer.objects.names import check_key
 from peer.objects.tags import check_tags
@@ -32,7 +32,7 @@ _BOTH: Final[dict[str, Any]] = {
 }
 
 
-class Move(Struct):
+class _Names(Struct):
     key: str
     """The object in this bucket."""
     to_bucket: str | None = None
@@ -43,7 +43,12 @@ class Move(Struct):
     """Only if the source has this ETag, or one of these, as in If-Match."""
 
 
-class Copy(Move):
+class Move(_Names):
+    rename: bool = False
+    """Keep the file's time and user, and remove the version from the old name, so that no room is needed."""
+
+
+class Copy(_Names):
     version: str | None = None
     """Copy this version. Without it the current object is copied."""
     content_type: str | None = None
@@ -101,7 +106,10 @@ async def move_object(call: Call, bucket: str, body: Move) -> Reply[Moved]:
 
     The object is copied, then deleted here if it is still the one that was copied. If that is interrupted, both are
     there. The conditions in the headers are about the target. A retry with the same X-Atoll-Operation succeeds although
-    the source is gone."""
+    the source is gone.
+
+    With rename, the version is also removed from the old name, which needs the right to do so; a locked one is refused.
+    The same request, with any X-Atoll-Operation, finishes an interrupted rename, and the cluster does within an hour."""
     key, to_bucket, to_key = _names(body, bucket)
     does = Does(source=(bucket, key))
     source = await call.need(Action.GetObject, bucket, key)
@@ -109,25 +117,39 @@ async def move_object(call: Call, bucket: str, body: Move) -> Reply[Moved]:
     target = await call.need(Action.PutObject, to_bucket, to_key, does=does._replace(tags_later=True))
     headers = call.request.headers
     operation = operation_of(headers)
+    found = None
     try:
         found = await _found(source, bucket, key, None, body.if_match)
-    except NotFound:
-        made = await target.objects.copies.made_by(to_bucket, to_key, operation)
-        if made is None:
-            raise
-        head, removed = made, True
-    else:
+        if body.rename and (await source.objects.buckets.find(bucket)).versioning != NEVER:
+            await call.need(Action.DeleteObject, bucket, key, found.head.version)
         target = await call.need(
             Action.PutObject, to_bucket, to_key, does=does._replace(tags=found.head.tags or {})
         )
-        head, removed = await target.objects.copies.move(
+        move = target.objects.renames.rename if body.rename else target.objects.copies.move
+        head, removed = await move(
             found, to_bucket, to_key, conditions=write_conditions(headers), operation=operation
         )
+    except NotFound:
+        if found is not None and not body.rename:
+            raise
+        made = await _made_before(target, body, bucket, operation)
+        if made is None:
+            raise
+        head, removed = made, True
     moved = Moved(to_key.decode(), head.size, head.etag, to_bucket, head.version, removed)
     return Reply(moved, headers={"ETag": f'"{head.etag}"'})
 
 
-def _names(asked: Move, bucket: str) -> tuple[bytes, str, bytes]:
+async def _made_before(target: Permit, asked: Move, bucket: str, operation: bytes) -> Head | None:
+    """For a move whose source is gone: the target's head, if an earlier request has done it."""
+    key, to_bucket, to_key = _names(asked, bucket)
+    made = await target.objects.renames.repeated(bucket, key, to_bucket, to_key) if asked.rename else None
+    if made is not None and not Conditions(parse_etags(asked.if_match or "*", "if_match")).refusal(made):
+        return made
+    return await target.objects.copies.made_by(to_bucket, to_key, operation)
+
+
+def _names(asked: _Names, bucket: str) -> tuple[bytes, str, bytes]:
     """The source's key, and the target's bucket and key."""
     key = check_key(asked.key.encode())
     if asked.to_bucket is None and asked.to_key is None:

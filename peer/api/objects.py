@@ -243,11 +243,13 @@ def listing_of(page: listing.Listing) -> Listing:
     """A page as an answer, without the objects' metadata and cut."""
     objects = []
     for key, head in page.objects:
-        at_us = head.modified_us
+        at_us, stored_us = head.modified_us, head.stored_us
         entry = Object(
             key.decode("utf-8", "replace"), head.size, head.etag, iso_time(at_us), head.content_type
         )
-        if head.metadata and (own_us := changed_us(head.metadata, at_us)) != at_us:
+        if stored_us != at_us:
+            entry.stored = iso_time(stored_us)
+        if (own_us := changed_us(head.metadata, stored_us)) != at_us:
             entry.changed = iso_time(own_us)
         objects.append(entry)
     return Listing(

@@ -2,20 +2,31 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Annotated
 
 from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
 from peer.access.facts import Does
+from peer.access.gate import Permit
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.api.objects import After, Delimiter, ETag, Limit, Prefix, text_of
 from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_time
-from peer.objects.heads import BATCH
+from peer.objects.heads import BATCH, Destination, Former
 from peer.objects.pages import MAX_LIMIT
 from peer.objects.versionlist import Listed
+
+
+class OtherName(Struct):
+    """A name that a renamed object had, or has got."""
+
+    bucket: str
+    key: str
+    version: str
+    """The id that the version had or got there. Of a former name, it is the after_version for the older versions."""
 
 
 class Version(Struct):
@@ -32,6 +43,10 @@ class Version(Struct):
     etag: ETag | None
     modified: Time
     content_type: str | None
+    moved_to: OtherName | None
+    """Where the object went, if a rename has left this delete marker."""
+    moved_from: list[OtherName]
+    """The names from which renames have brought this version, the latest first; up to 8."""
     batch: str | UnsetType = UNSET
     """The label that a delete marker was given when its object was deleted with others."""
 
@@ -60,14 +75,28 @@ async def list_versions(
         bucket, prefix=prefix, delimiter=delimiter, after_key=after, after_version=after_version, limit=limit
     )
     key, version = page.next or (None, "")
-    versions, prefixes = [_version(one) for one in page.entries], [text_of(one) for one in page.prefixes]
+    versions, prefixes = (
+        [_version(one, permit) for one in page.entries],
+        [text_of(one) for one in page.prefixes],
+    )
     return Versions(versions, prefixes, None if key is None else text_of(key), version or None)
 
 
-def _version(listed: Listed) -> Version:
+def _version(listed: Listed, permit: Permit) -> Version:
     head = listed.head
+
+    def shown(names: Iterable[Former | Destination]) -> list[OtherName]:
+        return [
+            OtherName(it.bucket, text_of(it.key), it.version)
+            for it in names
+            if permit.shows(it.bucket, it.key)
+        ]
+
+    went, origin = head.destination, head.origin
+    moved_to = shown([went] if went else [])
     etag, content_type = (None, None) if head.is_marker else (head.etag, head.content_type)
     return Version(
         text_of(listed.key), head.version, listed.latest, head.is_marker, head.has_moved, head.size, etag,
-        iso_time(head.modified_us), content_type, batch=(head.more or {}).get(BATCH, UNSET),
+        iso_time(head.modified_us), content_type, moved_to[0] if moved_to else None,
+        shown(origin.former if origin else []), (head.more or {}).get(BATCH, UNSET),
     )  # fmt: skip

@@ -138,12 +138,16 @@ class ObjectOperations:
         source_if_match: str | None = None,
         if_match: str | None = None,
         if_none_match: str | None = None,
+        rename: bool = False,
     ) -> Call[Moved]:
         """Move an object to another key or bucket. It is copied as by `copy`, then removed as by `delete`, so its older
         versions do not move. After a crash or an error in between, both objects are there.
 
         A source that was replaced or changed meanwhile, even in its tags, stays (`Moved.removed` is False). Conditions
         and errors are those of `copy`. Raises Invalid if source and target are the same.
+
+        With `rename` the object keeps its time and its user, and the version is removed from the old name, so that it
+        needs no room. Calling it again finishes an interrupted rename. A locked version is refused (Denied).
         """
 
         def parse(answer: Mapping[str, Any]) -> Moved:
@@ -153,7 +157,7 @@ class ObjectOperations:
             return Moved(to_bucket, to_key, stored.size, stored.etag, stored.version, removed=removed)
 
         conditions = wire.conditions(if_match, if_none_match)
-        asked = given(if_match=source_if_match)
+        asked = given(if_match=source_if_match, rename=rename or None)
         return _copying("move", (bucket, key), (to_bucket, to_key), conditions, asked, parse)
 
     @Operation
@@ -389,7 +393,7 @@ def _copying(
         "POST",
         f"{wire.bucket_path(bucket)}/{verb}",
         what,
-        Repeat.NEVER if conditions else Repeat.SAME_RESULT,
+        Repeat.NEVER if conditions and not asked.get("rename") else Repeat.SAME_RESULT,
         {"Content-Type": "application/json"} | conditions | wire.operation_header(),
         json.dumps({"key": key, **asked, "to_bucket": to_bucket, "to_key": to_key}).encode(),
         silence_s=wire.UPLOAD_SILENCE_S,

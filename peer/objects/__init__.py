@@ -16,6 +16,7 @@
     buckets      creates, lists and deletes buckets
     allowance    asks whether a write fits into the limits of its bucket, tenant and user
     copies       copies and moves objects, as a rule without moving bytes
+    renames      gives a version another name, so that it counts once; any peer finishes that
     deletions    deletes many objects in one call
     ciphers      how the bytes of an encrypted bucket are encrypted
     masters      the master keys, which seal the keys of buckets

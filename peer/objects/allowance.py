@@ -33,7 +33,7 @@ class Allowance(Protocol):
 class Quotas(Protocol):
     """The limits of buckets, tenants and users."""
 
-    async def of(self, bucket: Bucket, user: bytes) -> Allowance | None:
+    async def of(self, bucket: Bucket, user: bytes, *, only_bucket: bool = False) -> Allowance | None:
         """Return the allowance for a request of this user in a bucket; None if nothing limits it. `user`: b"" for none."""
 
 

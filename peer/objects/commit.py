@@ -21,7 +21,7 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from typing import Any, Literal
 
 from peer.errors import Conflict, Corrupt, Unavailable
 from peer.objects.conditions import Conditions, undecided
@@ -36,7 +36,9 @@ from peer.objects.heads import (
     NEVER,
     NULL_VERSION,
     PLAIN_HEAD,
+    WENT,
     Bucket,
+    Destination,
     Head,
     Unsettled,
     decode_head,
@@ -53,6 +55,8 @@ RENEWALS_MOST = 3
 """How often the chunks of one object get new references because other requests change the key meanwhile."""
 SETTLE, RENEW, KEEP, ANNOUNCE = "settle", "renew", "keep", "announce"
 
+Gains = Literal["all", "bucket", "none"]
+"""Whose usage a new version adds to: that of bucket, tenant and user; only the bucket's; or nobody's."""
 Refer = Callable[[Head, bytes, bytes], Awaitable[None]]
 """refer(head, attempt, back pointer) adds references to all chunks of a head."""
 
@@ -77,6 +81,11 @@ class HeadChange:
     how: str = PUT
     batch: str = ""
     """A label for the delete marker."""
+    went: Destination | None = None
+    """For the delete marker of a rename."""
+    with_id: bool = False
+    """Whether the new version or marker gets a version id also while versioning is suspended."""
+    gains: Gains = "all"
 
 
 class Cancelled(Conflict):
@@ -252,7 +261,12 @@ class Commit:
         """Return the head with the flags and the lock that it gets in this bucket. For a deletion return a delete
         marker, or None in a bucket that never kept versions. A marker gets a new attempt in `attempts`. Raises Invalid
         for a lock in a bucket without locks."""
-        null = 0 if known.versioning == ENABLED else NULL_VERSION
+        change = self._head_change
+        null = (
+            0
+            if known.versioning == ENABLED or (change.with_id and known.versioning != NEVER)
+            else NULL_VERSION
+        )
         if self._head is not None:
             head = locked_as_due(known, self._head)
             return head if head.flags == null else head._replace(flags=null)
@@ -260,9 +274,9 @@ class Commit:
             return None
         attempt = attempts.enter_context(self._replica.attempts.one())
         now_us = self._replica.env.wall_us()
-        more: dict[str, Any] | None = {MOVED: True} if self._head_change.moves else None
-        if self._head_change.batch:
-            more = {BATCH: self._head_change.batch}
+        more: dict[str, Any] | None = {BATCH: change.batch} if change.batch else None
+        if change.moves:
+            more = {MOVED: True} if change.went is None else {MOVED: True, WENT: list(change.went)}
         return Head(0, "", now_us, "", None, attempt, INLINE, b"", flags=DELETE_MARKER | null, more=more)
 
     async def _renew(self, head: Head, known: Bucket, above: bytes, attempts: contextlib.ExitStack) -> Head:

@@ -9,14 +9,27 @@ still the object that was copied. So a crash in between leaves both, never none.
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from peer.errors import Conflict, Invalid, NotFound
 from peer.objects import callers
 from peer.objects.bucketkeys import KeyId
-from peer.objects.commit import Done, HeadChange
+from peer.objects.commit import Done, Gains, HeadChange
 from peer.objects.conditions import Conditions
-from peer.objects.heads import ACL, HOLDER, INLINE, NEVER, NULL_VERSION, SUMS, Bucket, Found, Head, stored_by
+from peer.objects.heads import (
+    ACL,
+    HOLDER,
+    INLINE,
+    NEVER,
+    NULL_VERSION,
+    ORIGIN,
+    SUMS,
+    Bucket,
+    Found,
+    Head,
+    stored_by,
+)
 from peer.objects.history import decoded
 from peer.objects.layout import named_in
 from peer.objects.locks import LOCK, UNLOCKED, Lock
@@ -65,23 +78,26 @@ class Copies:
         have its inline bytes. `conditions` apply to the target. `operation`: the id of this copy, so that it is not
         done twice (`HeadChange`). In a bucket that never kept versions, a copy onto itself needs no quota. Raises as
         `Objects.put`, and Unavailable or Corrupt if the source's bytes are gone."""
-        done = await self._copy(source, bucket, key, changes, conditions, operation, moves=False)
+        done = await self.commit(
+            source, bucket, key, changes, conditions, operation, replaces=key == source.key
+        )
         assert done.head is not None
         return done.head
 
-    async def _copy(
-        self, source: Found, bucket: str, key: bytes, changes: Changes, conditions: Conditions | None, operation: bytes,
-        moves: bool,
+    async def commit(
+        self, source: Found, bucket: str, key: bytes, changes: Changes, conditions: Conditions | None,
+        operation: bytes = b"", *, replaces: bool = False, gains: Gains = "all",
+        last: Callable[[HeadChange], Awaitable[HeadChange]] | None = None,
     ) -> Done:  # fmt: skip
         """Do the work of `copy`, and return the result of the commit, which tells whether its head is current.
-        `moves`: the caller deletes the source afterwards, so no quota is needed within a bucket that never kept versions."""
+        `replaces`: the source is overwritten or deleted, so no quota is needed within a bucket that never kept versions.
+        `last` may alter the change when the bytes are ready."""
         check_key(key)
         writes = self._writes
         known = await writes.buckets.find(bucket)
         back = known.objects(writes.power).row_key(key)
-        allowance = await writes.allowance(known, callers.user())
+        allowance = await writes.allowance(known, callers.user(), gains)
         with allowance, contextlib.ExitStack() as attempts:
-            replaces = moves or key == source.key
             if not (replaces and source.bucket_id == known.id and known.versioning == NEVER):
                 await allowance.need(source.head.size, 1)
             attempt = attempts.enter_context(writes.replica.attempts.one())
@@ -97,7 +113,9 @@ class Copies:
             try:
                 if head.kind != INLINE and old.is_as(new):
                     await writes.refer(head, attempt, back)
-                change = HeadChange(head, side, conditions, operation, how=COPY)
+                change = HeadChange(head, side, conditions, operation, how=COPY, gains=gains)
+                if last is not None:
+                    change = await last(change)
                 done = await writes.commit(bucket, key, change, attempts, known)
                 accepted = done.head if done.accepted else None
                 return done
@@ -106,19 +124,19 @@ class Copies:
                     writes.abandon(attempt, back, named_in(head))
 
     async def move(
-        self, source: Found, bucket: str, key: bytes, *, conditions: Conditions | None = None, operation: bytes = b""
+        self, source: Found, bucket: str, key: bytes, changes: Changes = UNCHANGED, *,
+        conditions: Conditions | None = None, operation: bytes = b"",
     ) -> Moved:  # fmt: skip
         """Copy `source`, a current version, then delete it unless it has changed or other requests keep changing its
         key. In a bucket with versions, a delete marker only hides it. The copy gets neither its ACL nor its lock.
         `conditions` apply to the target. Raises Invalid if source and target are the same, and as `copy`; the source is
         untouched then. The copy stays even if the deletion raises. If `operation` has made the copy before, the source
         is deleted only if the target still equals it."""
-        if (source.bucket, source.key) == (bucket, key):
-            raise Invalid("source and target of a move are the same object", code="InvalidArgument")
-        done = await self._copy(source, bucket, key, UNCHANGED, conditions, operation, moves=True)
+        check_move(source, bucket, key)
+        done = await self.commit(source, bucket, key, changes, conditions, operation, replaces=True)
         head = done.head
         assert head is not None
-        if not (done.accepted and _copied(head) == _copied(source.head)):
+        if not (done.accepted and _copied(head) == _copied(self._changed(source.head, changes, b""))):
             # An earlier request with this operation id may have copied a source that was replaced since.
             return Moved(await self.made_by(bucket, key, operation) or head, False)
         same = Conditions(judged=source.head)
@@ -150,10 +168,14 @@ class Copies:
 
     def _changed(self, head: Head, changes: Changes, attempt: bytes) -> Head:
         """Return the head of the copy: the source's `head` with `changes`, as a new version that the caller's user
-        stores now. The source's ACL, lock and upload id are left out."""
+        stores now. The source's ACL, lock, origin and upload id are left out."""
         metadata = head.metadata if changes.metadata is None else changes.metadata
         tags = head.tags if changes.tags is None else changes.tags
-        more = {name: value for name, value in (head.more or {}).items() if name not in (ACL, HOLDER, LOCK)}
+        more = {
+            name: value
+            for name, value in (head.more or {}).items()
+            if name not in (ACL, HOLDER, LOCK, ORIGIN)
+        }
         if changes.sums:
             more[SUMS] = changes.sums
         return head._replace(
@@ -162,6 +184,12 @@ class Copies:
             content_type=head.content_type if changes.content_type is None else changes.content_type,
             metadata=metadata or None, tags=tags or None,
         )  # fmt: skip
+
+
+def check_move(source: Found, bucket: str, key: bytes) -> None:
+    """Raise Invalid if source and target are the same."""
+    if (source.bucket, source.key) == (bucket, key):
+        raise Invalid("source and target of a move are the same object", code="InvalidArgument")
 
 
 def _copied(head: Head) -> tuple[object, ...]:

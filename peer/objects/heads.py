@@ -50,6 +50,10 @@ HOLDER = "attempt"
 """The optional field of a head that names its `Head.holder`, if that is not its own attempt."""
 MOVED = "moved"
 """The optional field of a delete marker that a move has left: the object exists under another name."""
+WENT = "went"
+"""The optional field of a delete marker that a rename has left: a `Destination`."""
+ORIGIN = "origin"
+"""The optional field of a head that a rename has made: an `Origin`."""
 BATCH = "batch"
 """The optional field of a delete marker with the label that its client gave to the deletions that belong together."""
 LIMITS = "limits"
@@ -70,6 +74,44 @@ _WITHOUT_FORMAT = {PLAIN_HEAD: b"\x98", b"\x9f\2": b"\x9e"}
 
 _pack = msgpack.Packer().pack
 _space = lru_cache(4096)(Space)  # every request needs one, and finding it is faster than making it
+
+
+class Former(NamedTuple):
+    """A name that a renamed object had."""
+
+    bucket: str
+    key: bytes
+    version: str
+    """The place of the version that left, as a version id; also for a null version."""
+    has_older: bool
+    """Whether older versions stayed there."""
+
+
+class Origin(NamedTuple):
+    """Where a version that a rename has made came from (`peer.objects.renames`)."""
+
+    made_us: int
+    """The `modified_us` of its own head. Peers of 0.10.0 and before hand the field on to copies, which have another."""
+    stored_us: int
+    intent: bytes
+    attempt: bytes
+    """That of the version that was copied."""
+    former: list[Former]
+    """The latest first; never empty."""
+
+    def stored(self) -> list[Any]:
+        """The field as a decoded head has it, so that heads compare equal."""
+        return [*self[:-1], [list(one) for one in self.former]]
+
+
+class Destination(NamedTuple):
+    """Where a rename has taken a version, and the place (as a version id) and time that it had before."""
+
+    bucket: str
+    key: bytes
+    version: str
+    left: str
+    left_us: int
 
 
 class Head(NamedTuple):
@@ -144,6 +186,26 @@ class Head(NamedTuple):
     def has_moved(self) -> bool:
         """Whether this is the delete marker that a move has left."""
         return self.is_marker and bool((self.more or {}).get(MOVED))
+
+    @property
+    def destination(self) -> Destination | None:
+        """Where the object went, if this is the delete marker that a rename has left."""
+        field = (self.more or {}).get(WENT)
+        return None if field is None else Destination(*field[:5])
+
+    @property
+    def origin(self) -> Origin | None:
+        """Where the version came from, if a rename has made it."""
+        field = (self.more or {}).get(ORIGIN)
+        if field is None or field[0] != self.modified_us:
+            return None
+        return Origin(field[0], field[1], field[2], field[3], [Former(*one[:4]) for one in field[4]])
+
+    @property
+    def stored_us(self) -> int:
+        """When it was first stored, under whichever name."""
+        field = self.more and self.more.get(ORIGIN)  # a listing asks thousands
+        return field[1] if field and field[0] == self.modified_us else self.modified_us
 
 
 _PLAIN = (NULL_VERSION, None, b"", 0, b"", None)

@@ -37,6 +37,7 @@ from peer.objects.names import check_key
 from peer.objects.notifications import ACL_SET, DELETE, PUT, TAGGED
 from peer.objects.pages import MAX_LIMIT
 from peer.objects.rekeying import Rekeying
+from peer.objects.renames import Renames
 from peer.objects.rewriting import Rewriting
 from peer.objects.rights import Rights
 from peer.objects.settings import Settings
@@ -108,6 +109,7 @@ class Objects:
         rekeying = Rekeying(self.uploads, self.keys, garbage)
         self._writes = Writes(replica, chunks, self.buckets, rekeying, garbage)
         self.copies = Copies(self._writes)
+        self.renames = Renames(self._writes, self.copies)
         self.rewriting = Rewriting(self._writes)
         self.in_bucket = self._writes.in_bucket
         self.history = self._writes.history

@@ -22,7 +22,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator, Sequence
 from functools import partial
-from itertools import starmap
+from itertools import islice, starmap
 from math import inf
 from typing import Any, Final, NamedTuple, assert_never
 
@@ -59,6 +59,7 @@ from peer.objects.keyrows import (
 from peer.objects.lifecycle import DAY_S, SETTING, Lifecycle, VersionsOfKey
 from peer.objects.locks import Lock
 from peer.objects.parts import COMPLETING
+from peer.objects.renames import renames_space
 from peer.objects.rewriting import is_plain
 from peer.objects.settings import settings_space
 from peer.objects.store import Objects
@@ -99,6 +100,7 @@ KEY_AGE_S: Final = 3600.0
 STRAYS_MOST: Final = 15_000
 """How many rows of possibly deleted buckets are examined in one pass. Settings, keys and rows behind closed gates
 each have room for at least a third of them."""
+RENAMES_MOST: Final = 5000
 _WALK = b"upkeep/walk"
 
 
@@ -221,7 +223,11 @@ class Upkeep(PassWorker):
         return True
 
     async def _end(self) -> None:
-        """End a pass: delete the rows of deleted buckets that it found (`_strays`), and set the time of the next pass."""
+        """End a pass: finish interrupted renames, delete the rows of deleted buckets that it found (`_strays`), and set
+        the time of the next pass."""
+        intents = islice(self._rows_of(renames_space(self._power)), RENAMES_MOST)
+        renames = [partial(self._resume_rename, row[PREFIX_BYTES:]) for row, _ in intents]
+        await self._replica.throttle.each(renames, self._do, AT_ONCE)
         strays = [partial(self._delete_stray, *stray) for stray in self._strays.items()]
         await self._replica.throttle.each(strays, self._do, AT_ONCE)
         self._end_pass()
@@ -437,6 +443,10 @@ class Upkeep(PassWorker):
         """Abort a multipart upload, and count it as expired."""
         await self._objects.multipart.abort(bucket.name, key, version_at(upload))
         self._did("expired")
+
+    async def _resume_rename(self, attempt: bytes) -> None:
+        await self._objects.renames.resume(attempt)
+        self._did("tidied")
 
     async def _end_upload(self, bucket: Bucket, key: bytes, upload: bytes) -> None:
         """Remove the rows of an upload if it turns out to be completed or aborted (`Multipart.tidy`)."""

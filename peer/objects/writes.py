@@ -17,7 +17,7 @@ from peer.objects import callers
 from peer.objects.allowance import UNLIMITED, Allowance, Quotas
 from peer.objects.bucketkeys import KeyId
 from peer.objects.buckets import Buckets
-from peer.objects.commit import Commit, Done, HeadChange
+from peer.objects.commit import Commit, Done, Gains, HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.events import Events
 from peer.objects.heads import INLINE, LIMITS, NEVER, Bucket, Head
@@ -81,10 +81,12 @@ class Writes:
                 if tries > 1 and refused.generation < bucket.generation:
                     await self.buckets.heal_gates(bucket)
 
-    async def allowance(self, known: Bucket, user: bytes) -> Allowance:
+    async def allowance(self, known: Bucket, user: bytes, gains: Gains = "all") -> Allowance:
         """Return the allowance through which a request of this user reserves room in a bucket; UNLIMITED if no quota
         applies."""
-        return UNLIMITED if self.quotas is None else await self.quotas.of(known, user) or UNLIMITED
+        if self.quotas is None or gains == "none":
+            return UNLIMITED
+        return await self.quotas.of(known, user, only_bucket=gains == "bucket") or UNLIMITED
 
     # --- the head
 
@@ -126,7 +128,7 @@ class Writes:
                 and LIMITS in (known.more or {}).keys() - (asked.more or {})
             ):
                 # The bucket has got limits since the bytes were stored.
-                allowance = attempts.enter_context(await self.allowance(known, callers.user()))
+                allowance = attempts.enter_context(await self.allowance(known, callers.user(), change.gains))
                 await allowance.need(head.size, 1)
                 asked = known
             if head is not None and referred is not None and not _key(head, referred).is_as(KeyId.of(known)):

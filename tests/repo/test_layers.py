@@ -295,6 +295,7 @@ ONLY_IN = {
     r"\bPermit\(|\b(CALLER|JUDGED)\.set\(": ("access/gate.py", "objects/callers.py"),
     r"\b(as_system|acting_for)\b": (
         *("access/", "objects/callers.py"),
+        "objects/renames.py",  # it finishes what the gate has allowed (RENAME-5)
         *(
             "runtime/peer.py",
             "accounts/quotas.py",

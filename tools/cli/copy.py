@@ -105,8 +105,13 @@ def cp(
 
 
 @click.command()
+@click.option(
+    "--rename",
+    is_flag=True,
+    help="Keep the file's time, and leave no version behind, so that it needs no room.",
+)
 @_names
-def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs: int) -> int:
+def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs: int, rename: bool) -> int:
     """Move or rename objects within the cluster. The data does not pass through this machine.
 
     \b
@@ -115,11 +120,14 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
 
     Each object is copied first, then removed, so an interruption loses nothing. Run the command again to continue.
     Without --if-none-match, an object at the target is replaced. Old versions, ACLs and locks are not moved.
+
+    In a bucket with versions the source stays as an old version, and counts twice. With --rename it is removed, as in
+    the page; a locked object is refused then.
     """
 
     def move(client: Client, pair: Pair) -> Moved:
         """Move one object. Raises Conflict if the source has changed meanwhile; the copy stays then."""
-        moved = client.move(*pair.source, *pair.target, if_none_match=if_none_match)
+        moved = client.move(*pair.source, *pair.target, if_none_match=if_none_match, rename=rename)
         if not moved.removed:
             raise Conflict(
                 "it was replaced while it was copied, so it exists in both places now; move it again"

@@ -1,0 +1,413 @@
+"""Renames: a version gets another name, keeps its time and its user, and leaves the old name, so that it counts once.
+
+No transaction covers two keys. So a rename is written down first, as an **intent**, and any peer can finish it:
+
+    1. claim     The intent is stored, in the one register that belongs to the version.
+    2. copy      The target gets a new version, whose `Origin` names the intent. Now the rename has taken effect.
+    3. hide      If the version is still current, a delete marker that says where it went replaces it.
+    4. remove    The version is removed from history, and the intent is deleted.
+
+RENAME-1  A version is hidden or removed only after its copy was accepted: by the request that made the copy, or by one that
+    has just read it. An intent alone proves nothing. A copy is never taken back, so one of the two always remains.
+RENAME-2  A rename hides and removes no other version than the one that was copied, whatever has been stored since. So its
+    copy and its marker have version ids also while versioning is suspended: they would replace null versions.
+RENAME-3  A version has one intent at a time, and is read again after the claim. A request for the same target joins the
+    intent, and one for another target is refused. So a version is copied once, and the copy needs no room.
+RENAME-4  An intent outlives its request until the version is gone. The repeated request finishes it, as do a rename of
+    the copy and upkeep. It is given up, and the version stays, if the copy is missing LEASE_S after the last claim, if
+    the copy was deleted while the version was still current, or if the version was locked.
+RENAME-5  Steps 3 and 4 were allowed with step 2, and are not judged again. So a client cannot keep both versions by
+    giving up a right. It could by a lock, so a rename out of a bucket with locks needs room, as a copy does.
+
+    row key      table SYSTEM, space RENAMES | the version's attempt 20
+    payload      the fields of `Intent`
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+import msgpack
+
+from peer.base.filetimes import modified_ns, with_time
+from peer.base.times import SECOND_US, iso_time
+from peer.errors import AtollError, Conflict, Denied, NotFound, UnknownOutcome
+from peer.objects import callers
+from peer.objects.buckets import rights_id
+from peer.objects.commit import Gains, HeadChange
+from peer.objects.conditions import Conditions
+from peer.objects.copies import Changes, Copies, Moved, check_move
+from peer.objects.heads import (
+    NEVER,
+    ORIGIN,
+    USER,
+    Bucket,
+    Destination,
+    Former,
+    Found,
+    Head,
+    Origin,
+    fields_in,
+    stored_by,
+    version_at,
+)
+from peer.objects.history import TRIES, contended
+from peer.objects.locks import LOCKED, Default, Lock
+from peer.objects.metadata import split, with_own
+from peer.objects.notifications import DELETE, PUT, TAGGED
+from peer.objects.versionlist import VersionLister
+from peer.objects.writes import Writes
+from peer.replication.keys import SYSTEM, Space
+from peer.replication.registers.coordinator import Assign, Current, Keep
+
+RENAMES_ID: Final = (19).to_bytes(8, "big")
+SHARDS: Final = 64
+LEASE_S: Final = 15.0
+"""How long after a claim its copy may still come. One that comes later, or a wrong clock, leaves a second copy at worst."""
+SEARCHED_MOST: Final = 1000
+"""Among how many of the target's newest versions a copy is looked for."""
+FORMER_MOST: Final = 8
+FORMER_BYTES_MOST: Final = 2200
+"""Bounds of the former names that a head keeps. Two keys of the greatest length fit."""
+
+
+class Intent(NamedTuple):
+    """A rename that has begun."""
+
+    id: bytes
+    """The operation id of the copy."""
+    claimed_us: int
+    claimant: bytes
+    """The attempt of the request that claimed it last."""
+    tenant: bytes
+    bucket: str
+    key: bytes
+    version: str
+    attempt: bytes
+    """Of the version that leaves. Unlike the id, it tells null versions apart."""
+    tags: dict[str, str] | None
+    """Those that were copied."""
+    to_bucket: str
+    to_key: bytes
+    more: dict[str, Any] | None = None
+
+    def encode(self) -> bytes:
+        return bytes(msgpack.packb((1, *self)))
+
+    @staticmethod
+    def decode(payload: bytes) -> Intent:
+        return Intent(*fields_in(payload, (len(Intent._fields) + 1,), "the intent of a rename"))
+
+    def made(self, head: Head) -> bool:
+        """Whether `head` is the copy of this rename."""
+        origin = head.origin
+        return origin is not None and (origin.intent, origin.attempt) == (self.id, self.attempt)
+
+
+def renames_space(partition_power: int) -> Space:
+    """The key space of all intents."""
+    return Space(SYSTEM, RENAMES_ID, SHARDS, partition_power)
+
+
+class Renames:
+    """Renames objects; one for each peer."""
+
+    def __init__(self, writes: Writes, copies: Copies) -> None:
+        self._writes = writes
+        self._copies = copies
+        self._replica = writes.replica
+
+    async def rename(
+        self, source: Found, bucket: str, key: bytes, *, conditions: Conditions | None = None, operation: bytes = b""
+    ) -> Moved:  # fmt: skip
+        """Rename `source`, a current version with its inline bytes, or finish an interrupted rename to this target.
+        `conditions` apply to the target. Raises Denied if the version is locked, and NotFound if it is gone; see
+        `repeated` then. At format level 1, which has neither versions nor quotas, this is a move that keeps the time."""
+        check_move(source, bucket, key)
+        head = source.head
+        changes = Changes(metadata=_with_time(head))
+        if self._replica.epoch.format_level < 2:
+            return await self._copies.move(
+                source, bucket, key, changes, conditions=conditions, operation=operation
+            )
+        self._check_lock(head)
+        if head.origin is not None:
+            await self.resume(head.origin.attempt)
+        seen = await self._read(head.attempt)
+        moved = None if seen is None else await self._resume(seen)
+        if seen and moved and (seen.to_bucket, seen.to_key) == (bucket, key):
+            return moved
+        known = await self._writes.buckets.find(source.bucket)
+        gains: Gains = (
+            "all" if Default.of(known) is not None else "none" if bucket == source.bucket else "bucket"
+        )
+        former = await self._former(known, source)
+        own_id = operation or self._replica.env.rng.getrandbits(64).to_bytes(8, "big")
+        claimed: list[Intent] = []
+
+        async def claim(change: HeadChange) -> HeadChange:
+            """Claim the version now that the bytes are ready, and make the copy that of the intent."""
+            copy = change.head
+            assert copy is not None
+            mine = Intent(
+                own_id, self._replica.env.wall_us(), copy.attempt, known.tenant, source.bucket, source.key,
+                head.version, head.attempt, head.tags, bucket, key,
+            )  # fmt: skip
+            intent = await self._claim(mine, seen)
+            claimed.extend((mine, intent))
+            await self._check_source(intent)
+            origin = Origin(copy.modified_us, head.stored_us, intent.id, head.attempt, former)
+            more = stored_by((head.more or {}).get(USER, b""), (copy.more or {}) | {ORIGIN: origin.stored()})
+            return replace(
+                change, head=copy._replace(more=more), operation=intent.id, with_id=True, gains=gains
+            )
+
+        try:
+            done = await self._copies.commit(
+                source, bucket, key, changes, conditions, gains=gains, last=claim
+            )
+        except AtollError as error:
+            if claimed and not isinstance(error, UnknownOutcome):
+                await self._release(claimed[0])  # not one that it has joined
+            raise
+        intent = claimed[1]
+        assert done.head is not None
+        if done.accepted and intent.made(done.head):
+            return await self._finish(intent, done.head)
+        if (moved := await self._resume(intent)) is not None:
+            return moved
+        # The operation was done before, but its copy is gone, or is that of an earlier version of the source.
+        await self._end(intent)
+        if intent.id != own_id:
+            raise _busy()
+        return Moved(await self._copies.made_by(bucket, key, own_id) or done.head, False)
+
+    async def repeated(self, bucket: str, key: bytes, to_bucket: str, to_key: bytes) -> Head | None:
+        """For a rename whose source is gone: if the target came from there, finish what is left, and return its head."""
+        head = await self._writes.in_bucket(to_bucket, partial(self._current, key=to_key))
+        origin = None if head is None else head.origin
+        if origin is None or (origin.former[0].bucket, origin.former[0].key) != (bucket, key):
+            return None
+        await self.resume(origin.attempt)
+        return head
+
+    async def resume(self, attempt: bytes) -> None:
+        """Finish the rename of the version with this attempt, if there is one, or give it up (RENAME-4)."""
+        if (intent := await self._read(attempt)) is not None:
+            await self._resume(intent)
+
+    # --- before the copy
+
+    def _check_lock(self, head: Head) -> None:
+        lock = Lock.of(head.more)
+        if lock.refusal(self._replica.env.wall_us()):
+            why = (
+                "has a legal hold"
+                if lock.held
+                else f"is locked until {iso_time(lock.until_us)} ({lock.mode} mode)"
+            )
+            raise Denied(f"the object {why}, so it cannot be renamed or moved; copy it instead", code=LOCKED)
+
+    async def _check_source(self, intent: Intent) -> None:
+        """Raise unless the version is still current and unlocked (RENAME-3)."""
+        now = await self._writes.in_bucket(intent.bucket, partial(self._current, key=intent.key))
+        if now is None or now.is_marker:
+            raise NotFound("the object was deleted or renamed meanwhile", code="NoSuchKey")
+        if now.attempt != intent.attempt:
+            raise _again("the object was replaced meanwhile, so nothing changed; try again")
+        self._check_lock(now)
+
+    async def _former(self, known: Bucket, source: Found) -> list[Former]:
+        """The former names of the copy. Beyond the bounds, those without older versions are dropped first, then the
+        oldest. The latest always stays."""
+        head, left = source.head, version_at(source.head.place)
+        older = [] if known.versioning == NEVER else await self._versions(known, source.key, left, 1)
+        names = [Former(source.bucket, source.key, left, bool(older) and not older[0].has_moved)]
+        names += head.origin.former if head.origin else ()
+        while len(names) > FORMER_MOST or sum(len(one.key) for one in names) > FORMER_BYTES_MOST:
+            del names[max(range(1, len(names)), key=lambda at: (not names[at].has_older, at))]
+        return names
+
+    # --- after the copy
+
+    async def _resume(self, intent: Intent) -> Moved | None:
+        """Look for the copy and finish the rename. None if there is no copy, or the user has deleted it."""
+        with callers.acting_for(intent.tenant):
+            versions: list[Head] = []
+            with contextlib.suppress(NotFound):
+                versions = await self._writes.in_bucket(
+                    intent.to_bucket, partial(self._versions, key=intent.to_key)
+                )
+            copy = next(filter(intent.made, versions), None)
+            if copy is None:
+                if self._is_stale(intent):
+                    await self._release(intent)
+                return None
+            if versions[0].is_marker and not versions[0].has_moved and (await self._leaving(intent))[1]:
+                await self._end(intent)  # the user saw both, and has chosen the old name
+                return None
+            return await self._finish(intent, copy)
+
+    async def _finish(self, intent: Intent, copy: Head) -> Moved:
+        """Do steps 3 and 4. `copy` was accepted (RENAME-1)."""
+        tags = intent.tags
+        with callers.acting_for(intent.tenant):  # RENAME-5
+            for _ in range(TRIES):
+                head, is_current, is_free = await self._leaving(intent)
+                if head is None or Lock.of(head.more).refusal(self._replica.env.wall_us()):
+                    await self._end(intent)
+                    return Moved(copy, head is None and is_free)
+                if head.tags != tags:
+                    await self._carry_tags(intent, copy, tags, head.tags)
+                    tags = head.tags
+                with contextlib.suppress(Conflict, NotFound):  # it has changed, so it is read again
+                    await (self._hide(intent, head, copy) if is_current else self._remove(intent, head))
+        raise contended()
+
+    async def _leaving(self, intent: Intent) -> tuple[Head | None, bool, bool]:
+        """The version that leaves, if it is there; whether it is current; whether its name has no object."""
+
+        async def look(known: Bucket) -> tuple[Head | None, bool, bool]:
+            now = await self._current(known, intent.key)
+            if now is not None and now.attempt == intent.attempt:
+                return now, True, False
+            old = None
+            if known.versioning != NEVER:
+                old = await self._writes.history(known, intent.key).find(intent.version)
+            head = old.head if old is not None and old.head.attempt == intent.attempt else None  # RENAME-2
+            return head, False, now is None or now.is_marker
+
+        try:
+            return await self._writes.in_bucket(intent.bucket, look)
+        except NotFound:  # the bucket
+            return None, False, True
+
+    async def _hide(self, intent: Intent, head: Head, copy: Head) -> None:
+        went = Destination(
+            intent.to_bucket, intent.to_key, copy.version, version_at(head.place), head.modified_us
+        )
+        change = HeadChange(None, None, Conditions(judged=head), moves=True, went=went, with_id=True)
+        with contextlib.ExitStack() as attempts:
+            await self._writes.commit(intent.bucket, intent.key, change, attempts)
+
+    async def _remove(self, intent: Intent, head: Head) -> None:
+        async def remove(known: Bucket) -> None:
+            history = self._writes.history(known, intent.key)
+            removal = partial(history.remove, head.version, Conditions(judged=head, old=True))
+            await self._writes.events.removing(known, intent.key, head.version, removal)
+
+        try:
+            await self._writes.in_bucket(intent.bucket, remove)
+        except Denied as error:
+            if error.code != LOCKED:
+                raise
+
+    async def _carry_tags(
+        self, intent: Intent, copy: Head, copied: dict[str, str] | None, tags: dict[str, str] | None
+    ) -> None:
+        """Give the copy the tags that the version has got since, unless it has got its own. Not in a bucket with
+        rights: nobody has judged these tags, and they may decide who can read."""
+
+        def changed(head: Head) -> Head:
+            return head._replace(tags=tags) if intent.made(head) and head.tags == copied else head
+
+        async def carry(known: Bucket) -> None:
+            if not rights_id(known):
+                change = partial(self._writes.history(known, intent.to_key).describe, copy.version, changed)
+                kind = f"{TAGGED}:{PUT if tags else DELETE}"
+                await self._writes.events.describing(known, intent.to_key, kind, copy.version, change)
+
+        with contextlib.suppress(NotFound):
+            await self._writes.in_bucket(intent.to_bucket, carry)
+
+    # --- the intent
+
+    async def _read(self, attempt: bytes) -> Intent | None:
+        payload = (await self._replica.registers.read(self._row(attempt))).payload
+        return None if payload is None else Intent.decode(payload)
+
+    async def _claim(self, mine: Intent, seen: Intent | None) -> Intent:
+        """Store the intent (RENAME-3). Return it as stored, which differs if it has joined another.
+        `seen`: an earlier intent, whose copy was not found."""
+
+        def judge(current: Current) -> Any:
+            other = None if current.payload is None else Intent.decode(current.payload)
+            if other is not None and other.claimant == mine.claimant:
+                return Keep
+            if other is None or (other == seen and self._is_stale(other)):
+                return Assign(mine.encode())
+            if (other.to_bucket, other.to_key) != (mine.to_bucket, mine.to_key):
+                return _busy()
+            return Assign(other._replace(claimed_us=mine.claimed_us, claimant=mine.claimant).encode())
+
+        stands = await self._replica.registers.change(self._row(mine.attempt), judge)
+        stored = None if stands.payload is None else Intent.decode(stands.payload)
+        if stored is None or (stored.to_bucket, stored.to_key) != (mine.to_bucket, mine.to_key):
+            raise _busy()
+        return stored
+
+    async def _release(self, intent: Intent) -> None:
+        """Delete an intent without a copy, unless a request has claimed it since."""
+        await self._delete(intent, lambda stored: stored == intent)
+
+    async def _end(self, intent: Intent) -> None:
+        await self._delete(intent, lambda stored: stored.id == intent.id)
+
+    async def _delete(self, intent: Intent, is_it: Callable[[Intent], bool]) -> None:
+        def judge(current: Current) -> Any:
+            return (
+                Assign(None)
+                if current.payload is not None and is_it(Intent.decode(current.payload))
+                else Keep
+            )
+
+        with contextlib.suppress(AtollError):  # upkeep finds it
+            await self._replica.registers.change(self._row(intent.attempt), judge)
+
+    def _is_stale(self, intent: Intent) -> bool:
+        return abs(self._replica.env.wall_us() - intent.claimed_us) > LEASE_S * SECOND_US
+
+    def _row(self, attempt: bytes) -> bytes:
+        return renames_space(self._writes.power).row_key(attempt)
+
+    # --- reading versions
+
+    async def _current(self, known: Bucket, key: bytes) -> Head | None:
+        version = await self._writes.history(known, key).current()
+        return None if version is None else version.head
+
+    async def _versions(
+        self, known: Bucket, key: bytes, after: str = "", most: int = SEARCHED_MOST
+    ) -> list[Head]:
+        """The newest versions of a key that are older than `after`."""
+        found: list[Head] = []
+        while len(found) < most:
+            lister = VersionLister(
+                self._replica, known, self._current, prefix=key, delimiter=b"", limit=most - len(found)
+            )
+            page = await lister.of_key(key, after)
+            found += [one.head for one in page.entries]
+            if page.next is None:
+                break
+            after = page.next[1]
+        return found
+
+
+def _with_time(head: Head) -> dict[str, str]:
+    """The metadata of a version, with the file's time in it."""
+    own = split(head.metadata)[1]
+    return with_own(head.metadata, with_time(own, modified_ns(own, head.stored_us * 1000))) or {}
+
+
+def _busy() -> Conflict:
+    return _again("another request is renaming this object, so nothing changed; try again")
+
+
+def _again(message: str) -> Conflict:
+    conflict = Conflict(message, code="OperationAborted", status=409)
+    conflict.retry = True
+    return conflict
