@@ -6,6 +6,7 @@ ARCHIVE-3  The versions of the objects are chosen before the first byte is sent.
     or was replaced in a bucket without versions, the connection is closed before the announced length is reached.
 ARCHIVE-4  The gate judges each object when the archive is planned, and again before the object is sent. One that the sender
     may not read refuses the whole archive, which is never silently incomplete.
+ARCHIVE-5  A selection that is described by what it leaves out has exactly the names that were selected, or is refused.
 """
 
 from __future__ import annotations
@@ -15,9 +16,11 @@ import base64
 import binascii
 import contextlib
 import hashlib
+import math
+import re
 import zlib
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from functools import partial
 from itertools import filterfalse, islice
 from typing import Annotated, Final, NamedTuple
@@ -60,6 +63,9 @@ WRITTEN_BYTES: Final = 64 * 1024
 """Bytes are collected up to this size, so that small files are sent together."""
 ZERO: Final = b"\xc0\x80"
 """Stands for a zero byte within a packed name, because zero bytes separate the names. UTF-8 never has these bytes."""
+_PROOF: Final = re.compile(r"/([0-9]{1,18})/([0-9a-f]{32})")
+"""The last entry of `but`: when the selection was made, in µs, and the digest of its names. No name in a folder has this
+form, so peers before 0.11 pass over it."""
 _FOLDER: Final = "The folder, as in `2026/`. Without it the whole bucket."
 _ZIP: Final = (
     "The zip file, not compressed. If a part of it cannot be read, the connection ends before Content-Length."
@@ -90,12 +96,18 @@ class Selection(NamedTuple):
         """Whether one of `keys` stands for all objects below it."""
         return not self.names or key.endswith(b"/")
 
+    def name_of(self, key: bytes) -> str:
+        """The file or folder right below `prefix` to which a key belongs."""
+        name, slash, _ = key[len(self.prefix) :].decode().partition("/")
+        return name + slash
+
 
 class ArchivedObject(NamedTuple):
     """An object that will be sent."""
 
     key: bytes
     size: int
+    modified_us: int
     changed_us: int
     etag: str
     version: str | None
@@ -159,9 +171,9 @@ async def plan_archive(call: Call, body: WantedArchive) -> PlannedArchive:
 
 
 async def _inverted(call: Call, selection: Selection) -> Selection:
-    """Describe the selection by what it leaves out of its folder, which is shorter if nearly all is selected. It then
-    also includes names that are added to the folder later. Return it unchanged if that is not possible: one of the
-    names is not there, or the folder is too large. The sender must be allowed to list the whole folder."""
+    """Describe the selection by what it leaves out of its folder, which is shorter if nearly all is selected. Return it
+    unchanged if that is not possible: one of the names is not there, or the folder is too large. The sender must be
+    allowed to list the whole folder."""
     behind, there = len(selection.prefix), set[str]()
     after: bytes | None = b""
     while after is not None and len(there) < NAMES_MOST:
@@ -171,7 +183,27 @@ async def _inverted(call: Call, selection: Selection) -> Selection:
     there.discard("")  # the folder itself
     if after is not None or not there.issuperset(selection.names):
         return selection
-    return selection._replace(names=(), but=tuple(sorted(there.difference(selection.names))))
+    proof = f"/{call.context.replica.env.wall_us()}/{_digest(selection.names)}"
+    return selection._replace(names=(), but=(*sorted(there.difference(selection.names)), proof))
+
+
+def _digest(names: Iterable[str]) -> str:
+    return hashlib.sha256(b"\xff".join(sorted({name.encode() for name in names}))).hexdigest()[:32]
+
+
+def _as_selected(selection: Selection, stored: list[ArchivedObject]) -> list[ArchivedObject]:
+    """Leave out the names that were added to the folder after it was selected (ARCHIVE-5). Times only suggest which
+    these are; the digest decides."""
+    proof = _PROOF.fullmatch(selection.but[-1]) if selection.but else None
+    if proof is None:
+        return stored
+    for until_us in (math.inf, int(proof[1])):
+        names = {selection.name_of(one.key) for one in stored if one.modified_us <= until_us} - {""}
+        if _digest(names) == proof[2]:
+            return [one for one in stored if selection.name_of(one.key) in names]
+    raise Invalid(
+        "the folder has changed since these files were selected; select them again", code="SelectionChanged"
+    )
 
 
 @route(
@@ -292,10 +324,10 @@ async def _planned(
                     held += MAX_LIMIT
                 version = None if head.is_null else head.version
                 changed = changed_us(head.metadata, head.stored_us)
-                found[key] = ArchivedObject(key, head.size, changed, head.etag, version)
+                found[key] = ArchivedObject(key, head.size, head.modified_us, changed, head.etag, version)
         if not found:
             raise NotFound("there is no file in this folder", code="NoSuchKey")
-        stored = list(found.values())
+        stored = await asyncio.to_thread(_as_selected, selection, list(found.values()))
         yield permit, stored, await asyncio.to_thread(_plan, stored, len(selection.folder))
     finally:
         room.give(held, guest=guest)
@@ -328,8 +360,7 @@ async def _stored(call: Call, permit: Permit, selection: Selection) -> AsyncGene
     but = frozenset(selection.but)
     for folder in filter(selection.is_folder, selection.keys):
         async for key, head in _objects_below(call, permit, selection.bucket, folder):
-            name, slash, _ = key[len(selection.prefix) :].decode().partition("/")
-            if name + slash not in but and (head.size or key != selection.folder):
+            if selection.name_of(key) not in but and (head.size or key != selection.folder):
                 yield key, head
     single = filterfalse(selection.is_folder, selection.keys)
     finds = (partial(permit.objects.find, selection.bucket, key, inline=False) for key in single)

@@ -90,6 +90,27 @@ def test_the_address_of_a_long_selection_names_the_objects_left_out(
     assert "but=" in told["path"] and told["objects"] == len(fetched(cluster, told["path"])) - 1 == len(names)
 
 
+@pytest.mark.parametrize("others", [[], ["left out"]])
+def test_a_long_selection_has_no_name_that_was_added_since(
+    cluster: ClusterWorld, bucket: str, others: list[str]
+) -> None:
+    """Goal: ARCHIVE-5. New names are left out, and the archive is refused if the selected ones cannot be told from them."""
+    names = [os.urandom(450).hex() for _ in range(20)]
+    for name in (*names, *others, "", "folder/old"):
+        put(cluster, bucket, "all/" + quote(name), b"x")
+    path = planned(cluster, bucket, prefix="all/", names=[*names, "folder/"])["path"]
+    put(cluster, bucket, f"all/{names[0]}", b"replaced")
+    assert b"replaced" in fetched(cluster, path).values()
+    path = planned(cluster, bucket, prefix="all/", names=[*names, "folder/"])["path"]
+    for name in ("added", "added/file"):
+        put(cluster, bucket, f"all/{name}", b"added")
+    found = fetched(cluster, path)
+    del found["Names that were changed.txt"]
+    assert "but=" in path and sorted(found.values()) == [b"replaced", *[b"x"] * 20]
+    cluster.call("DELETE", f"/v1/buckets/{bucket}/objects/all/{names[1]}")
+    assert cluster.call("GET", path).code == "SelectionChanged"
+
+
 def test_a_selected_or_excluded_name_with_a_zero_byte_stays_one_name(
     cluster: ClusterWorld, bucket: str
 ) -> None:
