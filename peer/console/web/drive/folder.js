@@ -6,7 +6,7 @@ import { count, counted, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { isTyping, shortcut } from "../core/keys.js";
 import { go, to } from "../core/route.js";
-import { ended, signal, untracked } from "../core/signal.js";
+import { derived, ended, signal, untracked } from "../core/signal.js";
 import { menu } from "../ui/menu.js";
 import { palette } from "../ui/palette.js";
 import { themeButton } from "../ui/shell.js";
@@ -57,7 +57,8 @@ function showUploads(reading, { bucket, prefix }) {
     const modified = new Date().toISOString();
     if (inner) come.set(key.slice(0, inner), folderOf(key.slice(0, inner), prefix));
     else if (file) {
-      come.set(key, entryOf({ key, size: file.size, modified, content_type: typeOf(file), etag: "" }, prefix));
+      const entry = entryOf({ key, size: file.size, modified, content_type: typeOf(file), etag: "" }, prefix);
+      come.set(key, { ...entry, modified: file.lastModified });
     }
     timer ||= setTimeout(show, GATHER_MS);
   };
@@ -131,6 +132,17 @@ function nothing(bucket, pick) {
   );
 }
 
+/** Shown if the cluster has no key that begins with the folder's path. @param {Place} here */
+const missing = ({ bucket, title, name }) =>
+  h(
+    "div",
+    { class: "empty", role: "status" },
+    icon("search"),
+    h("h2", {}, `There is no folder “${name}”`),
+    h("p", { class: "soft" }, "It may have been renamed, moved or deleted. An upload here creates it."),
+    h("button", { onclick: () => go(bucket, "") }, `To ${title}`),
+  );
+
 /** What becomes of a deleted file, in words. For a drive that keeps versions they are "…" until its rules are read.
  * @param {import("./drives.js").Drive} drive */
 function fate({ name, versions, suspended }) {
@@ -173,6 +185,7 @@ export function folderPage(bucket, prefix) {
   const here = { bucket, prefix, versions: drive?.versions ?? false, changed: () => reading.again() };
   const deleted = drive && fate(drive);
   const { reading, close } = openFolder(bucket, prefix, order.value);
+  const isMissing = derived(() => Boolean(prefix) && !reading.state.value.looked);
   const from = left.startsWith(`${bucket}/`) ? left.slice(bucket.length + 1) : "";
   ended(() => {
     left = `${bucket}/${prefix}`;
@@ -248,7 +261,7 @@ export function folderPage(bucket, prefix) {
       from,
       bar,
       button,
-      nothing: () => nothing(bucket, pick(false)),
+      nothing: () => (isMissing.value ? missing(place) : nothing(bucket, pick(false))),
       about: () => about(reading, place, deleted),
       ground: async (at) => menu(at, await all()),
       area: dropTarget(place, put),

@@ -9,7 +9,7 @@ import { waiting } from "../ui/waiting.js";
 
 /** @typedef {import("../core/dom.js").Child} Child */
 
-const SAFE = "Nothing is lost. This page tries again by itself.";
+const AGAIN = "This page tries again by itself.";
 
 /** Which of the messages below fits the state of the list; "" if none is needed.
  * @param {import("./reading.js").State} state */
@@ -42,7 +42,7 @@ export function listState(reading, nothing) {
       notice(
         "These files cannot be reached at the moment",
         () => state.value.waits,
-        h("p", { class: "soft" }, SAFE),
+        h("p", { class: "soft" }, AGAIN),
         hurry(),
       ),
     old: () => {
@@ -50,7 +50,7 @@ export function listState(reading, nothing) {
         () => (state.value.as_of
           ? `This list is from ${when(state.value.as_of)}. `
           : "These are only the first names. ");
-      const told = h("p", {}, () => `${since()}${state.value.waits} ${SAFE}`);
+      const told = h("p", {}, () => `${since()}${state.value.waits} ${AGAIN}`);
       return h("div", { class: "list-line", role: "status" }, icon("warn"), told, hurry());
     },
     cut: () => {

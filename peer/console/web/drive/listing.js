@@ -12,7 +12,7 @@ export { entryOf } from "./names.js";
 const PAGE = 1_000;
 const KEPT = 12;
 /** The folders that were opened last. They are shown at once, even while no peer answers.
- * @type {Map<string, {names: import("./names.js").Names, as_of: number}>} */
+ * @type {Map<string, {names: import("./names.js").Names, as_of: number, looked: number}>} */
 const known = new Map();
 effect(() => {
   if (!user.value) known.clear();
@@ -47,9 +47,9 @@ export function openFolder(bucket, prefix, order) {
   const reading = new Reading(folderPages(bucket, prefix), order, { known: known.get(place) });
   const close = () => {
     reading.end();
-    const { as_of } = reading.state.value;
+    const { as_of, looked } = reading.state.value;
     known.delete(place);
-    if (as_of && user.value) known.set(place, { names: reading.names, as_of });
+    if (as_of && user.value) known.set(place, { names: reading.names, as_of, looked });
     for (const old of [...known.keys()].slice(0, -KEPT)) known.delete(old);
   };
   return { reading, close };

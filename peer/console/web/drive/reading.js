@@ -41,7 +41,7 @@ export class Reading {
   /** Changes that may be missing in the names that are being read. @type {{change: Change, settled: boolean}[]} */
   #changes = [];
 
-  /** @param {Read} read @param {Order} order @param {{known?: {names: Names, as_of: number}, pause?: (ms: number) => Promise<unknown>, now?: () => number, most?: number}} [more] `known`: what an earlier reading found. */
+  /** @param {Read} read @param {Order} order @param {{known?: {names: Names, as_of: number, looked?: number}, pause?: (ms: number) => Promise<unknown>, now?: () => number, most?: number}} [more] `known`: what an earlier reading found. */
   constructor(
     read,
     order,
@@ -55,7 +55,7 @@ export class Reading {
     this.names = known?.names ?? new Names(order);
     if (known) {
       this.names.sort(order);
-      this.#tell({ entries: this.names.all, busy: false, as_of: known.as_of });
+      this.#tell({ entries: this.names.all, busy: false, as_of: known.as_of, looked: known.looked ?? 0 });
     }
     this.done = this.#run();
   }
