@@ -8,16 +8,17 @@ from collections import Counter, deque
 from collections.abc import AsyncIterator, Mapping
 from functools import partial
 from types import TracebackType
-from typing import Annotated, Final
+from typing import Annotated, Final, NamedTuple
 
 from aiohttp.multipart import BodyPartReader, MultipartReader
 from msgspec import UNSET, Struct, UnsetType
+from multidict import CIMultiDict
 
 from peer.access.actions import Action
 from peer.access.gate import Permit
 from peer.api.context import Call
 from peer.api.declare import OPERATION, Header, Raw, route
-from peer.api.headers import DEFAULT_TYPE
+from peer.api.headers import DEFAULT_TYPE, METADATA_PREFIX
 from peer.api.objects import Stored, operation_of
 from peer.base.shapes import about
 from peer.errors import AtollError, Conflict, Invalid
@@ -25,7 +26,7 @@ from peer.http.bodies import BODY_ERRORS, Body
 from peer.http.conditions import write_conditions
 from peer.http.dispositions import names_in
 from peer.http.formparts import FormPart
-from peer.http.headers import content_type_of
+from peer.http.headers import content_type_of, metadata_of
 from peer.objects.conditions import Conditions
 
 ONLY_NEW: Final = Conditions(if_none_match=frozenset("*"))
@@ -55,9 +56,9 @@ async def upload_form(
 ) -> StoredFiles:
     """Store the files of a form, as curl -F file=@NAME sends them.
 
-    Each field named file is stored under its file name; other fields are skipped. A field may have a Content-Digest of its
-    own. An error names the files that are stored all the same. With If-None-Match: *, files whose names are taken are left
-    out; if all are, that is 412."""
+    Each field named file is stored under its file name; other fields are skipped. A field may have a Content-Digest and
+    x-atoll-meta-* of its own. An error names the files that are stored all the same. With If-None-Match: *, files whose
+    names are taken are left out; if all are, that is 412."""
     request = call.request
     if not request.headers.get("Content-Type", "").lower().startswith("multipart/form-data"):
         raise Invalid(
@@ -122,6 +123,17 @@ async def _files(call: Call, prefix: str, body: Body) -> AsyncIterator[tuple[Bod
         yield part, (prefix + filename.lstrip("/")).encode("utf-8", "surrogateescape")
 
 
+class _Described(NamedTuple):
+    content_type: str
+    metadata: dict[str, str] | None
+
+
+def _described(headers: Mapping[str, str]) -> _Described:
+    # The field's other headers, such as its Content-Disposition, describe the form and not the object.
+    own = CIMultiDict(one for one in headers.items() if one[0].lower().startswith(METADATA_PREFIX))
+    return _Described(content_type_of(headers, DEFAULT_TYPE), metadata_of(own, METADATA_PREFIX))
+
+
 class FormFiles:
     """Stores the files of one form. Each waits for the disks of several peers, so small files are read completely, and up
     to AT_ONCE of them are stored at the same time."""
@@ -151,7 +163,7 @@ class FormFiles:
         """Store the next file. One of up to SMALL bytes is only read here, and stored in the background. Its error is
         raised by a later `take`, or by `__aexit__`. Waits while AT_ONCE files, or one with this key, are being
         stored."""
-        kind = content_type_of(headers, DEFAULT_TYPE)
+        described = _described(headers)
         self._seen[key] += 1
         number, time = self._seen.total(), self._seen[key]
         start = ReadAhead(source)
@@ -162,7 +174,7 @@ class FormFiles:
             await asyncio.wait(self._under_way.values(), return_when=asyncio.FIRST_COMPLETED)
         if self._error is not None:
             raise self._error
-        storing = self._store(permit, number, key, start, start.size if whole else None, kind, time)
+        storing = self._store(permit, number, key, start, start.size if whole else None, described, time)
         if not whole:
             return await storing
         task = self._under_way[key] = asyncio.create_task(storing)
@@ -170,16 +182,16 @@ class FormFiles:
         return None
 
     async def _store(
-        self, permit: Permit, number: int, key: bytes, body: ReadAhead, size: int | None, kind: str, time: int
-    ) -> None:
+        self, permit: Permit, number: int, key: bytes, body: ReadAhead, size: int | None, described: _Described,
+        time: int,
+    ) -> None:  # fmt: skip
         """Store one file, and note it as `stored`, or as `taken` if the condition fails. `number`: its position in the
-        form. `size`: None if unknown. `kind`: its content type. `time`: 1 for the form's first file with this key, 2
-        for the second, and so on."""
+        form. `size`: None if unknown. `time`: 1 for the form's first file with this key, 2 for the second, and so on."""
         operation = self._operation and _operation(self._operation, time, key)
         try:
             head = await permit.objects.put(
-                self._bucket, key, body, size=size, content_type=kind, conditions=self._conditions,
-                operation=operation,
+                self._bucket, key, body, size=size, content_type=described.content_type,
+                metadata=described.metadata, conditions=self._conditions, operation=operation,
             )  # fmt: skip
         except Conflict as conflict:
             if self._conditions is None or conflict.retry:

@@ -200,6 +200,29 @@ def test_a_file_that_does_not_match_its_content_digest_is_refused(cluster: Clust
     assert cluster.call("GET", f"/v1/buckets/{bucket}/objects/k").body == b"right"
 
 
+def test_a_field_has_its_own_metadata_and_the_listing_its_time(cluster: ClusterWorld, bucket: str) -> None:
+    """Goal: of a field's headers only x-atoll-meta-* become metadata. A time that is none, or unset, is not shown."""
+    shown = {
+        "mtime: 1556971201.123456789": "2019-05-04T12:00:01.123456Z",
+        "mtime: 1556971201.12": "2019-05-04T12:00:01.120000Z",
+        "mtime: -1.5": "1969-12-31T23:59:58.500000Z",
+        "s3cmd-attrs: uid:0/mtime:86400/md5:00": "1970-01-02T00:00:00.000000Z",
+        **dict.fromkeys(
+            ("mtime: yesterday", "mtime: -62135596800", "mtime: -99999999999", "mtime: 1e9", "who: me")
+        ),
+    }
+    fields = [
+        field(b"file", b"%d" % at, b"x", b"X-Atoll-Meta-" + one.encode()) for at, one in enumerate(shown)
+    ]
+    assert upload(cluster, bucket, form(*fields)).status == 200
+    listed = cluster.json_of(f"/v1/buckets/{bucket}/objects?metadata=true")["objects"]
+    assert {": ".join(*one["metadata"].items()): one.get("changed") for one in listed} == shown
+    assert "Content-Disposition" not in cluster.call("GET", f"/v1/buckets/{bucket}/objects/0").headers
+    for bad in (b"x-atoll-meta-atoll-http-expires: 0", b"x-atoll-meta-long: " + b"x" * 2048):
+        assert upload(cluster, bucket, form(field(b"file", b"bad", b"x", bad))).status == 400
+    assert cluster.call("GET", f"/v1/buckets/{bucket}/objects/bad").status == 404
+
+
 def test_a_wrong_content_type_bucket_or_parameter_stores_nothing(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: other content types, missing buckets and unknown parameters are refused, and nothing is stored."""
     good = form(field(b"file", b"k", b"x"))

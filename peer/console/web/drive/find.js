@@ -13,7 +13,7 @@ import { menu } from "../ui/menu.js";
 import { themeButton } from "../ui/shell.js";
 import { follow } from "./changes.js";
 import { drives } from "./drives.js";
-import { entryOf, folderAround, folderOf } from "./names.js";
+import { entryOf, folderAround, folderOf, plain } from "./names.js";
 import { order, sortItems } from "./columns.js";
 import { listPage } from "./page.js";
 import { Reading } from "./reading.js";
@@ -30,7 +30,7 @@ function hitsIn(objects, words, known) {
   /** @type {Entry[]} */
   const found = [];
   const fits = (/** @type {string} */ path) => {
-    const low = path.toLocaleLowerCase();
+    const low = plain(path);
     const name = low.slice(folderAround(low).length);
     return words.every((word) => low.includes(word)) && (!words.length || words.some((word) => name.includes(word)));
   };
@@ -104,7 +104,7 @@ export function searchField(bucket, title, text = "") {
 export function foundPage(bucket, text, by) {
   const drive = drives.value?.find((one) => one.name === bucket);
   const title = drive?.title ?? bucket;
-  const words = text.toLocaleLowerCase().split(/\s+/).filter(Boolean);
+  const words = plain(text).split(/\s+/).filter(Boolean);
   if (by === "size") order.value = { by: "size", down: true };
   const known = new Set();
   const reading = new Reading(

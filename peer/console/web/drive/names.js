@@ -134,6 +134,12 @@ export const folderOf = (key, prefix) => ({
   etag: "",
 });
 
+/** A name as it is compared in searches: without capitals and accents, however these are encoded. @param {string} name */
+export const plain = (name) =>
+  /[^ -~]/.test(name)
+    ? name.toLowerCase().normalize("NFD").replace(/[\u0300-\u036f]/g, "").normalize()
+    : name.toLowerCase();
+
 /** The folder that contains a key: "", or a path with a slash at its end. @param {string} key */
 export const folderAround = (key) => key.slice(0, -1).replace(/[^/]*$/, "");
 

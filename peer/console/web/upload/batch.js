@@ -7,7 +7,7 @@ import { Refused } from "./peers.js";
 import { LARGE } from "./sizes.js";
 
 /** `file` is null for an empty folder, whose path ends with a slash. @typedef {{path: string, file: File | null, type: string}} Entry */
-/** A small file in memory. @typedef {{entry: Entry, bytes: Uint8Array<ArrayBuffer>, sha256: string}} Read */
+/** A small file in memory. @typedef {{entry: Entry, bytes: Uint8Array<ArrayBuffer>, sha256: string, md5: string}} Read */
 /**
  * @typedef {object} Carrier Requests to one peer. Throws the errors of `peers`.
  * @property {(entry: Entry) => Promise<Read>} read Throws Refused if the file has changed or is gone.

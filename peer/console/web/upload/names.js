@@ -1,6 +1,6 @@
 /** Finds out which names exist already, with as few pages of the listing as possible. */
 
-/** @typedef {{key: string, size: number, modified: string}} Found */
+/** @typedef {{key: string, size: number, modified: string, changed?: string, stored?: string}} Found */
 /** `next`: the key behind which the next page begins; null on the last page.
  * @typedef {{objects: Found[], next: string | null}} Page */
 
@@ -51,4 +51,51 @@ export async function existing(wanted, page) {
     }
   }
   return found;
+}
+
+/** The ways to write a name that look the same: as given, with composed accents, and with separate ones, as macOS has them.
+ * @param {string} name */
+export const spellings = (name) => [...new Set([name, name.normalize("NFC"), name.normalize("NFD")])];
+
+/** Finds these paths as a person would: each name in a path may be stored in another of its `spellings`.
+ * @param {string[]} paths
+ * @param {(folder: string, names: string[]) => Promise<Set<string>>} among Which of these names a folder has. Those of folders end with a slash.
+ * @returns {Promise<Map<string, string>>} The paths that have to be written otherwise to meet what is stored, and how. */
+export async function respelled(paths, among) {
+  /** @type {Map<string, string>} */
+  const changed = new Map();
+  /** @param {string[]} some The paths in one folder. @param {number} from The length of its path in them. @param {string} folder Its path as it is stored. */
+  const look = async (some, from, folder) => {
+    /** @type {Map<string, string[]>} */
+    const byName = new Map();
+    for (const path of some) {
+      if (path.slice(0, from) !== folder) changed.set(path, folder + path.slice(from));
+      const name = path.slice(from, path.indexOf("/", from) + 1 || undefined);
+      if (!byName.get(name)?.push(path)) byName.set(name, [path]);
+    }
+    const unsure = (/** @type {string} */ path) => spellings(path.slice(from)).length > 1;
+    const asked = [...byName].filter(([, below]) => below.some(unsure));
+    if (!asked.length) return;
+    const there = await among(folder, asked.flatMap(([name]) => spellings(name)));
+    for (const [name, below] of asked) {
+      // Two chosen files that look alike stay two.
+      const stored = spellings(name).find((one) => there.has(one) && (one === name || !byName.has(one)));
+      if (!stored) continue;
+      there.delete(stored);
+      if (name.endsWith("/")) await look(below, from + name.length, folder + stored);
+      else if (stored !== name) changed.set(/** @type {string} */ (below[0]), folder + stored);
+    }
+  };
+  await look(paths, 0, "");
+  return changed;
+}
+
+/** Whether a stored object is this file, by its size and the time that it was stored with. Some programs and disks keep
+ * only seconds, or every second one.
+ * @param {{size: number, lastModified: number}} file @param {Found} there */
+export function isUnchanged(file, there) {
+  const times = [file.lastModified, Date.parse(there.changed ?? "")];
+  const unit = Math.max(...times.map((ms) => (ms % 2000 ? (ms % 1000 ? 1 : 1000) : 2000)));
+  const [one, other] = times.map((ms) => Math.floor(ms / unit));
+  return file.size === there.size && one === other;
 }

@@ -1,6 +1,7 @@
 /** Which names exist, and what fits, without a cluster. */
 
-import { existing, inOrder, justBefore } from "./names.js";
+import { Md5 } from "./md5.js";
+import { existing, inOrder, isUnchanged, justBefore, respelled } from "./names.js";
 import { fitting, groups, roomIn } from "./room.js";
 
 /** @param {unknown} seen @param {unknown} wanted */
@@ -74,4 +75,53 @@ Deno.test("files and folders that fit the quota are proposed, the smallest first
   const room = { bytes: 10, files: Infinity, of: "", most: 10 };
   same([...fitting(all, room)].map((one) => one.name), ["b", "a"]);
   same(fitting(all, { ...room, files: 0 }).size, 0);
+});
+
+Deno.test("each name of a path takes the spelling that is stored", async () => {
+  const [one, two] = ["\u00e9", "e\u0301"];
+  const keys = [`${two}/${one}.txt`, `a/${two}`, `b/${one}`, `b/${two}`, `c/${one}`];
+  /** @type {string[]} */
+  const asked = [];
+  const among = (/** @type {string} */ folder, /** @type {string[]} */ names) => {
+    asked.push(folder);
+    return Promise.resolve(new Set(names.filter((name) => keys.some((key) => key.startsWith(folder + name)))));
+  };
+  const paths = [
+    `${one}/${two}.txt`,
+    `${one}/new/x`,
+    `a/${one}`,
+    `b/${two}`,
+    `c/${one}`,
+    `c/${two}`,
+    `d/${one}`,
+    "e/f",
+  ];
+  same(Object.fromEntries(await respelled(paths, among)), {
+    [`${one}/${two}.txt`]: `${two}/${one}.txt`,
+    [`${one}/new/x`]: `${two}/new/x`,
+    [`a/${one}`]: `a/${two}`,
+  });
+  same(asked, ["", `${two}/`, "a/", "b/", "c/"]);
+  await respelled(["a/b", "c"], () => Promise.reject(new Error("names without accents need no request")));
+});
+
+Deno.test("times are the same at the coarser of their precisions", () => {
+  const unchanged = (/** @type {string} */ here, /** @type {string} */ there, size = 1) =>
+    isUnchanged(
+      { size, lastModified: Date.parse(`2019-05-04T10:00:${here}Z`) },
+      { key: "", size: 1, modified: "", changed: `2019-05-04T10:00:${there}Z` },
+    );
+  same([unchanged("01.123", "01.123999"), unchanged("01.123", "01.000"), unchanged("02", "03.5")], [true, true, true]);
+  same([unchanged("01.123", "01.124"), unchanged("01", "02.5"), unchanged("01", "01", 2)], [false, false, false]);
+});
+
+Deno.test("MD5 is right at the ends of blocks, and in pieces", () => {
+  const bytes = (/** @type {number} */ length) => Uint8Array.from({ length }, (_, at) => at * 7);
+  same([0, 55, 56, 64].map((length) => new Md5().add(bytes(length)).sum()), [
+    "1B2M2Y8AsgTpgAmY7PhCfg==",
+    "jSQoAoimllWf2NWqG22Mbg==",
+    "7yxytyVMkkWeSY7d1Kzlcw==",
+    "ovyzmiU7m3hbH5dRj6N2gw==",
+  ]);
+  same(new Md5().add(bytes(300).subarray(0, 128)).add(bytes(300).subarray(128)).sum(), "BO/R5qTgbjeUaUFUJ521gg==");
 });

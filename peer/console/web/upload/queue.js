@@ -24,6 +24,7 @@ import { LARGE } from "./sizes.js";
  * @property {string} prefix
  * @property {boolean} replace
  * @property {Map<string, Picked>} files Those that are not stored yet, by path.
+ * @property {number} total How many files it has. Empty folders are sent, too, but never counted.
  * @property {number} bytes Of all files.
  * @property {Signal<State>} state
  * @property {Signal<number>} sent Bytes.
@@ -44,6 +45,8 @@ export const rows = signal(/** @type {Row[]} */ ([]));
 export const moved = signal("");
 /** Why no peer can store anything at present; "" if one can. */
 export const stalled = signal("");
+/** How many chosen files are being compared with what is stored. */
+export const checking = signal(0);
 /** Bytes per second, over the last 8 seconds. */
 export const rate = signal(0);
 /** Called for each file that is stored. @type {Set<(bucket: string, key: string, file: File | null) => void>} */
@@ -107,10 +110,8 @@ effect(() => {
   owner = name;
 });
 
-/** How many files of an unfinished row are not stored. `files` is no signal, so this also reads `stored`, which changes
- * with it.
- * @param {Row} row */
-const waiting = (row) => (row.stored.value, row.files.size);
+/** How many files of a row are not stored. @param {Row} row */
+export const waiting = (row) => row.total - row.stored.value;
 
 effect(() => {
   uploading.value = rows.value.filter(isBusy).reduce((sum, row) => sum + waiting(row), 0);
@@ -219,6 +220,7 @@ export function add(bucket, prefix, picked, replace, note = "") {
       prefix,
       replace,
       files: new Map(files.map((one) => [one.path, one])),
+      total: files.filter((one) => one.file).length,
       bytes: files.reduce((sum, one) => sum + (one.file?.size ?? 0), 0),
       state: signal(/** @type {State} */ ("runs")),
       sent: signal(0),
@@ -237,10 +239,10 @@ export function add(bucket, prefix, picked, replace, note = "") {
  * small file, the browser keeps the handles of its files, if all have one.
  * @param {Row} row @param {Picked[]} files */
 async function begin(row, files) {
-  const { id, name, folder, loose, bucket, prefix, replace } = row;
+  const { id, name, folder, loose, bucket, prefix, replace, total } = row;
   const handles = handlesOf(files);
   if (handles.length && (folder || row.bytes > LARGE)) {
-    keep({ id: idOf(row), user: owner, name, folder, loose, bucket, prefix, replace, files: files.length, handles });
+    keep({ id: idOf(row), user: owner, name, folder, loose, bucket, prefix, replace, files: total, handles });
   }
   const hand = uploadWorker();
   hand.postMessage(credentials());

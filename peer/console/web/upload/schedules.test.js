@@ -84,6 +84,7 @@ class Cluster {
           return whole;
         }),
       hash,
+      md5: () => Promise.resolve(""),
     };
   }
 }
@@ -238,6 +239,7 @@ function carrier(cluster, there, refuse = () => null) {
   const done = new Set();
   return {
     read: async (one) => ({
+      md5: "",
       entry: one,
       bytes: new Uint8Array(await /** @type {File} */ (one.file).arrayBuffer()),
       sha256: "",

@@ -5,13 +5,13 @@ import { h } from "../core/dom.js";
 import { count, counted, size, when } from "../core/format.js";
 import { signal } from "../core/signal.js";
 import { beside, clash } from "../drive/clash.js";
-import { ask, at, query } from "../link/api.js";
+import { ask, at, Problem, query } from "../link/api.js";
 import { forget } from "../link/kept.js";
 import { dialog } from "../ui/dialog.js";
 import { fail } from "../ui/toast.js";
-import { existing } from "./names.js";
+import { existing, isUnchanged, respelled } from "./names.js";
 import { again as read, chosen, handlesOf, renamed } from "./pick.js";
-import { add, arrived, changedIn, drop, ended, idOf, underWay } from "./queue.js";
+import { add, arrived, changedIn, checking, drop, ended, idOf, underWay } from "./queue.js";
 import { fitting, groups, roomIn } from "./room.js";
 
 /** @typedef {import("./pick.js").Picked} Picked */
@@ -19,6 +19,8 @@ import { fitting, groups, roomIn } from "./room.js";
 
 const SHOWN = 100;
 const KEY_BYTES = 1_024;
+/** For this long the list of uploads does not say that names are being looked up. */
+const QUIET_MS = 500;
 
 /** Asks about names that exist and quotas that are too small, then adds the files to the uploads. Resolves before they
  * are sent. `resumed`: these files continue an earlier upload, so those that are stored already are left out.
@@ -27,23 +29,20 @@ const KEY_BYTES = 1_024;
 export async function upload(bucket, prefix, picked, { resumed = false, replace = false, note = "", follows } = {}) {
   checkNames(prefix, picked);
   if (!picked.length) return;
-  const [there, usage] = await Promise.all([
-    existing(
-      picked.map((one) => prefix + one.path),
-      (after, limit) => ask(at(bucket, "objects") + query({ prefix, after, limit })),
-    ),
-    ask("/v1/usage").catch(() => null), // the peers check quotas, too
-  ]);
+  const [{ spelled, there }, usage] = await lookAround(bucket, prefix, picked);
   const found = (/** @type {Picked} */ one) => there.get(prefix + one.path);
   // A folder that exists needs no question: leave it out.
-  let wanted = picked.filter((one) => one.file || !found(one));
+  let wanted = spelled.filter((one) => one.file || !found(one));
   if (resumed) wanted = wanted.filter((one) => !isSame(one, found(one)));
-  const clashes = wanted.filter(found);
-  if (clashes.length && !replace) {
-    const same = clashes.every((one) => isSame(one, found(one)));
-    const pairs = clashes.map((one) => ({ one, old: /** @type {Found} */ (found(one)) }));
-    const names = clashes.map((one) => one.path);
-    const way = await clash(names, wanted.length, bucket, compared(pairs, same), same ? "skip" : "replace");
+  if (wanted.some(found) && !replace) {
+    const same = wanted.filter(found).every((one) => isSame(one, found(one)));
+    const total = wanted.length;
+    // "Replace" is for the files that differ. Only if none does, the user may want the others sent again.
+    if (!same) wanted = wanted.filter((one) => !(found(one)?.changed && isSame(one, found(one))));
+    const pairs = wanted.filter(found).map((one) => ({ one, old: /** @type {Found} */ (found(one)) }));
+    const names = pairs.map(({ one }) => one.path);
+    const table = compared(pairs, same, total - wanted.length);
+    const way = await clash(names, filesIn(wanted), bucket, table, same ? "skip" : "replace");
     if (!way) return;
     replace = way === "replace";
     if (way === "skip") wanted = wanted.filter((one) => !found(one));
@@ -59,10 +58,51 @@ export async function upload(bucket, prefix, picked, { resumed = false, replace 
   if (wanted.length) add(bucket, prefix, wanted, replace, note);
 }
 
-/** Whether the stored object seems to be this file, by size and time.
+/** @param {Picked[]} picked */
+const filesIn = (picked) => picked.filter((one) => one.file).length;
+
+/** Asks for the usage, and for what is stored under the names of these files; `spelled` has the files under those names.
+ * If the cluster cannot answer, nothing is found. The upload then waits in the list, and the peers refuse what would
+ * replace a file or exceed a quota.
+ * @param {string} bucket @param {string} prefix @param {Picked[]} picked */
+async function lookAround(bucket, prefix, picked) {
+  const page = (/** @type {Parameters<typeof query>[0]} */ asked) => ask(at(bucket, "objects") + query(asked));
+  const among = async (/** @type {string} */ folder, /** @type {string[]} */ names) => {
+    const start = prefix + folder;
+    const found = await existing(names.map((name) => start + name), async (after, limit) => {
+      const { objects, prefixes, next } = await page({ prefix: start, delimiter: "/", after, limit });
+      return { objects: [...objects, ...prefixes.map((/** @type {string} */ key) => ({ key }))], next };
+    });
+    return new Set(names.filter((name) => found.has(start + name)));
+  };
+  const stored = async () => {
+    const other = await respelled(picked.map((one) => one.path), among);
+    const spelled = picked.map((one) => (other.has(one.path) ? renamed(one, other.get(one.path) ?? "") : one));
+    const keys = spelled.map((one) => prefix + one.path);
+    return { spelled, there: await existing(keys, (after, limit) => page({ prefix, after, limit })) };
+  };
+  const unknown = (/** @type {unknown} */ error) => {
+    if (!(error instanceof Problem) || (error.status && error.status !== 503)) throw error;
+    return { spelled: picked, there: /** @type {Map<string, Found>} */ (new Map()) };
+  };
+  const looking = Promise.all([stored().catch(unknown), ask("/v1/usage").catch(() => null)]);
+  const shown = new Promise((go) => setTimeout(go, QUIET_MS));
+  const files = (await Promise.race([looking, shown])) ? 0 : filesIn(picked);
+  checking.value += files;
+  return looking.finally(() => (checking.value -= files));
+}
+
+/** Whether the stored object seems to be this file. Without a time of its own, it must have been stored after the file's
+ * last change.
  * @param {Picked} one @param {Found | undefined} there */
-const isSame = ({ file }, there) =>
-  there !== undefined && (!file || (file.size === there.size && file.lastModified <= Date.parse(there.modified)));
+function isSame({ file }, there) {
+  if (!there || !file) return there !== undefined;
+  if (there.changed) return isUnchanged(file, there);
+  return file.size === there.size && file.lastModified <= timeOf(there);
+}
+
+/** @param {Found} there */
+const timeOf = (there) => Date.parse(there.changed ?? there.stored ?? there.modified);
 
 /** Throws if a name is longer than the cluster takes. @param {string} prefix @param {Picked[]} picked */
 function checkNames(prefix, picked) {
@@ -75,8 +115,8 @@ function checkNames(prefix, picked) {
 }
 
 /** A table with the size and time of the existing and the new file of each name.
- * @param {{one: Picked, old: Found}[]} pairs @param {boolean} same */
-function compared(pairs, same) {
+ * @param {{one: Picked, old: Found}[]} pairs @param {boolean} same @param {number} unchanged How many other files are left out. */
+function compared(pairs, same, unchanged) {
   const cell = (/** @type {number} */ bytes, /** @type {number} */ at) => h("td", {}, size(bytes), h("br"), when(at));
   pairs.sort((a, b) => a.one.path.localeCompare(b.one.path, undefined, { numeric: true }));
   const rows = pairs.slice(0, SHOWN).map(({ one, old }) =>
@@ -84,19 +124,22 @@ function compared(pairs, same) {
       "tr",
       {},
       h("th", { scope: "row" }, one.path),
-      cell(old.size, Date.parse(old.modified)),
+      cell(old.size, timeOf(old)),
       cell(one.file?.size ?? 0, one.file?.lastModified ?? 0),
     )
   );
   const head = h(
     "tr",
     {},
-    ...["Name", "Here, uploaded", "New, changed"].map((name) => h("th", { scope: "col" }, name)),
+    ...["Name", "Here", "New"].map((name) => h("th", { scope: "col" }, name)),
   );
   return h(
     "div",
     { class: "compared", tabindex: 0, role: "group", "aria-label": "Both files of each name" },
-    same ? h("p", { class: "soft" }, "Probably here already: same size, and not changed since the upload.") : "",
+    same ? h("p", { class: "soft" }, "Probably here already: same size, and not changed since.") : "",
+    unchanged
+      ? h("p", { class: "soft" }, `Not sent again: ${counted(unchanged, "file")} of the same size and time.`)
+      : "",
     h("table", {}, h("thead", {}, head), h("tbody", {}, ...rows)),
     pairs.length > SHOWN ? h("p", { class: "soft" }, `and ${count(pairs.length - SHOWN)} more`) : "",
   );

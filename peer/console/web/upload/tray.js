@@ -7,7 +7,7 @@ import { untracked } from "../core/signal.js";
 import { dialog } from "../ui/dialog.js";
 import { fail } from "../ui/toast.js";
 import { namesRead } from "./pick.js";
-import { changedIn, clear, drop, isBusy, moved, pause, rate, rows, stalled, stop } from "./queue.js";
+import { changedIn, checking, clear, drop, isBusy, moved, pause, rate, rows, stalled, stop, waiting } from "./queue.js";
 import { again } from "../drive/later.js";
 import { reload, remove, resume, unfinished } from "./unfinished.js";
 
@@ -24,25 +24,28 @@ const busy = () => rows.value.filter(isBusy);
 function heading() {
   const now = busy();
   if (namesRead.value) return `Reading ${count(namesRead.value)} names`;
+  if (checking.value && !now.length) return `Preparing ${counted(checking.value, "file")}`;
   if (!rows.value.length) return "Unfinished uploads";
   if (!now.length) {
-    const missing = rows.value.filter(left).reduce((sum, row) => sum + row.files.size, 0);
+    const missing = rows.value.filter(left).reduce((sum, row) => sum + waiting(row), 0);
     const stored = rows.value.reduce((sum, row) => sum + row.stored.value, 0);
-    return missing ? `${counted(missing, "file")} not stored` : `${counted(stored, "file")} stored`;
+    if (rows.value.some(left)) return missing ? `${counted(missing, "file")} not stored` : "Empty folders not stored";
+    return rows.value.some((row) => row.total) ? `${counted(stored, "file")} stored` : "Empty folders stored";
   }
-  const files = now.reduce((sum, row) => sum + row.files.size, 0);
+  const files = now.reduce((sum, row) => sum + waiting(row), 0);
   const bytes = now.reduce((sum, row) => sum + row.bytes - row.sent.value, 0);
   const paused = now.every((row) => row.state.value === "paused");
   const time = paused ? ", paused" : rate.value && !stalled.value ? `, ${duration(bytes / rate.value)} left` : "";
-  return `Uploading ${counted(files, "file")}${time}`;
+  return `Uploading ${files ? counted(files, "file") : "empty folders"}${time}`;
 }
 
 /** @param {Row} row */
 function figures(row) {
   const done = row.stored.value;
+  if (!row.total) return "empty";
   if (isBusy(row)) {
     return row.folder
-      ? `${count(done)} of ${counted(done + row.files.size, "file")}`
+      ? `${count(done)} of ${counted(row.total, "file")}`
       : `${size(row.sent.value)} of ${size(row.bytes)}`;
   }
   if (row.state.value === "stopped") return "stopped";
@@ -166,7 +169,7 @@ function lineOf(one) {
 }
 
 export function tray() {
-  const any = () => rows.value.length + unfinished.value.length + namesRead.value > 0;
+  const any = () => rows.value.length + unfinished.value.length + namesRead.value + checking.value > 0;
   const tools = () => {
     const now = busy();
     if (!rows.value.length) return [];

@@ -4,8 +4,10 @@
  * `{bearer, origins}` renews the credential. Messages out: `Progress` of a row, and news of the peers. */
 
 import { answers } from "../link/health.js";
+import { sentence } from "../link/words.js";
 import { Batch, CHANGED } from "./batch.js";
 import { partSize } from "./engine.js";
+import { Md5 } from "./md5.js";
 import { Busy, Gate, Locked, Peers, Refused, Silent, Slots, watch } from "./peers.js";
 
 /** @typedef {import("./batch.js").Entry} Entry */
@@ -20,6 +22,7 @@ const HEALTH_MS = 1_000;
 const TOLD_MS = 200;
 const SLOTS = 3;
 const ROWS_AT_ONCE = 3;
+const SUMMED_BYTES = 4 * 2 ** 20;
 const FILE = "x-atoll-meta-console-file";
 const REPLACE = "x-atoll-meta-console-replace";
 const GONE = "The file has changed since it was chosen, or is gone.";
@@ -37,13 +40,13 @@ const peers = new Peers([location.origin], { wait, alive }, (news) => self.postM
 function failure(status, body) {
   const told = body?.error ?? {};
   const text = String(told.message || `the peer answers ${status}`).replace(/; stored before it: .*/s, "");
-  const sentence = text.charAt(0).toUpperCase() + text.slice(1) + (/[.!?]$/.test(text) ? "" : ".");
+  const why = sentence(text).replace(/[^.!?]$/, "$&.");
   if (!status) return new Silent("No peer answers.");
-  if (status === 401) return new Locked(sentence);
+  if (status === 401) return new Locked(why);
   if (told.retry || status === 503 || told.code === "BadDigest" || told.code === "IncompleteBody") {
-    return new Busy(sentence);
+    return new Busy(why);
   }
-  return new Refused(sentence, told.code ?? "", status !== 400 && status !== 412 && status !== 413);
+  return new Refused(why, told.code ?? "", status !== 400 && status !== 412 && status !== 413);
 }
 
 /** Sends a request, and resolves to its JSON; null if the answer has none. Throws the errors of `peers`.
@@ -120,6 +123,11 @@ async function hash(bytes) {
 /** @param {string} sha256 @returns {Record<string, string>} */
 const digest = (sha256) => (sha256 ? { "content-digest": `sha-256=:${sha256}:` } : {});
 
+/** The metadata by which rclone and `atoll sync` know that they need not send a file. Browsers tell its time only in
+ * milliseconds. To rclone that is another time, so it compares the MD5.
+ * @param {File | null} file @param {string} md5 @returns {Record<string, string>} */
+const described = (file, md5) => (file ? { mtime: (file.lastModified / 1000).toFixed(3), md5chksum: md5 } : {});
+
 /** The requests that store files of one row.
  * @param {Target} target @param {AbortSignal} stop @returns {import("./batch.js").Carrier} */
 function carrier({ bucket, prefix, replace }, stop) {
@@ -128,19 +136,20 @@ function carrier({ bucket, prefix, replace }, stop) {
   return {
     async read(entry) {
       const bytes = entry.file ? await bytesOf(entry.file) : new Uint8Array();
-      return { entry, bytes, sha256: await hash(bytes) };
+      return { entry, bytes, sha256: await hash(bytes), md5: new Md5().add(bytes).sum() };
     },
 
     async form(origin, files, operation, sent, end) {
       const border = `atoll-${operation}`;
-      const fields = files.flatMap(({ entry, bytes, sha256 }) => {
+      const fields = files.flatMap(({ entry, bytes, sha256, md5 }) => {
+        const own = Object.entries(described(entry.file, md5)).map(([name, value]) => [`x-atoll-meta-${name}`, value]);
         const headers = {
           "content-disposition": `form-data; name="file"; filename*=UTF-8''${encodeURIComponent(entry.path)}`,
           "content-type": entry.type,
           "content-length": String(bytes.length),
           ...digest(sha256),
         };
-        const head = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`).join("");
+        const head = [...Object.entries(headers), ...own].map(([name, value]) => `${name}: ${value}\r\n`).join("");
         return [`--${border}\r\n${head}\r\n`, bytes, "\r\n"];
       });
       const url = `${origin}${base}/upload?prefix=${encodeURIComponent(prefix)}`;
@@ -211,8 +220,20 @@ function inParts(base, key, entry, condition, stop) {
       await send("PUT", `${origin}${path}?upload=${id}&part=${number}`, new Blob([bytes]), headers, sent, end);
     },
 
-    complete: (origin, id) =>
-      ask(origin, "POST", `${path}?upload=${id}`, stop, { json: { metadata: {} }, headers: condition }),
+    complete: (origin, id, md5) =>
+      ask(origin, "POST", `${path}?upload=${id}`, stop, {
+        json: { metadata: described(file, md5) },
+        headers: condition,
+      }),
+
+    async md5(gate, end) {
+      const md5 = new Md5();
+      for (let at = 0; at < file.size; at += SUMMED_BYTES) {
+        await gate.passed(end);
+        md5.add(await bytesOf(file.slice(at, at + SUMMED_BYTES)));
+      }
+      return md5.sum();
+    },
 
     hash: async (blob) => hash(await bytesOf(blob)),
   };
