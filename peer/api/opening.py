@@ -179,7 +179,7 @@ async def for_people(call: Call, answer: Awaitable[web.StreamResponse]) -> web.S
         if isinstance(error, PasswordNeeded):
             page = password_page(error.code == "WrongPassword")
         elif isinstance(error, Unavailable):
-            page = ended_page("Not reachable at the moment", "Nothing is lost. Try again in a minute.")
+            page = ended_page("Not reachable at the moment", "Try again in a minute.")
         else:
             told = str(error)
             page = ended_page(*WHY.get(error.code, ("This did not work", told[:1].upper() + told[1:] + ".")))

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from peer.base.remedies import names
-from peer.status.standing import LIVING
+from peer.status.standing import DOWN, LIVING
 
 if TYPE_CHECKING:
     from peer.state.records import Member, Opinion, State, View, Views
@@ -76,7 +76,7 @@ def _opinion(members: Sequence[Member], views: Sequence[View]) -> Opinion:
 def _agreement(members: Sequence[Member], reporting: Collection[View], usual: Mapping[str, State]) -> str:
     # A peer that reports is alive, even if no other peer reports on it.
     states = Counter(usual.get(member["id"], "alive") for member in members)
-    parts = ", ".join(f"{states[state]} {state}" for state in STATES if states[state])
+    parts = ", ".join(f"{states[state]} {_word(state)}" for state in STATES if states[state])
     if len(reporting) == 1:
         return f"only {_names(reporting)} reports: {parts}"
     which = "peers" if len(reporting) == len(members) else "peers that report"
@@ -133,10 +133,10 @@ def _lost(view: View, usual: Mapping[str, State]) -> int:
 def _dispute(member: Member, own: View | None, found: Sides, links: set[frozenset[str]]) -> Iterator[str]:
     """The opinions about one member, and their likely cause. `links`: the broken links that were named already."""
     name, (state, few) = member["name"], found[0]
-    words = [f"{_names(few)} {'consider' if few[1:] else 'considers'} {name} {state}"]
+    words = [f"{_names(few)} {'consider' if few[1:] else 'considers'} {name} {_word(state)}"]
     for other, views in found[1:]:
         most = other == found[-1][0] and len(views) > 1
-        words.append(f"{f'the other {len(views)}' if most else _names(views)} {other}")
+        words.append(f"{f'the other {len(views)}' if most else _names(views)} {_word(other)}")
     told, states = ", ".join(words), {one for one, _ in found}
     if len(few) == 1 and state not in LIVING and own is not None:
         back, link = belief(own, few[0]["id"]), frozenset({member["id"], few[0]["id"]})
@@ -153,6 +153,10 @@ def _dispute(member: Member, own: View | None, found: Sides, links: set[frozense
         yield f"{told}: only it still hears of {name}, or the news has not reached it"
     else:
         yield told
+
+
+def _word(state: State) -> str:
+    return DOWN.get(state, state)
 
 
 def _names(members: Collection[Member]) -> str:

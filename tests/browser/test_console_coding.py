@@ -32,7 +32,7 @@ def test_an_operator_sets_a_code_and_follows_the_coding(tmp_path: Path) -> None:
             page.get_by_role("button", name="Erasure code").click()
             field, confirm = (
                 page.get_by_role("textbox", name="Code"),
-                page.get_by_role("button", name="Set it"),
+                page.get_by_role("button", name="Apply"),
             )
             for typed, cause in (("4+2", "needs 6 active peers"), ("EC:2", "names only the parity")):
                 field.fill(typed)

@@ -59,7 +59,6 @@ def test_the_page_fails_over_to_another_host_whose_certificate_is_accepted(tmp_p
             page_of(browser, world.api_url(0)) as page,
         ):
             register(page, "ann")
-            until(page, "If peer-1 fails, this page goes on at 1 other.")
             until(page, "accept their certificates: peer-3", ".refused")
             assert page.get_by_role("link", name="peer-3").get_attribute("href") == world.api_url(2)
             upload(page, tmp_path / "before.txt")

@@ -48,7 +48,7 @@ def test_an_operator_can_change_the_ring_and_a_viewer_can_only_look(
         page.get_by_role("button", name="Zone").click()
         page.get_by_role("textbox", name="Zone").fill("rack-7")
         until(page, "atoll node set peer-2 --zone rack-7", "dialog")
-        page.get_by_role("button", name="Set it").click()
+        page.get_by_role("button", name="Apply").click()
         until(page, "peer-2 is in another zone", ".toasts")
         until(page, "rack-7", ".cards")
         page.get_by_role("button", name="Undo").click()
@@ -60,7 +60,7 @@ def test_an_operator_can_change_the_ring_and_a_viewer_can_only_look(
         page.keyboard.press("3")
         page.get_by_role("button", name="Number of copies").click()
         page.get_by_role("spinbutton", name="Copies").fill("2")
-        page.get_by_role("button", name="Set it").click()
+        page.get_by_role("button", name="Apply").click()
         assert "All data gets 2 copies" in until(page, "All data gets", ".toasts")
         with page_of(browser, f"{cluster.api_url(1)}/admin") as other:
             enter(other, "rooms-viewer")

@@ -43,12 +43,14 @@ def browsers(*more: str) -> Iterator[Browser]:
 
 
 @contextmanager
-def page_of(browser: Browser, url: str, width: int = 1440, *, dark: bool = False) -> Iterator[Page]:
+def page_of(
+    browser: Browser, url: str, width: int = 1440, *, dark: bool = False, locale: str = "en-GB"
+) -> Iterator[Page]:
     """Yield a page with its own cookies. Fail if a script on it raises an error, or its security policy blocks anything."""
     context = browser.new_context(
         viewport={"width": width, "height": 900},
         color_scheme="dark" if dark else "light",
-        locale="en-GB",
+        locale=locale,
         reduced_motion="reduce",
     )
     context.add_init_script(PLAIN_CHOOSER)

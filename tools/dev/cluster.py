@@ -45,6 +45,8 @@ KILL_S = 5.0
 LAUNCH_S = 30.0
 JOINS_MOST = 20
 """How often a new peer is started while it is not admitted. The ring admits one at a time, and each start waits 30 s."""
+REMOVED = "removed from the ring"
+"""The `detail` of a peer that has ended at an operator's request."""
 LAUNCHER = Path(__file__).with_name("launch.py")
 FORMING = frozenset(
     {"ring_changing", "chunks_moving", "catching_up", "changes_missed", "not_ready", "peer_down", "silent"}
@@ -73,6 +75,18 @@ class Peer:
     def running(self) -> bool:
         """Whether a pid is known for the peer. It does not check the process."""
         return self.pid is not None
+
+    @property
+    def failed(self) -> bool:
+        """Whether it is dead, and not because it was removed from the ring."""
+        return self.state == "dead" and self.detail != REMOVED
+
+    @property
+    def news(self) -> str:
+        """Its name, state and detail in a line."""
+        if self.detail == REMOVED:
+            return f"{self.place.name} {REMOVED}"
+        return f"{self.place.name} {self.state}" + (f": {self.detail}" if self.detail else "")
 
 
 OnChange = Callable[[Peer], None]
@@ -357,14 +371,14 @@ class DevCluster:
         """If the process has ended, forget it, and set the peer's state to dead, with how it ended as the detail."""
         if peer.pid is None or self._is_alive(peer):
             return
-        how = "ended"
+        how, ended_well = "ended", peer.process is None or not peer.process.returncode
         if peer.process is not None and peer.process.returncode is not None:
             how = exit_words(peer.process.returncode)
             if peer.process.returncode > 0:
                 how = ": ".join([how, *last_words(peer.place, 1)])
         peer.pid = peer.process = None
         self._reported.discard(peer.place.name)
-        self._set(peer, "dead", how)
+        self._set(peer, "dead", REMOVED if ended_well and peer.place.removed else how)
 
     @staticmethod
     def _is_alive(peer: Peer) -> bool:

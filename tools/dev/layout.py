@@ -82,6 +82,14 @@ class Place:
         """Whether a peer was founded or has joined here. It then restarts with `--data` alone."""
         return (self.directory / "peer.json").exists()
 
+    @property
+    def removed(self) -> bool:
+        """Whether the peer has left the ring at an operator's request."""
+        try:
+            return bool(json.loads((self.directory / "cluster.json").read_bytes()).get("left"))
+        except (OSError, ValueError, AttributeError):
+            return False
+
 
 @dataclass(frozen=True, slots=True)
 class Layout:

@@ -229,9 +229,7 @@ async def _leave(app: TopApp, screen: asyncio.Task[None]) -> None:
 
 def _notice(peer: Peer) -> tuple[str, str]:
     """A change of a peer as a message and its level in the journal."""
-    words = f"{peer.place.name} {peer.state}" + (f": {peer.detail}" if peer.detail else "")
-    levels = {"dead": "error", "ready": "good"}
-    return words, levels.get(peer.state, "info")
+    return peer.news, "error" if peer.failed else "good" if peer.state == "ready" else "info"
 
 
 async def _until(

@@ -153,7 +153,7 @@ class DevServer:
         """Return the name and state of each peer, and since when it has that state. A state that has changed since the
         last call is recorded as beginning at `at`, in seconds since 1970; 0: now."""
         entries = []
-        for peer in self._cluster.peers:
+        for peer in self._members():
             state = self._state(peer.place.name)
             word = self._word(peer)
             if word != state.word or not state.since:
@@ -173,7 +173,7 @@ class DevServer:
             added = await self._cluster.add()
             return f"{added.place.name} was started and joins the ring", None
         if verb == "reset":
-            broken = [peer for peer in self._cluster.peers if self._word(peer) != "runs"]
+            broken = [peer for peer in self._members() if self._word(peer) != "runs"]
             await asyncio.gather(*map(self._start, broken))
             names = ", ".join(peer.place.name for peer in broken)
             return f"{names} brought back" if broken else "nothing was broken", None
@@ -248,6 +248,10 @@ class DevServer:
         return f"{peer.place.name} is brought back", None
 
     # --- inside
+
+    def _members(self) -> list[Peer]:
+        """The peers without those that have ended because they were removed from the ring: that is no fault."""
+        return [one for one in self._cluster.peers if not (one.place.removed and self._word(one) == "dead")]
 
     def _state(self, name: str) -> State:
         """The recorded faults of the peer with this name; an entry without faults is created on first use."""

@@ -90,7 +90,7 @@ def panel_lines(layout: Layout, peers: list[Peer], link: SignInLink | None = Non
     places = layout.places
     first, *others = try_commands(atoll_command())
     api = " ".join([places[0].api_url, *(f":{place.api_port}" for place in places[1:])])
-    dead = [peer for peer in peers if peer.state == "dead"]
+    dead = [peer for peer in peers if peer.failed]
     return [
         *((peer.place.name, f"{peer.detail}: {start_command('atoll', layout, peer.place)}") for peer in dead),
         *browser_lines(layout, link),
@@ -117,10 +117,8 @@ class PlainView:
 
     def changed(self, peer: Peer) -> None:
         """Print the peer's new state; for a dead peer also its log's path and the command that restarts it."""
-        words = f"{peer.place.name} {peer.state}"
-        if peer.detail:
-            words += f": {peer.detail}"
-        if peer.state == "dead":
+        words = peer.news
+        if peer.failed:
             words += f" (log {peer.place.log}; bring it back: {start_command(atoll_command(), self.layout, peer.place)})"
         self.say(words)
 

@@ -11,10 +11,12 @@ import { renewPass, uploading, user } from "./link/api.js";
 import "./ui/palette.js";
 import { home } from "./link/members.js";
 import { useTheme } from "./ui/shell.js";
+import { isWaiting } from "./ui/waiting.js";
 import { linkResult, useLink } from "./you/link.js";
 import { mailed } from "./you/mailed.js";
 
 const IDLE_MS = 200;
+const FIRST_VIEW_MS = 5_000;
 const AGAIN_MS = 2_000;
 
 /** `rest` loads the modules that the first view does not need.
@@ -41,9 +43,10 @@ async function open() {
   const name = wanted();
   const { room, rest } = await /** @type {() => Promise<Room>} */ (ROOMS[name])();
   if (wanted() === name) opened.value = { name, element: room() };
-  setTimeout(() => {
-    Promise.all([rest?.(), signing()]).catch(() => {});
-  }, IDLE_MS);
+  // The other modules would compete with the first list for the browser's few connections.
+  const latest = Date.now() + FIRST_VIEW_MS;
+  do await new Promise((go) => setTimeout(go, IDLE_MS)); while (isWaiting() && Date.now() < latest);
+  Promise.all([rest?.(), signing(), import("./ui/newcomers.js")]).catch(() => {});
 }
 
 const lose = () => {
@@ -66,7 +69,7 @@ const elsewhere = () =>
 function page() {
   const empty = () => show(h("p", { class: "waiting", role: "status" }), elsewhere);
   if (user.value === undefined) return h("p", { class: "waiting" }, () => trouble.value);
-  if (user.value === null || mailed.value) {
+  if (mailed.value || user.value === null) {
     if (unfinished.value) return empty();
     const begun = { told: untracked(waiting), ...linkResult.value };
     return soon(async () => {

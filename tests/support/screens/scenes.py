@@ -111,7 +111,7 @@ OTHER: Final = OTHERS[0]
 
 SCENES: Final = (
     Scene("sign-in", "", "", "Password forgotten?"),
-    Scene("sign-in-new", "", "", "Sign in", click("Create an account", "Create it")),
+    Scene("sign-in-new", "", "", "Sign in", click("Create an account", "Create account")),
     Scene(
         "sign-in-forgotten", "", "", "Sign in", click("Password forgotten?", "Mail me a code"), costly=True
     ),

@@ -102,7 +102,7 @@ export function setCapacity(peer) {
       `atoll node set ${quoted(peer.name)} --capacity ${
         bytes() ? asked.value.replace(/\s/g, "").replace(",", ".") : "SIZE"
       }`,
-    does: "Set it",
+    does: "Apply",
     done: `${peer.name} has another capacity`,
     back: () => ask(`${path(peer)}/set`, { method: "POST", json: { capacity_bytes: peer.capacity_bytes } }),
   });
@@ -118,7 +118,7 @@ export function setZone(peer) {
     json: () => (zone.value.trim() && zone.value.trim() !== peer.zone ? { zone: zone.value.trim() } : null),
     content: [field("Zone", zone, { onfocus: choose, autofocus: true, autocomplete: "off", spellcheck: "false" })],
     command: () => `atoll node set ${quoted(peer.name)} --zone ${quoted(zone.value.trim() || "ZONE")}`,
-    does: "Set it",
+    does: "Apply",
     done: `${peer.name} is in another zone`,
     back: () => ask(`${path(peer)}/set`, { method: "POST", json: { zone: peer.zone } }),
   });
@@ -137,7 +137,7 @@ export function setReplicas() {
     json: () => (number() && number() !== before ? { replicas: number() } : null),
     content: [field("Copies", wanted, { type: "number", min: 1, max: 16, autofocus: true, onfocus: choose })],
     command: () => `atoll ring set-replicas ${number() || "NUMBER"}`,
-    does: "Set it",
+    does: "Apply",
     get done() {
       return `${states.value.cluster?.coding?.code ? "All that is not coded" : "All data"} gets ${copies(number())}`;
     },
@@ -166,7 +166,7 @@ export function setCode() {
       ),
     ],
     command: () => `atoll ring set-code ${quoted(code() || "CODE")}`,
-    does: "Set it",
+    does: "Apply",
     get done() {
       return set === "off" ? "Large chunks are stored as copies" : `Large chunks are stored as ${set}`;
     },

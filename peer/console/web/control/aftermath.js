@@ -52,3 +52,18 @@ export function steps(broken, journal) {
     ...all.slice(last + 1).map(([name]) => ({ name, after_s: null })),
   ];
 }
+
+/** Why one more failure would keep people from working; "" if the peers judge that it would not.
+ * @param {Record<string, any> | undefined} cluster The event. @param {string[]} broken The names of the peers that are broken on purpose. */
+export function risk(cluster, broken) {
+  const [work, , another] = cluster?.summary?.answers ?? [];
+  if (!another) return "The peers do not say whether one of them may fail.";
+  if (work.look !== "fine") return `People cannot work as usual: ${work.because}.`;
+  if (another.look !== "fine") return `Another failure would disturb people's work: ${another.because}.`;
+  const unnoticed = cluster?.nodes.find((/** @type {Record<string, any>} */ one) =>
+    broken.includes(one.name) && ["fine", undefined].includes(one.standing?.look)
+  );
+  return unnoticed
+    ? `The others have not noticed ${unnoticed.name} yet. Another failure may disturb people's work.`
+    : "";
+}

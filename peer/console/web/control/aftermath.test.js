@@ -1,6 +1,6 @@
 /** The steps after a failure, from journals: `deno test`. */
 
-import { steps } from "./aftermath.js";
+import { risk, steps } from "./aftermath.js";
 
 const AT = Date.parse("2026-01-01T00:00:00Z");
 
@@ -44,4 +44,19 @@ Deno.test("the steps of a corruption count only damage found on that peer", () =
     steps({ ...frozen, verb: "corrupt" }, journal),
     "0 bits flipped on peer-2; 2 damage found; - good copies fetched",
   );
+});
+
+Deno.test("another failure is called safe only if the peers say so, and know of all that is broken", () => {
+  const cluster = (/** @type {string} */ another, /** @type {string} */ second) => ({
+    summary: { answers: [{ look: "fine" }, {}, { look: another, because: "some data would be out of reach" }] },
+    nodes: [{ name: "peer-1", standing: { look: "fine" } }, { name: "peer-2", standing: { look: second } }],
+  });
+  const cases = /** @type {const} */ ([
+    [risk(cluster("fine", "fine"), []), /^$/],
+    [risk(cluster("fine", "act"), ["peer-2", "removed"]), /^$/],
+    [risk(cluster("fine", "fine"), ["peer-2"]), /not noticed peer-2/],
+    [risk(cluster("act", "act"), ["peer-2"]), /out of reach/],
+    [risk({ nodes: [] }, []), /do not say/],
+  ]);
+  for (const [found, wanted] of cases) if (!wanted.test(found)) throw new Error(`“${found}” is not ${wanted}`);
 });

@@ -21,6 +21,8 @@ const MARKS = /** @type {Record<string, [string, string]>} */ ({
   unknown: ["○", "act"],
 });
 
+const word = (/** @type {string} */ state) => (state === "left" ? "stopped" : state);
+
 /** The views of the peers, in sentences. */
 function said() {
   const told = states.value.views;
@@ -41,7 +43,7 @@ function matrix(told) {
       /** @type {import("./opinions.js").View} */ (row.views.find((one) => one.id !== member.id) ?? row.views[0]);
     const state = beliefOf(view, member.id);
     const [mark, look] = MARKS[state] ?? ["", ""];
-    const words = view.id === member.id ? "itself" : state || "not known";
+    const words = view.id === member.id ? "itself" : word(state) || "not known";
     return h(
       "td",
       {
@@ -99,7 +101,7 @@ export function beliefs() {
     return told ? JSON.stringify(told.views.map((/** @type {Told} */ one) => [one.id, one.answers, one.believes])) : "";
   });
   const marks = Object.entries(MARKS).map(([state, [mark, look]]) =>
-    h("li", {}, h("span", { class: look, "aria-hidden": "true" }, mark), ` ${state === "left" ? "stopped" : state}`)
+    h("li", {}, h("span", { class: look, "aria-hidden": "true" }, mark), ` ${word(state)}`)
   );
   return [
     h("p", { class: "back" }, h("a", { href: to("~control", "ring") }, "← Ring")),

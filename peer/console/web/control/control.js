@@ -8,8 +8,8 @@ import { duration, time } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { shortcut } from "../core/keys.js";
 import { go, place, to } from "../core/route.js";
-import { derived, scope, untracked } from "../core/signal.js";
-import { seesCluster, signOut, version } from "../link/api.js";
+import { derived, effect, scope, untracked } from "../core/signal.js";
+import { renewPass, seesCluster, signOut, version } from "../link/api.js";
 import { eventSource, follow, heardAt, pause, paused, states } from "../link/events.js";
 import { home, lost, nameOf } from "../link/members.js";
 import { elsewhere } from "../ui/elsewhere.js";
@@ -17,6 +17,7 @@ import { shell, themeButton } from "../ui/shell.js";
 import { fail } from "../ui/toast.js";
 import { waiting } from "../ui/waiting.js";
 import { mayAct } from "./act.js";
+import { isDown } from "./judged.js";
 import { backButtons, dev, lab, watch } from "./lab.js";
 import { log } from "./log.js";
 import { objects } from "./objects.js";
@@ -51,6 +52,8 @@ const PAGES = [
   },
 ];
 const shown = () => PAGES.filter((page) => page.when?.() ?? true);
+/** Longer than peers keep their list of the members' addresses. */
+const LISTED_MS = 3_000;
 const MORE = "more";
 const QUIET_MS = 3_500;
 /** Longer than it takes to go on at another peer. */
@@ -82,12 +85,10 @@ function alarms() {
 /** From which peer the figures come, and how old they are. */
 function age() {
   if (!heardAt.value) return "connecting…";
-  if (paused.value) return "paused; press p to go on";
+  if (paused.value) return "paused; press p to continue";
   const silent_ms = now.value - heardAt.value;
   if (silent_ms > QUIET_MS) return `as of ${time(heardAt.value)}, ${duration(silent_ms / 1000)} ago; asking the peers`;
-  return lost.value
-    ? `live through ${eventSource()}; ${lost.value} stopped answering`
-    : `live through ${eventSource()}`;
+  return `live through ${eventSource()}${lost() ? `; ${lost()} stopped answering` : ""}`;
 }
 
 const isStale = () => !heardAt.value || paused.value || now.value - heardAt.value > QUIET_MS;
@@ -141,7 +142,7 @@ export function room() {
     follow(),
     untracked(mayAct) ? watch() : () => {},
     // The list behind `?` shows the shortcut first that was registered last.
-    shortcut("p", "Pause what is shown, or go on", pause),
+    shortcut("p", "Pause what is shown, or continue", pause),
     shortcut("4", "Which peers consider each other alive", () => go("~control", "ring", "beliefs")),
     ...PAGES.toReversed().map((page) =>
       shortcut(page.key, page.title, () => go("~control", ...(page.name ? [page.name] : [])))
@@ -155,7 +156,23 @@ export function room() {
   return built;
 }
 
+/** Asks for the page's own list of the peers whenever one joins, leaves, dies or returns. */
+function followMembers() {
+  const all = derived(() =>
+    states.value.cluster?.nodes.map((/** @type {{id: string}} */ one) => `${one.id} ${isDown(one)}`).join()
+  );
+  let [known, timer] = ["", 0];
+  effect(() => {
+    if (known && all.value !== known) {
+      clearTimeout(timer);
+      timer = setTimeout(() => renewPass().catch(() => {}), LISTED_MS);
+    }
+    known = all.value;
+  });
+}
+
 function build() {
+  followMembers();
   // Derived, so that a page is built again only if it is another one.
   const name = derived(() => place.value[1] ?? "");
   const allowed = derived(seesCluster);
@@ -212,7 +229,7 @@ function build() {
         ]
         : [{ name: "Drive", href: to(), icon: "drive" }],
     foot: () => [
-      elsewhere(),
+      elsewhere({ reassure: true }),
       h("span", { class: "soft" }, `Atoll ${version.value}, ${nameOf(home.value)}`),
       h("button", { class: "bare", onclick: () => signOut().catch(fail) }, icon("out"), "Sign out"),
     ],

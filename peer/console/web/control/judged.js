@@ -7,7 +7,7 @@
 export function standingOf(peer) {
   if (peer.standing) return peer.standing;
   const down = !["alive", "suspect"].includes(peer.state);
-  return { word: peer.state, look: down ? "act" : "rest", down };
+  return { word: peer.state === "left" ? "stopped" : peer.state, look: down ? "act" : "rest", down };
 }
 
 /** @param {Told} peer */

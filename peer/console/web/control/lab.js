@@ -11,7 +11,7 @@ import { journal, states } from "../link/events.js";
 import { home, lost, nameOf } from "../link/members.js";
 import { copyable } from "../ui/dialog.js";
 import { fail, toast } from "../ui/toast.js";
-import { steps } from "./aftermath.js";
+import { risk, steps } from "./aftermath.js";
 
 /** @typedef {{name: string, state: string, since: string}} Peer */
 /** @typedef {import("./aftermath.js").Broken} Broken */
@@ -31,6 +31,7 @@ const STATES = {
   cut: ["cut off", "cut"],
   full: ["disk full", "fill"],
 };
+const SAFE = "Files stay, and people go on working. Try it while you upload.";
 const LOOK_MS = 1_000;
 const TICK_MS = 100;
 const SETTLED_MS = 1_500;
@@ -129,7 +130,7 @@ effect(() => {
 /** Notes when this page went on at another peer. */
 effect(() => {
   const known = broken.value;
-  if (known && !known.moved && !known.back && lost.value === known.peer && nameOf(home.value) !== known.peer) {
+  if (known && !known.moved && !known.back && lost() === known.peer && nameOf(home.value) !== known.peer) {
     broken.value = { ...known, moved: { at: now(), to: nameOf(home.value) } };
   }
 });
@@ -175,6 +176,9 @@ export const addButton = () =>
 function row(name) {
   const its = () => peers.value.find((one) => one.name === name);
   const ill = () => STATES[its()?.state ?? ""]?.[0];
+  const outside = () =>
+    its()?.state === "dead" &&
+    states.value.cluster?.nodes.every((/** @type {{name: string}} */ one) => one.name !== name);
   const age = () => duration((looked.value - Date.parse(its()?.since ?? "")) / 1000);
   const button = (/** @type {string[]} */ [verb = "", label = "", says = ""]) => {
     const explain = () => {
@@ -185,13 +189,13 @@ function row(name) {
   };
   return h(
     "li",
-    { class: () => (ill() ? "ill" : "") },
+    { class: () => (ill() && !outside() ? "ill" : "") },
     h("b", {}, name),
     h(
       "span",
       { class: "condition" },
       h("i", {}),
-      () => (ill() ? `${ill()} for ${age()}` : "runs"),
+      () => (outside() ? "removed from the ring" : ill() ? `${ill()} for ${age()}` : "runs"),
       h("small", {}, () => (!ill() && nameOf(home.value) === name ? "serves this page" : "")),
     ),
     h("div", { class: "ways", hidden: () => Boolean(ill()) }, ...ACTS.map(button)),
@@ -245,13 +249,14 @@ function help() {
 /** The page. */
 export function lab() {
   const names = derived(() => peers.value.map((one) => one.name).join("\n"));
-  const all_well = () => !peers.value.some((one) => STATES[one.state]);
+  const ill = () => peers.value.filter((one) => STATES[one.state]).map((one) => one.name);
+  const risky = derived(() => risk(states.value.cluster, ill()));
   const rows = () => names.value.split("\n").filter(Boolean).map((one) => untracked(() => row(one)));
   const page = h(
     "section",
     { class: "lab" },
     h("h1", {}, "Break a peer, and watch the others"),
-    h("p", { class: "soft" }, "Files stay, and people go on working. Try it while you upload."),
+    h("p", { class: () => (risky.value ? "wrong" : "soft"), role: "status" }, () => risky.value || SAFE),
     show(h("div", {}), help),
     show(h("ul", { class: "victims" }), rows),
     h(
@@ -260,7 +265,7 @@ export function lab() {
       addButton(),
       h(
         "button",
-        { disabled: () => busy.value !== "" || all_well(), onclick: () => act("reset") },
+        { disabled: () => busy.value !== "" || !ill().length, onclick: () => act("reset") },
         icon("undo"),
         "Bring all back",
       ),

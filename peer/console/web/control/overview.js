@@ -105,7 +105,7 @@ function buttons({ code, nodes = [], machine: name }) {
     const away = () => remove(whole(machine, everybody())).catch(fail);
     return [
       h("a", { class: "button", href: to("~control", "peers", "machine", name) }, `Look at ${name}`),
-      machine.down && removable ? h("button", { onclick: away }, "Remove it…") : "",
+      machine.down && removable ? h("button", { onclick: away }, "Remove…") : "",
     ];
   }
   const peer = states.value.cluster?.nodes.find((/** @type {Told} */ node) => node.name === nodes[0]);
@@ -119,7 +119,7 @@ function buttons({ code, nodes = [], machine: name }) {
   };
   return [
     down ? show(h("div", { class: "backs" }), back) : look(),
-    down ? h("button", { onclick: () => Promise.resolve(remove(peer)).catch(fail) }, "Remove it…") : "",
+    down ? h("button", { onclick: () => Promise.resolve(remove(peer)).catch(fail) }, "Remove…") : "",
   ];
 }
 

@@ -221,7 +221,7 @@ function workers(peer) {
         {},
         h("span", { class: () => `state ${workStanding(one.value).look}` }, () => workStanding(one.value).word),
       ),
-      h("td", { class: "number" }, () => (one.value.queue ? `${count(one.value.queue)} wait` : "")),
+      h("td", { class: "number" }, () => (one.value.queue ? `${count(one.value.queue)} queued` : "")),
       h("td", { class: "wide" }, () =>
         one.value.last_error || (one.value.slowed_by && `slowed by ${one.value.slowed_by}`)),
     );

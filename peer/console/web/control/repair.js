@@ -115,7 +115,7 @@ async function limit({ worker, ones }) {
       show(h("div", {}), () => copyable("The same in a shell", `atoll repair throttle ${worker} ${number()}`)),
     ],
     () => order(worker, "throttle", undefined, number()),
-    { does: "Set it", ready: () => number() >= 0 },
+    { does: "Apply", ready: () => number() >= 0 },
   );
   if (done) {
     toast("The limit is set", {

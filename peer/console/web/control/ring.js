@@ -1,6 +1,7 @@
 /** Draws the ring. Only trouble has a colour: the arc of a dead peer is open and red. */
 
 import { s } from "../core/dom.js";
+import { labelsOf } from "./labels.js";
 
 /** @typedef {{id: string, name: string, machine?: string, state: string, share: number}} Arc */
 
@@ -56,6 +57,7 @@ export function ring(peers, lacking, lit, owners = new Set()) {
   const whole = peers.reduce((sum, peer) => sum + peer.share, 0) || 1;
   const gap = Math.min(GAP, 0.2 / peers.length);
   const machines = new Set(peers.map((peer) => peer.machine)).size;
+  const labels = labelsOf(peers.map((peer) => peer.name));
   let start = 0;
   const band = peers.flatMap((peer, at) => {
     // The disks of one machine lie closer together.
@@ -76,10 +78,8 @@ export function ring(peers, lacking, lit, owners = new Set()) {
             lit.value === peer.id || lit.value === `machine:${peer.machine}` || owners.has(peer.id) ? "lit" : ""
           }`,
         onpointerenter: point_at,
-      }),
-      peers.length > NAMED_MOST || peer.machine
-        ? ""
-        : s("text", { x, y, class: `label ${peer.state}` }, String(at + 1)),
+      }, s("title", {}, peer.name)),
+      peers.length > NAMED_MOST || peer.machine ? "" : s("text", { x, y, class: `label ${peer.state}` }, labels[at]),
     ];
   });
   const names = machines > 1 && machines <= MACHINES_MOST ? machineNames(peers, whole) : [];

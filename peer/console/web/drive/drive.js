@@ -6,7 +6,7 @@ import { icon } from "../core/icons.js";
 import { go, place, to } from "../core/route.js";
 import { signal, untracked } from "../core/signal.js";
 import { seesCluster, signOut, user } from "../link/api.js";
-import { lost } from "../link/members.js";
+import { lost, stranded } from "../link/members.js";
 import { dialog, field } from "../ui/dialog.js";
 import { elsewhere } from "../ui/elsewhere.js";
 import { menu } from "../ui/menu.js";
@@ -173,5 +173,5 @@ export function room() {
     { ...page("~links"), name: "Links" },
     page("~you"),
   ];
-  return shell({ groups, tabs, foot, sheet, home: to(), line: () => (lost.value ? elsewhere() : "") });
+  return shell({ groups, tabs, foot, sheet, home: to(), line: () => (lost() || stranded.value ? elsewhere() : "") });
 }

@@ -6,7 +6,7 @@
 import { random } from "../core/random.js";
 import { signal } from "../core/signal.js";
 import { answers } from "./health.js";
-import { addresses, home, setMembers, switchTo } from "./members.js";
+import { addresses, home, setMembers, stranded, switchTo } from "./members.js";
 import { sentence } from "./words.js";
 
 /** `looks`: may see the control room.
@@ -122,6 +122,7 @@ export async function request(
   for (const [round, first_ms] of SILENT_MS.entries()) {
     const silent_ms = single ? Math.max(...SILENT_MS) : first_ms;
     const from = home.value;
+    let silent = false;
     for (const url of addresses()) {
       ended?.throwIfAborted();
       let answer;
@@ -129,15 +130,18 @@ export async function request(
         answer = await once(url, path, options, silent_ms, stream, ended);
       } catch {
         ended?.throwIfAborted();
+        silent ||= url === from;
         continue;
       }
-      switchTo(from, url);
+      stranded.value = false;
+      if (silent || answer.status !== 503) switchTo(from, url, silent);
       if (answer.ok) return answer;
       last = await problem(answer, path);
       if (answer.status !== 503) throw last;
     }
     if (round + 1 < SILENT_MS.length) await new Promise((go) => setTimeout(go, pause_ms));
   }
+  stranded.value = !last.status;
   throw last;
 }
 

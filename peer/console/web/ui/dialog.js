@@ -115,7 +115,12 @@ export function copyable(label, text) {
       said.value = "Press Ctrl C";
     }
   };
-  const code = h("code", { tabindex: 0 }, text);
+  // A long address breaks before its port or after a slash, not within a number.
+  const code = h(
+    "code",
+    { tabindex: 0 },
+    text.split(/(?=:\d+(?:\/|$))|(?<=\/)(?!\/)/).flatMap((part) => [part, h("wbr")]),
+  );
   return h(
     "div",
     { class: "copyable" },

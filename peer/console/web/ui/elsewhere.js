@@ -1,11 +1,12 @@
-/** Tells how many other peers the page could use if its own fails, and which ones the browser refuses. */
+/** Tells that the page has gone on at another peer, and which peers the browser refuses. */
 
 import { h, show } from "../core/dom.js";
 import { counted } from "../core/format.js";
 import { icon } from "../core/icons.js";
+import { place } from "../core/route.js";
 import { effect, signal, untracked } from "../core/signal.js";
 import { renewPass } from "../link/api.js";
-import { home, lost, members, nameOf, probe } from "../link/members.js";
+import { gone, HERE, home, lost, members, nameOf, newcomers, probe, stranded } from "../link/members.js";
 
 /** @typedef {import("../link/members.js").Member} Member */
 
@@ -34,31 +35,37 @@ document.addEventListener("visibilitychange", () => {
   if (!document.hidden && others.value.closed.length) look();
 });
 
-/** The page's address is still that of the lost peer, so a reload would fail. */
-const reload = () => h("a", { href: `${home.value}/${location.hash}` }, " Open it there before you reload.");
+/** @param {import("../core/icons.js").IconName} sign @param {...import("../core/dom.js").Child} words */
+const line = (sign, ...words) =>
+  h("span", { class: sign === "warn" ? "safe refused" : "safe" }, icon(sign), h("span", {}, ...words));
 
-function words() {
-  const { open, closed } = others.value;
-  const said = [];
-  if (lost.value) said.push(`${lost.value} stopped answering. This page goes on through ${nameOf(home.value)}.`);
-  else if (open.length) {
-    said.push(`If ${nameOf(home.value)} fails, this page goes on at ${counted(open.length, "other")}.`);
+/** A link to the place that is shown, at another peer. @param {string} url @param {string} words */
+const there = (url, words) => h("a", { href: () => (place.value, `${url}/${location.hash}`) }, words);
+
+/** Where the page is served from, if there is something to say. @param {boolean} reassure */
+function whereabouts(reassure) {
+  if (stranded.value) {
+    const fresh = newcomers.value.find((one) => one.alive);
+    return fresh ? line("warn", "No peer answers. ", there(fresh.url, `Open this page at ${fresh.name}.`)) : "";
   }
-  const links = closed
-    .filter((one) => one.url.startsWith("https:"))
-    .flatMap((one, at) => [at ? ", " : "", h("a", { href: one.url, target: "_blank", rel: "noopener" }, one.name)]);
-  return [
-    ...said.map((text) => h("span", { class: "safe" }, icon("check"), h("span", {}, text, lost.value ? reload() : ""))),
-    links.length
-      ? h(
-        "span",
-        { class: "safe refused" },
-        icon("warn"),
-        h("span", {}, "The browser refuses these peers. Open them and accept their certificates: ", ...links),
-      )
-      : "",
-  ];
+  const [name, spare] = [nameOf(home.value), others.value.open.length];
+  if (lost()) {
+    // The page's address is still that of the peer that served it.
+    const reload = gone.value.includes(HERE) ? there(home.value, "Open it there before you reload.") : "";
+    return line("check", `${lost()} stopped answering. This page goes on through ${name}. `, reload);
+  }
+  return reassure && spare ? line("check", `If ${name} fails, this page can use ${counted(spare, "other peer")}.`) : "";
 }
 
-/** These lines, for the foot of a page. */
-export const elsewhere = () => show(h("div", { class: "elsewhere", role: "status" }), words);
+function refused() {
+  const links = others.value.closed
+    .filter((one) => one.url.startsWith("https:"))
+    .flatMap((one, at) => [at ? ", " : "", h("a", { href: one.url, target: "_blank", rel: "noopener" }, one.name)]);
+  return links.length
+    ? line("warn", "The browser refuses these peers. Open them and accept their certificates: ", ...links)
+    : "";
+}
+
+/** These lines, for the foot of a page. `reassure`: also tell how many peers could take over, while all is well. */
+export const elsewhere = ({ reassure = false } = {}) =>
+  show(h("div", { class: "elsewhere", role: "status" }), () => [whereabouts(reassure), refused()]);

@@ -7,11 +7,19 @@ import { home, nameOf } from "../link/members.js";
 const ROWS_MS = 150;
 const WORDS_MS = 2_000;
 
+let shown = 0;
+/** Whether some part of the page waits for its content. */
+export const isWaiting = () => shown > 0;
+
 /** @param {() => string} [words] @param {number} [rows] */
 export function waiting(words = () => `Waiting for ${nameOf(home.value)}…`, rows = 8) {
   const stage = signal(0);
   const timers = [ROWS_MS, WORDS_MS].map((ms, at) => setTimeout(() => (stage.value = at + 1), ms));
-  ended(() => timers.forEach(clearTimeout));
+  shown += 1;
+  ended(() => {
+    shown -= 1;
+    timers.forEach(clearTimeout);
+  });
   return h(
     "div",
     { class: "ghosts" },

@@ -20,7 +20,7 @@ async function changePassword() {
       newPasswordField("New password", next, "You are signed out everywhere else."),
     ],
     () => ask("/v1/auth/password", { method: "POST", json: { old: old.value, new: next.value } }).then(() => true),
-    { does: "Change it" },
+    { does: "Change" },
   );
   if (done) toast("The password is changed");
 }

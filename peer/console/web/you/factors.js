@@ -67,7 +67,7 @@ async function switchOn(kind, name) {
       ? "Have the app at hand: the next step shows a QR code to scan with it."
       : "A code is sent to you, to check that it arrives.",
     (password) => ask("/v1/auth/factors/begin", { method: "POST", json: { kind, password } }),
-    "Go on",
+    "Continue",
   );
   if (!begun) return;
   const code = signal("");

@@ -193,7 +193,7 @@ export function signIn({ wrong: first = "", challenge = "", told = "" } = {}) {
             : how ?? "Enter the code from your mail or your authenticator app.",
         ),
         codeField(spare.value ? "letters" : "digits"),
-        ...end("Go on"),
+        ...end("Continue"),
         others(
           ...(spare.value
             ? []
@@ -227,7 +227,7 @@ export function signIn({ wrong: first = "", challenge = "", told = "" } = {}) {
         )
         : "",
       newPasswordField("Password", password, "", { name: "password" }),
-      ...end("Create it"),
+      ...end("Create account"),
       others(way("I have an account", "in")),
     ],
     confirm: () =>
@@ -236,7 +236,7 @@ export function signIn({ wrong: first = "", challenge = "", told = "" } = {}) {
           h("h1", {}, "Confirm your address"),
           h("p", { class: "soft" }, "Then it belongs to your account."),
           codeField("letters"),
-          ...end("Confirm it"),
+          ...end("Confirm"),
         ]
         : [
           h("h1", {}, "Check your mail"),
@@ -250,7 +250,7 @@ export function signIn({ wrong: first = "", challenge = "", told = "" } = {}) {
           codeField("letters"),
           ...end("Open my account"),
           others(
-            email.value ? act("Send it again", mail_again) : way("Ask for another mail", "new"),
+            email.value ? act("Send again", mail_again) : way("Ask for another mail", "new"),
             way("Back", "in"),
           ),
         ],
@@ -271,7 +271,7 @@ export function signIn({ wrong: first = "", challenge = "", told = "" } = {}) {
       h("h1", {}, "Choose a new password"),
       codeField("letters"),
       newPasswordField("New password", password, "You are signed out everywhere else.", { name: "password" }),
-      ...end("Set it"),
+      ...end("Save password"),
       others(way("Ask for another code", "forgotten"), way("Back", "in")),
     ],
   };

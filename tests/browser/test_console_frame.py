@@ -1,0 +1,175 @@
+"""What surrounds the files in the page: what it loads, what it says about the peers, and whether its parts keep apart."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, Page, Route, expect
+
+from tests.support.browser import CHROMIUM, MISSING, PATIENCE_S, browsers, load_rest, page_of, until
+from tests.support.cluster_world import ClusterWorld
+from tests.support.console_steps import PASSWORD, Owner, enter, upload
+from tests.support.first_view import first_view
+from tests.support.ports import free_base
+from tests.support.screens.__main__ import dev_cluster, kill
+
+pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
+PATIENCE_MS = PATIENCE_S * 1000
+LISTING = re.compile(r"/objects\?")
+SPILLS = """selector => [...document.querySelectorAll(selector)]
+  .filter(one => one.scrollWidth > one.clientWidth + 1).map(one => one.innerText)"""
+"""The texts of those elements whose content is wider than they are."""
+BROKEN_PORTS = """() => [...document.querySelectorAll(".copyable code")].filter(code => {
+  const last = [...code.childNodes].findLast(one => one.nodeType === Node.TEXT_NODE);
+  const port = new Range();
+  port.setStart(last, last.data.lastIndexOf(":"));
+  port.setEnd(last, last.length);
+  return port.getClientRects().length > 1;
+}).map(code => code.innerText)"""
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with browsers() as one:
+        yield one
+
+
+@pytest.fixture(scope="module")
+def drive(cluster: ClusterWorld, browser: Browser) -> Iterator[Page]:
+    """A user's page, which shows a drive with one file."""
+    with page_of(browser, cluster.api_url(), 1280) as page:
+        ann = Owner(cluster, page, "frame-ann")
+        assert ann.call("PUT", "/v1/buckets/<drive>/objects/Letters/first.txt", b"Dear Ann").status < 300
+        page.reload()
+        until(page, "Letters")
+        load_rest(page)
+        yield page
+
+
+def operator(world: ClusterWorld, page: Page, name: str) -> None:
+    wanted = json.dumps({"name": name, "password": PASSWORD, "role": "operator"}).encode()
+    assert world.call("POST", "/v1/users", wanted).status == 201
+    enter(page, name)
+
+
+def test_a_folder_is_shown_by_the_scripts_whose_bytes_are_counted(cluster: ClusterWorld, drive: Page) -> None:
+    """Goal: the list needs no script but those of `first_view`."""
+    counted, scripts = first_view(), re.compile(r"/assets/\w+/(.*\.js)$")
+
+    def only_counted(route: Route) -> None:
+        found = scripts.search(route.request.url)
+        route.continue_() if found and found[1] in counted else route.abort()
+
+    with drive.context.new_page() as page:
+        page.route(scripts, only_counted)
+        page.goto(f"{cluster.api_url()}/")
+        until(page, "Letters")
+
+
+def test_only_a_silent_peer_has_stopped_answering_and_only_until_it_is_back(
+    cluster: ClusterWorld, drive: Page
+) -> None:
+    """Goal: peers that answer 503 are not called silent, and the page does not promise that nothing is lost. While all
+    is well a user reads nothing about peers."""
+
+    def no_majority(route: Route) -> None:
+        error = {"error": {"code": "Unavailable", "message": "no majority"}}
+        route.fulfill(status=503, json=error, headers={"access-control-allow-origin": cluster.api_url()})
+
+    drive.route(LISTING, no_majority)
+    drive.locator("virtual-list").get_by_text("Letters").dblclick()
+    said = until(drive, "Too few peers answer")
+    assert "peer-" not in said
+    assert "Nothing is lost" not in said
+    drive.unroute(LISTING)
+    first = re.compile(re.escape(cluster.api_url()) + "/")
+    drive.route(first, lambda route: route.abort())
+    until(drive, "first.txt", "virtual-list")
+    until(drive, "peer-1 stopped answering", ".rail")
+    drive.unroute(first)
+    expect(drive.locator(".rail")).not_to_contain_text("peer-", timeout=PATIENCE_MS)
+
+
+def test_a_message_does_not_cover_the_uploads(drive: Page, tmp_path: Path) -> None:
+    (letter := tmp_path / "second.txt").write_text("Dear Ben")
+    upload(drive, letter)
+    until(drive, "1 file stored")
+    drive.evaluate(
+        """async () => {
+          const { src } = document.querySelector("script[type=module]");
+          (await import(new URL("ui/toast.js", src))).fail("A long message. ".repeat(9));
+        }"""
+    )
+    for place in ("", "#/~recent"):
+        if place:
+            drive.evaluate("place => location.hash = place", place)
+            drive.get_by_role("heading", name="Recent").wait_for()
+        for width in (1280, 1100, 900, 390):
+            drive.set_viewport_size({"width": width, "height": 800})
+            a, b = (drive.locator(one).bounding_box() for one in (".toast", ".tray"))
+            assert a and b
+            apart = a["x"] + a["width"] <= b["x"] or a["y"] + a["height"] <= b["y"]
+            assert apart, (place, width, a, b)
+
+
+def test_a_pasted_reset_link_is_taken_and_the_control_room_keeps_its_texts_apart(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    """Goal: a link from a mail works in a tab that shows the sign-in. At 1,280 pixels and with times of twelve hours, no
+    text runs into its neighbour, and no address breaks within its port."""
+    with page_of(browser, f"{cluster.api_url()}/admin", 1280, locale="en-US") as page:
+        until(page, "Sign in")
+        for code in ("first-code", "second-code"):
+            page.evaluate("code => location.hash = `#/~reset/${code}`", code)
+            expect(page.get_by_label("Code", exact=True)).to_have_value(code, timeout=PATIENCE_MS)
+        page.get_by_role("button", name="Back").click()
+        page.evaluate("location.hash = '#/~control'")
+        operator(cluster, page, "frame-op")
+        until(page, "If peer-1 fails, this page can use 2 other peers.")
+        page.evaluate("location.hash = '#/~control/people'")
+        until(page, "frame-op signed in")
+        assert not page.evaluate(SPILLS, ".audit time")
+        page.evaluate("location.hash = '#/~control/peers/peer-2'")
+        until(page, "open files")
+        for width in (1280, 390):
+            page.set_viewport_size({"width": width, "height": 800})
+            assert not page.evaluate(SPILLS, ".peer-facts dd, .log time")
+            assert not page.evaluate(BROKEN_PORTS)
+
+
+@pytest.mark.full
+def test_the_control_room_follows_peers_that_join_leave_and_die(browser: Browser, tmp_path: Path) -> None:
+    """Goal: a peer that joins is not asked against the page's policy, and is used after the next change of place. A
+    removed peer is no failure. The ring labels peers by their names. A second failure is not called harmless."""
+    with (
+        dev_cluster(tmp_path, free_base(6)) as world,
+        page_of(browser, f"{world.api_url()}/admin") as page,
+    ):
+        operator(world, page, "op")
+        page.get_by_role("link", name="Break something").click()
+        until(page, "people go on working")
+        with page.expect_response(lambda one: one.url.endswith("/v1/console") and "peer-6" in one.text()):
+            page.get_by_role("button", name="Add a peer").click()
+        expect(page.locator(".toast")).to_have_count(0, timeout=PATIENCE_MS)
+        until(page, "can use 4 other peers")
+        page.get_by_role("link", name="Overview").click()
+        until(page, "can use 5 other peers")
+        until(page, "All is well")
+        page.get_by_role("link", name="Break something").click()
+        until(page, "peer-4", ".victims")
+        removal = world.atoll("node", "remove", "peer-4", "--yes")
+        assert removal.returncode == 0, removal.stderr
+        expect(page.locator(".victims")).not_to_contain_text("peer-4", timeout=PATIENCE_MS)
+        expect(page.get_by_role("button", name="Bring all back")).to_be_disabled()
+        assert "killed" not in page.inner_text(".aftermath")
+        kill(world, 4)
+        until(page, "Another failure would disturb")
+        assert "people go on working" not in page.inner_text(".lab")
+        page.get_by_role("button", name="Kill peer-6").click()
+        page.get_by_role("link", name="Overview").click()
+        expect(page.locator(".ring .label.dead")).to_have_text(["5", "6"], timeout=PATIENCE_MS)
+        assert "peer-4 removed from the ring" in (tmp_path / "dev.log").read_text()
