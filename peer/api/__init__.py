@@ -28,6 +28,7 @@ keys          /v1/keys
 applied       /v1/applied
 versions      /v1/buckets/{bucket}/versions
 tags          /v1/buckets/{bucket}/tags
+details       /v1/buckets/{bucket}/details: all that is stored about an object
 archives      /v1/archives: many objects as one zip file
 shares        /v1/shares: share links, for their users
 opening       /s/...: share links, for people who have one

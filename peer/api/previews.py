@@ -23,7 +23,8 @@ PreviewSize: TypeAlias = Annotated[
     Size | None,
     about(
         "In place of a picture, a JPEG or WebP of it of at most 320 (small) or 2,048 (large) pixels: upright, and"
-        " without its metadata. Range is ignored."
+        " without its metadata. In place of Markdown (only large), its tree in JSON: a list of texts and of"
+        " [tag, attributes, children]. Range is ignored."
     ),
 ]
 NO_PREVIEW: Final = (415, "NoPreview: the object is of another kind, too large, or damaged.")

@@ -5,6 +5,7 @@ service      the peer's side: the queue, the cache, and the child processes
 child        the child process, which forks a worker for each preview
 confinement  what a worker may still do
 pictures     scales pictures down
+markdown     parses Markdown into a tree
 
 Start with `service`. A peer imports neither `child` nor any decoder.
 

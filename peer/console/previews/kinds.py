@@ -40,6 +40,13 @@ KINDS: Final = (
         64 << 20,
         {b"\xff\xd8": "image/jpeg", b"RIFF": "image/webp"},
     ),
+    Kind(
+        "peer.console.previews.markdown",
+        frozenset(("text/markdown", "text/x-markdown")),
+        ("large",),
+        1 << 20,
+        {b"[": "application/json"},
+    ),
 )
 
 UNKNOWN: Final = frozenset(
@@ -64,5 +71,6 @@ def type_of(name: str, content_type: str) -> str:
 
 def kind_for(name: str, content_type: str, size: Size) -> Kind | None:
     """The kind that makes a file's preview of this size. It refuses files above its `most_bytes`."""
-    shown = type_of(name, content_type)
+    is_markdown = name.lower().endswith((".md", ".markdown"))  # clients give these many types
+    shown = "text/markdown" if is_markdown else type_of(name, content_type)
     return next((kind for kind in KINDS if shown in kind.types and size in kind.sizes), None)

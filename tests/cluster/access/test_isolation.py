@@ -150,6 +150,7 @@ TABLE: dict[str, tuple[Try, ...]] = {
     "GET /v1/buckets/{bucket}/versioning": (contents(narrowed=200),),  # as the bucket itself shows it
     "PUT /v1/buckets/{bucket}/versioning": (contents(body={"versioning": "suspended"}),),
     "PUT /v1/buckets/{bucket}/lock": (contents(body={}),),
+    "GET /v1/buckets/{bucket}/details/{key}": (contents(),),
     "GET /v1/buckets/{bucket}/tags/{key}": (contents(),),
     "PUT /v1/buckets/{bucket}/tags/{key}": (contents(body={"tags": {"a": "stolen"}}),),
     "DELETE /v1/buckets/{bucket}/tags/{key}": (contents(),),

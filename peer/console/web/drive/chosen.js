@@ -11,6 +11,25 @@ import { menu } from "../ui/menu.js";
 /** @typedef {import("../core/dom.js").Child} Child */
 
 const SEEN_MS = 120;
+const CLOSED = "atoll-details-closed";
+
+const wide = matchMedia("(width >= 1100px)");
+const is_wide = signal(wide.matches);
+wide.addEventListener("change", () => (is_wide.value = wide.matches));
+const closed = signal(localStorage.getItem(CLOSED) === "true");
+
+/** Whether details are shown beside the list: there is room for them, and the user has not closed them. */
+export const hasPanel = () => is_wide.value && !closed.value;
+
+/** Closes and opens the details. This browser keeps the choice. */
+export const panelButton = () =>
+  h("button", {
+    class: "bare only-icon to-panel",
+    "aria-label": "Panel with details",
+    title: () => (closed.value ? "Show details" : "Hide details"),
+    "aria-pressed": () => String(!closed.value),
+    onclick: () => localStorage.setItem(CLOSED, String(closed.value = !closed.value)),
+  }, icon("panel"));
 
 /** This bar takes the place of the folder's path. @param {number} number @param {Act[]} acts @param {() => void} clear */
 export function chosenBar(number, acts, clear) {
@@ -46,7 +65,7 @@ export function chosenDetails(selection, one, none) {
   const seen = signal(/** @type {Entry[]} */ ([]));
   let timer = 0;
   effect(() => {
-    const all = selection.all;
+    const all = hasPanel() ? selection.all : [];
     clearTimeout(timer);
     timer = setTimeout(() => {
       const same = all.length === seen.value.length && all.every((entry, at) => alike(entry, seen.value[at]));
@@ -62,7 +81,6 @@ export function chosenDetails(selection, one, none) {
     const bytes = all.reduce((sum, each) => sum + each.size, 0);
     const folders = all.filter((each) => each.folder).length;
     return [
-      h("div", { class: "preview" }, icon("copy")),
       h("h2", { class: "title" }, `${count(all.length)} selected`),
       h("p", { class: "soft" }, `${size(bytes)}${folders ? `, and what is in ${counted(folders, "folder")}` : ""}`),
     ];

@@ -1,4 +1,4 @@
-/** The details of a selected file or folder: a picture, facts, how much is in it, and old versions. */
+/** The details of a selected file or folder: a preview, facts, how much is in it, and old versions. */
 
 import { h, show } from "../core/dom.js";
 import { counted, exactly, size } from "../core/format.js";
@@ -7,13 +7,26 @@ import { ended } from "../core/signal.js";
 import { menuButton } from "../ui/menu.js";
 import { fail } from "../ui/toast.js";
 import { download } from "./download.js";
+import { address, factsOf } from "./facts.js";
 import { preview } from "./later.js";
-import { sharedNote } from "./share.js";
+import { folderAround, folderOf } from "./names.js";
+import { share, sharedNote } from "./share.js";
 import { versions } from "./versions.js";
 import { weigh, weights } from "./weights.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
 /** @typedef {import("./organise.js").Here} Here */
+
+const MINUTE_MS = 60_000;
+/** By their icons. @type {Record<string, string>} */
+const KINDS = {
+  image: "picture",
+  film: "film",
+  music: "sound file",
+  text: "text file",
+  box: "archive",
+  file: "other file",
+};
 
 /** @param {string} name @param {import("../core/dom.js").Child} value */
 const fact = (name, value) => h("div", {}, h("dt", {}, name), h("dd", {}, value));
@@ -25,35 +38,85 @@ function weight(bucket, key) {
   return show(h("span", { role: "status" }), () => {
     const known = weights.value.get(`${bucket}/${key}`);
     const count = () => void weigh(bucket, key, stop.signal).catch(fail);
-    if (!known) return h("button", { class: "bare link", onclick: count }, "Count");
+    if (!known) return h("button", { class: "bare link", onclick: count }, "Calculate");
     return `${size(known.bytes)}, ${counted(known.files, "file")}${known.busy ? " so far…" : ""}`;
   });
 }
 
+/** @param {string} bucket @param {Entry} entry @param {() => void} share @param {import("../core/dom.js").Child} [more] */
+const buttons = (bucket, entry, share, more = "") =>
+  h(
+    "div",
+    { class: "acts" },
+    h("button", { type: "button", onclick: () => void download(bucket, [entry]) }, icon("download"), "Download"),
+    h("button", { type: "button", onclick: share }, icon("link"), "Share"),
+    more,
+  );
+
 /** @param {Here} here @param {Entry} entry @param {{open: () => void, share: () => void, more: () => import("../ui/menu.js").Item[]}} acts */
 export function details(here, entry, { open, share, more }) {
-  return [
-    entry.folder ? h("div", { class: "preview folder" }, icon("folder")) : h(
-      "button",
-      { type: "button", class: "bare to-viewer", "aria-label": `Open ${entry.name}`, onclick: open },
-      preview(here.bucket, entry),
-    ),
-    h("h2", { class: "title" }, entry.name),
+  const { bucket } = here;
+  const shows = !entry.folder && entry.shown && entry.size > 0;
+  const top = [
+    shows
+      ? h(
+        "button",
+        { type: "button", class: "bare to-viewer", "aria-label": `Open ${entry.name}`, onclick: open },
+        preview(bucket, entry),
+      )
+      : "",
     h(
       "div",
-      { class: "acts" },
-      h("button", { type: "button", onclick: () => void download(here.bucket, [entry]) }, icon("download"), "Download"),
-      h("button", { type: "button", onclick: share }, icon("link"), "Share"),
-      menuButton("More", more),
+      { class: "named" },
+      shows ? "" : h("span", { class: `kind ${entry.kind}` }, icon(entry.kind)),
+      h("h2", { class: "title" }, entry.name),
     ),
-    h(
-      "dl",
-      {},
-      fact("Size", entry.folder ? weight(here.bucket, entry.key) : size(entry.size)),
-      entry.folder ? "" : fact("Changed", exactly(entry.modified)),
-      fact("Type", entry.folder ? "Folder" : entry.type.split(";")[0] || "unknown"),
-    ),
-    sharedNote(here.bucket, entry),
-    entry.folder ? "" : versions(here, entry),
+    buttons(bucket, entry, share, menuButton("More", more)),
   ];
+  if (entry.folder) {
+    const facts = h("dl", {}, fact("Size", weight(bucket, entry.key)), fact("Type", "Folder"));
+    return [...top, facts, sharedNote(bucket, entry), address(bucket, entry.key)];
+  }
+  const { known, lock, rest } = factsOf(bucket, entry.key);
+  const { stored = entry.modified } = entry;
+  const facts = () => [
+    fact("Size", entry.size < 1000 ? size(entry.size) : `${size(entry.size)} (${counted(entry.size, "byte")})`),
+    fact("Changed", exactly(entry.modified)),
+    Math.abs(stored - entry.modified) < MINUTE_MS ? "" : fact("Added", exactly(stored)),
+    fact("Type", entry.type.split(";")[0] || "unknown"),
+    known()?.encrypted ? fact("On disk", "Encrypted") : "",
+  ];
+  return [...top, show(h("dl"), facts), lock, sharedNote(bucket, entry), versions(here, entry), rest];
+}
+
+/** The kinds of files in a list, the one that takes most space first. @param {Entry[]} entries */
+function kinds(entries) {
+  const all = [...Map.groupBy(entries.filter((one) => !one.folder), (one) => one.kind)]
+    .map(([kind, files]) => ({ kind, files: files.length, bytes: files.reduce((sum, one) => sum + one.size, 0) }))
+    .sort((a, b) => b.bytes - a.bytes);
+  const total = all.reduce((sum, one) => sum + one.bytes, 0) || 1;
+  const line = (/** @type {typeof all[0]} */ { kind, files, bytes }) =>
+    h(
+      "li",
+      {},
+      h("span", { class: "kind" }, icon(kind)),
+      h("span", {}, counted(files, KINDS[kind] ?? "file")),
+      h("span", { class: "soft" }, size(bytes)),
+      h("div", { class: "meter" }, h("i", { style: { width: `${(100 * bytes) / total}%` } })),
+    );
+  return all.length > 1 ? [h("h3", {}, "Kinds of files"), h("ul", {}, all.map(line))] : [];
+}
+
+/** More about the open folder, while nothing is selected.
+ * @param {string} bucket @param {string} prefix @param {import("./reading.js").Reading} reading */
+export function aboutFolder(bucket, prefix, reading) {
+  const entry = folderOf(prefix, folderAround(prefix));
+  const listed = () => (reading.state.value.busy ? [] : kinds(reading.state.value.entries));
+  return h(
+    "div",
+    { class: "soon" },
+    prefix ? [buttons(bucket, entry, () => void share(bucket, entry).catch(fail)), sharedNote(bucket, entry)] : "",
+    show(h("div", { class: "kinds" }), listed),
+    address(bucket, prefix),
+  );
 }

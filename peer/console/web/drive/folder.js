@@ -20,7 +20,7 @@ import { drives } from "./drives.js";
 import { narrow } from "./files.js";
 import { searchField } from "./find.js";
 import { typeOf } from "./kinds.js";
-import { driveItems, newFolder, place, upload } from "./later.js";
+import { aboutFolder, driveItems, newFolder, place, upload } from "./later.js";
 import { openFolder } from "./listing.js";
 import { entryOf, folderAround, folderOf } from "./names.js";
 import { listPage } from "./page.js";
@@ -170,9 +170,9 @@ function about(reading, { bucket, prefix, name }, deleted) {
   const fact = (/** @type {string} */ term, /** @type {import("../core/dom.js").Child} */ value) =>
     h("div", {}, h("dt", {}, term), h("dd", {}, value));
   return [
-    h("div", { class: "preview folder" }, icon(prefix ? "folder" : "drive")),
     h("h2", { class: "title" }, name),
     h("dl", {}, fact("Here", inside), fact("Drive", held), deleted ? fact("Deleting", deleted) : ""),
+    aboutFolder(bucket, prefix, reading),
   ];
 }
 

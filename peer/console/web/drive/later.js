@@ -82,6 +82,8 @@ export const driveItems = (drive) => whole.run((its) => its.driveItems(drive)).c
 
 /** @param {Parameters<typeof import("./details.js").details>} given */
 export const details = (...given) => facts.view((its) => its.details(...given));
+/** @param {Parameters<typeof import("./details.js").aboutFolder>} given */
+export const aboutFolder = (...given) => facts.beside((its) => its.aboutFolder(...given));
 export const tray = () => uploads.beside((its) => its.tray());
 
 /** @param {() => void} make */

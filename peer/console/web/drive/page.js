@@ -12,7 +12,7 @@ import { menu } from "../ui/menu.js";
 import { say } from "../ui/say.js";
 import { fail } from "../ui/toast.js";
 import { actsOf } from "./acts.js";
-import { chosenBar, chosenDetails } from "./chosen.js";
+import { chosenBar, chosenDetails, hasPanel, panelButton } from "./chosen.js";
 import { heads, order } from "./columns.js";
 import { fileList } from "./files.js";
 import { details, place, share, tray, viewer } from "./later.js";
@@ -37,9 +37,6 @@ import { Selection } from "./selection.js";
  * @property {Child} [button] Floats above the list on phones.
  */
 
-/** Whether there is room for details beside the list. */
-const wide = matchMedia("(width >= 1100px)");
-
 /** The actions for entries of a page, and the details of one entry.
  * @param {import("./organise.js").Here} here @param {Selection} selection */
 function workOn(here, selection) {
@@ -57,7 +54,7 @@ function workOn(here, selection) {
     const content = h("div", { class: "details" }, ...[about(one)].flat());
     void dialog("Details", [content], () => true, { does: "Done", told: true });
   };
-  const acts = (entries = selection.all) => actsOf(here, entries, { open, details: wide.matches ? undefined : inform });
+  const acts = (entries = selection.all) => actsOf(here, entries, { open, details: hasPanel() ? undefined : inform });
   const press = (/** @type {string} */ key) => {
     const act = acts().find((one) => one.key === key);
     act?.run();
@@ -90,7 +87,7 @@ export function listPage(
     const found = wanted ? entries.findIndex((one) => one.key === wanted) : -1;
     untracked(() => {
       const follows = selection.fill(entries);
-      if (found >= 0) selection.go(found, { control: !wide.matches }); // on narrow pages a selection would hide the path
+      if (found >= 0) selection.go(found, { control: !hasPanel() }); // on narrow pages a selection would hide the path
       if (found >= 0 || follows) queueMicrotask(() => list.reveal(selection.at));
     });
     if (found >= 0) wanted = "";
@@ -103,7 +100,7 @@ export function listPage(
   });
   /** The number that the bar with actions shows; 0 hides the bar. A single entry on a wide page needs no bar, because
    * its details offer the actions. */
-  const many = derived(() => (selection.chosen.value.size > (wide.matches ? 1 : 0) ? selection.all.length : 0));
+  const many = derived(() => (selection.chosen.value.size > (hasPanel() ? 1 : 0) ? selection.all.length : 0));
   effect(() => {
     if (many.value) say(`${counted(many.value, "item")} selected`);
   });
@@ -111,16 +108,17 @@ export function listPage(
     selection.clear();
     list.focus();
   };
+  const toggle = panelButton();
   const top = () => {
     const number = many.value;
-    return untracked(() => (number ? chosenBar(number, work.acts(), clear) : bar()));
+    return untracked(() => [...(number ? chosenBar(number, work.acts(), clear) : bar()), toggle]);
   };
 
   const elements = [
     show(h("header", { class: "bar" }), top),
     h(
       "div",
-      { class: "split" },
+      { class: "split", "data-closed": () => !hasPanel() },
       h("div", { class: "files", ...area }, heads(), listState(reading, nothing), list, button),
       h(
         "aside",

@@ -7,16 +7,14 @@ import { icon } from "../core/icons.js";
 import { signal } from "../core/signal.js";
 import { object, request } from "../link/api.js";
 import { fail } from "../ui/toast.js";
+import { glimpse, reader } from "./document.js";
 import { download, signed } from "./download.js";
 import { thumbnail } from "./exif.js";
 import { share } from "./share.js";
-import { decoded, numbers } from "./text.js";
 
 /** @typedef {import("./listing.js").Entry} Entry */
 /** @typedef {"picture" | "sound" | "film" | "page"} Media */
 
-const TEXT_BYTES = 2 ** 20;
-const FEW_BYTES = 2 ** 14;
 const PICTURE_BYTES = 40 * 2 ** 20;
 const SWIPE_PX = 60;
 /** For JPEGs larger than this, the thumbnail in the file is shown first. */
@@ -38,9 +36,8 @@ export function preview(bucket, entry) {
   const nothing = () => h("div", { class: `preview ${entry.kind}` }, icon(entry.kind));
   if (!can(entry)) return nothing();
   const box = h("div", { class: "preview shown", "aria-busy": "true" });
-  const few = () => text(bucket, entry, FEW_BYTES).then((found) => h("pre", {}, new Text(found)));
   const is_large = entry.type.startsWith("image/jpeg") && entry.size > LARGE_BYTES;
-  const fill = entry.shown === "text" ? few() : is_large ? photo(bucket, entry) : media(bucket, entry);
+  const fill = entry.shown === "text" ? glimpse(bucket, entry) : is_large ? photo(bucket, entry) : media(bucket, entry);
   fill.then(
     (made) => {
       box.append(made);
@@ -65,16 +62,6 @@ async function photo(bucket, entry) {
     if (shown.isConnected) media(bucket, entry).then((whole) => shown.replaceWith(whole), () => {});
   }, STAYS_MS);
   return shown;
-}
-
-/** The text in the first `most` bytes of a file. Throws if it is not text.
- * @param {string} bucket @param {Entry} entry @param {number} most */
-async function text(bucket, entry, most) {
-  const headers = { range: `bytes=0-${most - 1}` };
-  const answer = await request(object(bucket, entry.key), { headers });
-  const found = decoded(new Uint8Array(await answer.arrayBuffer()), entry.size > most);
-  if (found === null) throw new Error("This is not a text.");
-  return found;
 }
 
 /** A picture, PDF, sound or film, which the browser loads by itself. Sound and film go on through another peer if theirs
@@ -155,7 +142,7 @@ function stage(bucket, entry, again) {
     { class: "large", "aria-busy": "true" },
     h("p", { class: "soft" }, size(entry.size)),
   );
-  const fill = entry.shown === "text" ? page(bucket, entry) : media(bucket, entry);
+  const fill = entry.shown === "text" ? reader(bucket, entry) : media(bucket, entry);
   fill.then(
     (made) => {
       box.removeAttribute("aria-busy");
@@ -164,19 +151,6 @@ function stage(bucket, entry, again) {
     (error) => box.replaceWith(told(String(error.message), true)),
   );
   return box;
-}
-
-/** The text of a file, with line numbers. @param {string} bucket @param {Entry} entry */
-async function page(bucket, entry) {
-  const found = await text(bucket, entry, TEXT_BYTES);
-  const rest = `The first ${size(TEXT_BYTES)} of ${size(entry.size)}. Download the file to see the rest.`;
-  return h(
-    "div",
-    { class: "lines", tabindex: 0 },
-    h("pre", { class: "numbers", "aria-hidden": "true" }, numbers(found)),
-    h("pre", {}, new Text(found)), // not through `visible`: all characters are shown as they are
-    entry.size > TEXT_BYTES ? h("p", { class: "soft" }, rest) : "",
-  );
 }
 
 /** Opens the viewer: one file, large. Arrow keys and buttons go to the other files.

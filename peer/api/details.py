@@ -1,0 +1,73 @@
+"""/v1/buckets/{bucket}/details/{key}: all that is stored about an object, as JSON."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Struct
+
+from peer.access.actions import Action
+from peer.api.context import Call
+from peer.api.declare import route
+from peer.api.objects import Stored, VersionId
+from peer.base.shapes import Time, about
+from peer.base.times import iso_time
+from peer.objects.heads import SUMS
+from peer.objects.locks import MODES, Lock
+from peer.objects.metadata import split
+
+
+class Retained(Struct):
+    """The retention of a version. It is also told after it has ended."""
+
+    mode: Annotated[str, about(enum=list(MODES))]
+    until: Time
+
+
+class Details(Stored):
+    version: str
+    """null for an object without a version id."""
+    modified: Time
+    content_type: str
+    headers: dict[str, str]
+    """Cache-Control, Content-Disposition, Content-Encoding, Content-Language and Expires, if they are stored."""
+    metadata: dict[str, str]
+    tags: dict[str, str]
+    checksums: dict[str, str]
+    """By algorithm, in base64, as S3 has them. One that ends with -N is made of the checksums of N parts."""
+    encrypted: bool
+    retention: Retained | None
+    legal_hold: bool
+    withheld: list[Annotated[str, about(enum=["tags", "retention", "legal_hold"])]]
+    """The fields that the sender may not read. They are empty, whatever the object has."""
+
+
+@route("GET /v1/buckets/{bucket}/details/{key}", "head_object", Action.GetObject, errors=[405])
+async def get_details(call: Call, bucket: str, key: bytes, *, version: VersionId = None) -> Details:
+    """An object's metadata, tags, checksums and lock."""
+    head = (await call.objects.find(bucket, key, inline=False, version=version)).head
+    needs = {
+        "tags": Action.GetObjectTagging,
+        "retention": Action.GetObjectRetention,
+        "legal_hold": Action.GetObjectLegalHold,
+    }
+    withheld = [name for name, action in needs.items() if not await call.permit.allows(action, head=head)]
+    headers, metadata = split(head.metadata)
+    lock = Lock.of(head.more)
+    retained = lock.mode and "retention" not in withheld
+    return Details(
+        key.decode(),
+        head.size,
+        head.etag,
+        version=head.version,
+        modified=iso_time(head.modified_us),
+        content_type=head.content_type,
+        headers=headers,
+        metadata=metadata,
+        tags={} if "tags" in withheld else head.tags or {},
+        checksums=(head.more or {}).get(SUMS) or {},
+        encrypted=bool(head.key_number),
+        retention=Retained(lock.mode, iso_time(lock.until_us)) if retained else None,
+        legal_hold=lock.held and "legal_hold" not in withheld,
+        withheld=withheld,
+    )

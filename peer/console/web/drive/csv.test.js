@@ -1,0 +1,49 @@
+import { sheetOf } from "./csv.js";
+
+/** @param {unknown} found @param {unknown} wanted */
+function same(found, wanted) {
+  const [a, b] = [JSON.stringify(found), JSON.stringify(wanted)];
+  if (a !== b) throw new Error(`${a} instead of ${b}`);
+}
+
+/** @param {string} text @param {boolean} [cut] @param {string} [separator] */
+function cells(text, cut = false, separator = undefined) {
+  const { head, rows } = sheetOf(text, cut, separator);
+  return [head, ...rows];
+}
+
+Deno.test("each usual separator is found, also if the others are in the cells", () => {
+  for (const by of ",;\t|") {
+    const rows = [["name", "note"], ["Ann", 'a, b; c\t| "d"\ne'], ["Ben", ""]];
+    const text = rows.map((row) => row.map((cell) => `"${cell.replaceAll('"', '""')}"`).join(by)).join("\n");
+    same(cells(text), rows);
+  }
+  same(cells("1,5;2,5\n3,5;4,5\n"), [null, ["1,5", "2,5"], ["3,5", "4,5"]]);
+  same(cells("film,kinds\nUp,a|b\nHeat,c|d\n"), [["film", "kinds"], ["Up", "a|b"], ["Heat", "c|d"]]);
+  same(cells('1,"a;b"\n2,"c;d"\n'), [null, ["1", "a;b"], ["2", "c;d"]]);
+  same(cells("name\nAnn\nBen\nDoe, J\nEva\n"), [["name"], ["Ann"], ["Ben"], ["Doe, J"], ["Eva"]]);
+});
+
+Deno.test("a separator that the file names, or the user, is obeyed", () => {
+  same(cells("sep=:\na:b,c\nd:e,f"), [["a", "b,c"], ["d", "e,f"]]);
+  same(cells("a;b,c\nd;e,f", false, ","), [["a;b", "c"], ["d;e", "f"]]);
+  same(cells("price\n1,5\n2,5\n", false, ""), [["price"], ["1,5"], ["2,5"]]);
+});
+
+Deno.test("a title stands above the table, and empty rows are left out", () => {
+  const sheet = sheetOf("Costs;;\n;;\nwhat;sum;day\n\nferry;1.204,50 €;2026-01-02\n", false);
+  same([sheet.notes, sheet.head, sheet.rows.length], [["Costs"], ["what", "sum", "day"], 1]);
+  same(sheet.numeric, [false, true, false]);
+});
+
+Deno.test("a stray quote swallows nothing, and a longer row loses nothing", () => {
+  same(cells('a,b\n5" disk,"open\nx, "y, z" ,more'), [["a", "b"], ['5" disk', '"open'], ["x", "y, z", "more"]]);
+  same(sheetOf("a,b\n1,2\n1,2,3", false).width, 3);
+});
+
+Deno.test("the row in which a beginning ends is not shown", () => {
+  same(cells("a,b\nx,100\ny,10", true), [["a", "b"], ["x", "100"]]);
+  same(cells('a,b\nx,y\nz,"one\ntwo\nthr', true), [["a", "b"], ["x", "y"]]);
+  same(cells("a,b", true), [null, ["a", "b"]]);
+  same(cells(""), [null]);
+});

@@ -1,0 +1,21 @@
+/** What the peers store about a file beside its bytes: `Details` of `peer/api/details.py`. */
+
+import { ask, at, Problem, query } from "../link/api.js";
+
+/** @typedef {Record<string, string>} Pairs */
+/** @typedef {{etag: string, version: string, modified: string, headers: Pairs, metadata: Pairs, tags: Pairs, checksums: Pairs, encrypted: boolean, retention: {mode: string, until: string} | null, legal_hold: boolean, withheld: string[]}} Described */
+
+/** The requests under way: the preview of a file and its details ask at the same moment.
+ * @type {Map<string, Promise<Described | null>>} */
+const asking = new Map();
+
+/** Resolves to null if the peer is of a version that does not tell. @param {string} bucket @param {string} key */
+export function described(bucket, key) {
+  const path = at(bucket, "details", "") + query({ key }); // in the path, browsers would resolve the keys . and ..
+  const answer = asking.get(path) ?? ask(path).catch((error) => {
+    if (error instanceof Problem && error.code === "NoSuchPath") return null;
+    throw error;
+  }).finally(() => asking.delete(path));
+  asking.set(path, answer);
+  return /** @type {Promise<Described | null>} */ (answer);
+}

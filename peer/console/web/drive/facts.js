@@ -1,0 +1,149 @@
+/** The details that other programs see of a file: lock, tags, metadata, S3 address and checksums. Each can be copied. */
+
+import { h, show } from "../core/dom.js";
+import { exactly } from "../core/format.js";
+import { icon } from "../core/icons.js";
+import { signal } from "../core/signal.js";
+import { home, members } from "../link/members.js";
+import { say } from "../ui/say.js";
+import { toast } from "../ui/toast.js";
+import { described } from "./described.js";
+
+/** @typedef {import("./described.js").Described} Described */
+/** @typedef {import("../core/dom.js").Child} Child */
+
+const COPIED_MS = 1_500;
+/** @type {Record<string, string>} */
+const ALGORITHMS = {
+  sha1: "SHA-1",
+  sha256: "SHA-256",
+  sha512: "SHA-512",
+  crc64nvme: "CRC-64/NVME",
+  crc32: "CRC-32",
+  crc32c: "CRC-32C",
+};
+/** @type {Record<string, string>} */
+const WITHHELD = { tags: "tags", retention: "retention", legal_hold: "legal hold" };
+
+/** @param {string} name @param {string} value */
+function pair(name, value) {
+  const copied = signal(false);
+  const text = h("span", {}, value);
+  const copy = async () => {
+    try {
+      await navigator.clipboard.writeText(value);
+      copied.value = true;
+      say("Copied");
+      setTimeout(() => (copied.value = false), COPIED_MS);
+    } catch { // pages without https have no clipboard
+      getSelection()?.selectAllChildren(text);
+      toast("Press Ctrl C to copy it");
+    }
+  };
+  const button = h("button", {
+    type: "button",
+    class: "bare only-icon",
+    "aria-label": `Copy ${name}`,
+    title: "Copy",
+    onclick: copy,
+  });
+  return h(
+    "div",
+    {},
+    h("dt", {}, name),
+    h("dd", {}, text, value ? show(button, () => icon(copied.value ? "check" : "copy")) : ""),
+  );
+}
+
+/** Nothing if there are no pairs. @param {string} title @param {string[][]} pairs @param {string} [look] @param {string} [note] */
+const group = (title, pairs, look = "", note = "") =>
+  pairs.length > 0 && h(
+    "div",
+    { class: `pairs ${look}` },
+    h("h3", {}, title),
+    h("dl", {}, pairs.map(([name = "", value = ""]) => pair(name, value))),
+    note ? h("p", { class: "soft" }, note) : "",
+  );
+
+/** The addresses of a file or folder for S3 clients. Behind a proxy the page does not know the URL.
+ * @param {string} bucket @param {string} key */
+export function address(bucket, key) {
+  const s3 = members.value.find((one) => one.url === home.value)?.s3_url;
+  const names = key.split("/");
+  const url = s3 && names.at(-1) ? [["URL", [s3, bucket, ...names.map(encodeURIComponent)].join("/")]] : [];
+  return group("Address", [["S3", `s3://${bucket}/${key}`], ...url], "codes");
+}
+
+/** Hashes of the whole file are also given in hex, as `sha256sum` prints them. @param {Described} told */
+function checksums({ checksums, etag }) {
+  const pairs = Object.entries(checksums).flatMap(([algorithm, value]) => {
+    const name = ALGORITHMS[algorithm] ?? algorithm.toUpperCase();
+    if (value.includes("-")) return [[`${name} of its parts' checksums`, value]];
+    const hex = [...atob(value)].map((byte) => byte.charCodeAt(0).toString(16).padStart(2, "0")).join("");
+    return [...(algorithm.startsWith("crc") ? [] : [[name, hex]]), [`${name} in base64`, value]];
+  });
+  return group("Checksums", [...pairs, [etag.includes("-") ? "ETag, not an MD5" : "ETag and MD5", etag]], "codes");
+}
+
+/** @param {Described} told */
+function lock({ retention, legal_hold }) {
+  const until = retention ? Date.parse(retention.until) : 0;
+  const runs = until > Date.now();
+  const who = retention?.mode === "compliance"
+    ? "Nobody can end this earlier"
+    : "It takes a special right to end this earlier";
+  const line = (/** @type {string} */ state, /** @type {string} */ words) =>
+    h("p", {}, h("strong", {}, state), " ", words);
+  if (!runs && !legal_hold) return retention && h("p", { class: "soft" }, `Its lock ended on ${exactly(until)}.`);
+  return h(
+    "div",
+    { class: "locked" },
+    icon("lock"),
+    h(
+      "div",
+      {},
+      runs && line(`Locked until ${exactly(until)}.`, `${who} (${retention?.mode} mode).`),
+      legal_hold && line("Legal hold.", "It lasts until somebody lifts it."),
+      h("p", {}, "This version cannot be renamed, moved or deleted forever."),
+    ),
+  );
+}
+
+/** Asks for the facts of a file. `top` and `rest` are places that show them when they arrive.
+ * @param {string} bucket @param {string} key */
+export function factsOf(bucket, key) {
+  const told = signal(/** @type {Described | Error | null | undefined} */ (undefined));
+  const load = () => {
+    told.value = undefined;
+    described(bucket, key).then((found) => (told.value = found), (error) => (told.value = error));
+  };
+  load();
+  const known = () => (told.value instanceof Error ? null : told.value);
+  const rest = () => {
+    const found = told.value;
+    const where = address(bucket, key);
+    if (found === undefined) return "";
+    if (found === null) {
+      return [where, h("p", { class: "soft" }, "This peer's version does not tell tags, checksums and locks.")];
+    }
+    if (found instanceof Error) {
+      const again = h("button", { type: "button", class: "bare link", onclick: load }, "Try again");
+      return [where, h("p", { class: "soft" }, `Tags, checksums and lock could not be read. ${found.message} `, again)];
+    }
+    const hidden = new Intl.ListFormat("en").format(found.withheld.map((name) => WITHHELD[name] ?? name));
+    return [
+      group("Tags", Object.entries(found.tags)),
+      group("Metadata", Object.entries({ ...found.metadata, ...found.headers })),
+      hidden && h("p", { class: "soft" }, `You may not see its ${hidden}.`),
+      where,
+      checksums(found),
+      group("Version", found.version === "null" ? [] : [["Id", found.version]], "codes"),
+    ];
+  };
+  const place = () => h("div", { class: "soon" });
+  const locked = () => {
+    const found = known();
+    return found && lock(found);
+  };
+  return { known, lock: show(place(), locked), rest: show(place(), rest) };
+}

@@ -1,0 +1,192 @@
+"""A file's details, tables and Markdown, in a real browser with real peers."""
+
+from __future__ import annotations
+
+import gzip
+import hashlib
+import random
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from itertools import count
+from typing import Any
+
+import pytest
+from playwright.sync_api import Page
+
+from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.cluster_world import ClusterWorld
+from tests.support.console_steps import Owner, choose
+from tests.support.s3_world import boto
+from tests.support.screens.content import picture
+
+pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
+BUCKET = "details-dan"
+_folders = count()
+
+
+class Desk:
+    """A signed-in page, and an S3 client that stores files in one folder of its drive."""
+
+    def __init__(self, page: Page, s3: Any) -> None:
+        self.page, self.s3, self.folder = page, s3, f"f{next(_folders)}"
+
+    def put(self, name: str, body: bytes, **more: Any) -> None:
+        self.s3.put_object(Bucket=BUCKET, Key=f"{self.folder}/{name}", Body=body, **more)
+
+    def select(self, name: str) -> None:
+        if self.page.locator(".viewer").count():
+            self.page.keyboard.press("Escape")
+            self.page.locator(".viewer").wait_for(state="detached")
+        self.page.evaluate("to => location.hash = to", f"#/{BUCKET}/{self.folder}/")
+        choose(self.page, name)
+
+    def open(self, name: str, words: str) -> str:
+        self.select(name)
+        self.page.keyboard.press("Enter")
+        return until(self.page, words, ".viewer")
+
+    def cells(self) -> list[list[str]]:
+        rows = "rows => rows.map(row => [...row.cells].slice(1).map(cell => cell.textContent))"
+        return list(self.page.locator(".viewer tr").evaluate_all(rows))
+
+
+@pytest.fixture(scope="module")
+def signed_in(cluster: ClusterWorld) -> Iterator[tuple[Page, Any]]:
+    with browsers() as browser, page_of(browser, cluster.api_url()) as page:
+        page.context.grant_permissions(["clipboard-read", "clipboard-write"])
+        key = Owner(cluster, page, "details-dan").call("POST", "/v1/keys", b'{"label": "s3"}').json
+        s3 = boto(cluster, key=(key["access_key"], key["secret_key"]))
+        s3.create_bucket(Bucket=BUCKET, ObjectLockEnabledForBucket=True)
+        yield page, s3
+
+
+@pytest.fixture
+def desk(signed_in: tuple[Page, Any]) -> Desk:
+    return Desk(*signed_in)
+
+
+def test_the_details_show_what_an_s3_client_stored_and_copy_it(desk: Desk, cluster: ClusterWorld) -> None:
+    page, name = desk.page, "deed #1 ü.bin"
+    desk.put(
+        name, b"deed", ChecksumAlgorithm="SHA256", Metadata={"by": "<b>Ann</b>"}, Tagging="house=Troms%C3%B8",
+        ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=datetime(2099, 6, 15, tzinfo=UTC),
+        ObjectLockLegalHoldStatus="ON",
+    )  # fmt: skip
+    desk.select(name)
+    text = until(page, "Checksums", "aside")
+    assert all(words in text for words in ("Tromsø", "<b>Ann</b>", "June 2099", "governance", "Legal hold"))
+    wanted = {
+        "SHA-256": hashlib.sha256(b"deed").hexdigest(),
+        "ETag and MD5": hashlib.md5(b"deed", usedforsecurity=False).hexdigest(),
+        "S3": f"s3://{BUCKET}/{desk.folder}/{name}",
+        "URL": f"{desk.s3.meta.endpoint_url}/{BUCKET}/{desk.folder}/deed%20%231%20%C3%BC.bin",
+    }
+    for label, value in wanted.items():
+        button = page.get_by_role("button", name=f"Copy {label}", exact=True)
+        button.click()
+        button.locator(".icon-check").wait_for()
+        assert page.evaluate("navigator.clipboard.readText()") == value
+    assert not violations(page)
+
+
+def test_csv_is_a_table_in_any_usual_form_and_its_cells_stay_text(desk: Desk) -> None:
+    page, rows = desk.page, [["Ort", "Preis"], ["Tromsø <img src=x>", "1,5 €"]]
+    forms = {"a.csv": (";", "cp1252"), "b.tsv": ("\t", "utf-16"), "c.csv": ("|", "utf-8-sig")}
+    for name, (separator, encoding) in forms.items():
+        desk.put(name, "".join(separator.join(row) + "\r\n" for row in rows).encode(encoding))
+    desk.put("d.csv", "имя,да\nАня,нет\n".encode("cp1251"))
+    for name in forms:
+        desk.open(name, "1 row, 2 columns")
+        assert desk.cells() == rows
+    page.get_by_role("button", name="Text", exact=True).click()
+    until(page, "Ort|Preis", ".viewer")
+    desk.open("d.csv", "1 row")
+    page.get_by_label("Encoding").select_option("Cyrillic")
+    until(page, "Аня", ".viewer")
+    page.get_by_label("Separator").select_option("None")
+    until(page, "Аня,нет", ".viewer")
+
+
+def test_markdown_is_formatted_runs_nothing_and_loads_nothing_from_elsewhere(desk: Desk) -> None:
+    page, elsewhere = desk.page, "http://pictures.invalid/seen.png"
+    desk.put("sky.png", picture("#000000", "#ffffff", "#000000", "#ffffff", width=7, height=4))
+    desk.put(
+        "notes.md",
+        f"# Plan\n\n**bold** [run](javascript:alert(1)) [ftp](ftp://a.invalid) [web](https://example.org/)\n\n"
+        f"![own](sky.png) ![foreign]({elsewhere}) <img src={elsewhere} onerror=alert(1)>\n\n"
+        "<script>alert(1)</script>\n\n<iframe src=/></iframe><form action=/><input></form>\n".encode(),
+    )
+    asked: list[str] = []
+    page.on("request", lambda request: asked.append(request.url))
+    desk.open("notes.md", "Formatted")
+    shown = page.locator(".viewer .rendered")
+    assert shown.get_by_role("heading").inner_text() == "Plan" and shown.locator("strong").count() == 1
+    assert shown.get_by_alt_text("own").evaluate("one => one.decode().then(() => one.naturalWidth)") == 7
+    links = shown.locator("a").evaluate_all("all => all.map(one => one.href)")
+    assert links == ["https://example.org/", elsewhere, elsewhere]
+    assert shown.locator("script, iframe, form, input, img").count() == 1
+    assert elsewhere not in asked
+    page.get_by_role("button", name="Text", exact=True).click()
+    until(page, "<script>alert(1)</script>", ".viewer")
+
+
+def test_a_text_that_is_stored_compressed_is_shown_or_says_why_not(desk: Desk) -> None:
+    text = "first line\n" + random.Random(1).randbytes(30_000).hex()
+    desk.put("a.log", gzip.compress(text.encode()), ContentEncoding="gzip")
+    desk.put("b.log", b"not compressed at all", ContentEncoding="gzip")
+    desk.select("a.log")
+    until(desk.page, "first line", "aside")
+    desk.open("a.log", text[-20:])
+    desk.open("b.log", "stored as “gzip”, and the browser cannot unpack it")
+
+
+def test_the_panel_tells_of_the_open_folder_and_can_be_closed(desk: Desk) -> None:
+    page = desk.page
+    desk.put("a.txt", b"a")
+    desk.put("b.zip", b"bb")
+    desk.select("b.zip")
+    page.keyboard.press("Escape")
+    assert f"s3://{BUCKET}/{desk.folder}/" in until(page, "1 archive", "aside")
+    width = "one => one.clientWidth"
+    before = page.locator("virtual-list").evaluate(width)
+    page.get_by_role("button", name="Panel with details").click()
+    page.reload()
+    desk.select("b.zip")
+    assert page.locator("virtual-list").evaluate(width) > before + 300
+    page.get_by_role("button", name="Details", exact=True).click()
+    until(page, "Checksums", "dialog")
+    page.keyboard.press("Escape")
+    page.get_by_role("button", name="Panel with details").click()
+    until(page, "Checksums", "aside")
+
+
+@pytest.mark.full
+def test_a_large_table_shows_its_beginning_and_grows_while_it_is_scrolled(desk: Desk) -> None:
+    page = desk.page
+    table = "n,square\n" + "".join(f"{n},{n * n}\n" for n in range(200_000))
+    desk.put("plain.csv", table.encode())
+    desk.put("packed.csv", gzip.compress(table.encode()), ContentEncoding="gzip")
+    desk.put("long.md", b"# a\n" * 300_000)
+    for name in ("plain.csv", "packed.csv"):
+        desk.open(name, "The first 20,000 rows")
+        assert len(desk.cells()) < 2000
+        page.locator(".viewer .rest").scroll_into_view_if_needed()
+        until(page, str(1000 * 1000), ".viewer")
+    desk.open("long.md", "Shown as text. It is too large")
+
+
+@pytest.mark.full
+def test_at_a_peer_without_details_and_previews_the_page_says_so_and_shows_text(desk: Desk) -> None:
+    page = desk.page
+    desk.put("old.md", gzip.compress(b"# Plan"), ContentEncoding="gzip")
+    page.route(
+        "**/details/**", lambda route: route.fulfill(status=404, json={"error": {"code": "NoSuchPath"}})
+    )
+    page.route(
+        "**/*preview=large", lambda route: route.fulfill(status=400, json={"error": {"unknown": "preview"}})
+    )
+    try:
+        assert "# Plan" in desk.open("old.md", "version cannot format Markdown")
+        until(page, "version does not tell tags", "aside")
+    finally:
+        page.unroute_all()
