@@ -9,10 +9,13 @@ GUEST-3  Each request for a whole object is a download. A request with a Range h
     began a download of the same version within CONTINUED_S: it continues that one. Otherwise it is a download, too.
 GUEST-4  For a link without a limit, downloads are only counted to inform its user. The count is written COUNTED_S later,
     and leaves out requests with a Range header. A peer that dies loses its last counts.
+
+`peer.api.following` says how links follow a rename.
 """
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import binascii
 import contextlib
@@ -20,14 +23,15 @@ import hashlib
 import hmac
 import secrets
 from collections import OrderedDict
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final, NamedTuple
 
 from peer.accounts.fresh import Fresh
 from peer.accounts.passwords import Hasher, check_password
-from peer.accounts.records import Download, Link
+from peer.accounts.records import Download, Link, Moving
 from peer.accounts.sealing import Sealer
-from peer.accounts.tables import Tables
+from peer.accounts.tables import READS_AT_ONCE, Change, Tables
 from peer.accounts.throttles import Throttles
 from peer.accounts.tokens import row_of, row_of_token
 from peer.base.caches import remember
@@ -53,6 +57,10 @@ KEPT_S: Final = 30 * 86_400
 TRIES: Final = 10
 """Wrong passwords an hour that one network may try at one link."""
 PROVEN_MOST: Final = 10_000
+INTO_MOST: Final = 20_000
+"""Links into one bucket, of all users."""
+MAKERS_S: Final = 30.0
+"""How long a peer remembers which users have links into which bucket. Learning that takes a scan of all links."""
 
 
 class LinkTarget(NamedTuple):
@@ -89,6 +97,10 @@ class Links:
         slow hash."""
         self._counted: dict[bytes, int] = {}
         """Downloads of links without a limit that are still to be added to their records (GUEST-4)."""
+        self._makers: dict[bytes, set[bytes]] = {}
+        """By the id of a bucket: the users who had links into it at `_makers_s`."""
+        self._makers_s = float("-inf")
+        self._scanning = asyncio.Lock()
 
     # --- for the user who shares
 
@@ -97,10 +109,7 @@ class Links:
     ) -> Link:
         """Create a link. `until_us`: when it ends, 0: never; `most`: the most downloads, 0: no limit. Raises Invalid,
         Conflict (TooManyLinks), Unavailable."""
-        if until_us and until_us <= self._env.wall_us():
-            raise Invalid(
-                "the link would have expired already; give a time in the future", code="InvalidArgument"
-            )
+        self._check_end(until_us)
         if not 0 <= most <= DOWNLOADS_MOST:
             raise Invalid(f"a link can be limited to 1 to {DOWNLOADS_MOST} downloads", code="InvalidArgument")
         hashed = await self._hasher.hash(check_password(password)) if password else ""
@@ -113,6 +122,43 @@ class Links:
             target.is_prefix, target.version, self._env.wall_us(), until_us, hashed, most,
         )  # fmt: skip
         await self._table.change(row, lambda _: link)
+        self._makers.setdefault(link.bucket_id, set()).add(user)
+        return link
+
+    async def change(self, user: bytes, named: str, *, until_us: int | None, password: str | None) -> Link:
+        """Give a link of `user` another end (0: never) or password ("": none); None leaves it. Whoever has entered the
+        former password must enter the new one."""
+        self._check_end(until_us or 0)
+        row = await self._row(user, named)
+        hashed = password and await self._hasher.hash(check_password(password))
+
+        def judge(now: Link | None) -> Link | AtollError:
+            if now is None:
+                return no_link()
+            if now.lost_files:
+                return Conflict(
+                    "this link has ended, because its files were deleted or moved; create a new one",
+                    code="LinkEnded", status=409,
+                )  # fmt: skip
+            return now._replace(
+                until_us=now.until_us if until_us is None else until_us,
+                password=now.password if hashed is None else hashed,
+            )
+
+        return await self._changed(row, judge)
+
+    def _check_end(self, until_us: int) -> None:
+        if until_us and until_us <= self._env.wall_us():
+            raise Invalid(
+                "the link would have expired already; give a time in the future", code="InvalidArgument"
+            )
+
+    async def _changed(self, row: bytes, judge: Change[Link]) -> Link:
+        try:
+            link = await self._table.change(row, judge)
+        finally:
+            self.fresh.forget(row)
+        assert link is not None
         return link
 
     async def of(self, user: bytes) -> list[Link]:
@@ -121,28 +167,107 @@ class Links:
 
     async def revoke(self, user: bytes, named: str) -> None:
         """Delete a link of `user`, given by its id or token. A few seconds later no peer opens it. Raises NotFound."""
+        row = await self._row(user, named)
+        await self._table.delete(row)
+        self.fresh.forget(row)
+
+    async def _row(self, user: bytes, named: str) -> bytes:
         row = row_of_token(named, SECRET_BYTES) or _row_of_id(user, named)
         if row is None or row[:ID_BYTES] != user or await self._table.get(row) is None:
             raise NotFound(
                 f"you have no share link {named[:80]!r}; `atoll share list` shows all", code="NoSuchLink"
             )
-        await self._table.delete(row)
-        self.fresh.forget(row)
+        return row
 
     def token_of(self, link: Link) -> str:
         """Return the token of a link, which its address contains. Raises Corrupt."""
         return _text(self._sealer.open(link.sealed, link.user + link.id))
 
+    # --- for those who move or delete what is shared
+
+    async def into(self, bucket: Bucket, user: bytes, *, fresh: bool) -> list[Link]:
+        """The links of all users that lead into a bucket, or are on their way to it. Unless `fresh`, those of another
+        user than `user` may be missing for MAKERS_S after that user's first."""
+        wanted_s = self._env.now() - (0 if fresh else MAKERS_S)
+        if self._makers_s <= wanted_s:
+            async with self._scanning:
+                if self._makers_s <= wanted_s:
+                    await self._scan()
+        users = list({user, *self._makers.get(bucket.id, ())})
+        found: list[Link] = []
+        for at in range(0, len(users), READS_AT_ONCE):
+            for links in await asyncio.gather(*map(self.of, users[at : at + READS_AT_ONCE])):
+                found += [link for link in links if bucket.id in _buckets_of(link)]
+            if len(found) > INTO_MOST:
+                raise Conflict(
+                    f"more than {INTO_MOST} links lead into bucket {bucket.name!r}; revoke some",
+                    code="TooManyLinks", status=409,
+                )  # fmt: skip
+        return found
+
+    async def _scan(self) -> None:
+        makers: dict[bytes, set[bytes]] = {}
+        began_s = self._env.now()
+        start: bytes | None = b""
+        while start is not None:
+            links, start = await self._table.page(start=start)
+            for link in links:
+                for bucket_id in _buckets_of(link):
+                    makers.setdefault(bucket_id, set()).add(link.user)
+        self._makers, self._makers_s = makers, began_s
+
+    async def announce(self, link: Link, moving: Moving) -> None:
+        """Note that the link's files are about to go (GUEST-5)."""
+        if (await self.relocate(link, link.noting(moving))).moving != moving:
+            raise Conflict(
+                "somebody else moves or deletes these files; try again", code="LinkChanged", status=409
+            )
+        if moving.bucket:
+            self._makers.setdefault(moving.bucket_id, set()).add(link.user)
+
+    async def relocate(self, link: Link, to: Link) -> Link:
+        """Give a link the target and note of `to`, unless these have changed since `link` was read. Return it as it is
+        then. Raises NotFound if it was revoked."""
+
+        def judge(now: Link | None) -> Link | NotFound:
+            if now is None:
+                return no_link()
+            if _place(now) != _place(link):
+                return now
+            if to.lost_files != link.lost_files:
+                return now.ended(self._env.wall_us()) if to.lost_files else now.revived()
+            return now.noting(to.moving)._replace(bucket=to.bucket, bucket_id=to.bucket_id, key=to.key)
+
+        return await self._changed(link.user + link.id, judge)
+
+    async def has_moved(self, link: Link) -> bool:
+        """Whether a link from this peer's cache has another target or note by now."""
+        row = link.user + link.id
+        now = await self._table.get(row)
+        if now is not None and _place(now) == _place(link):
+            return False
+        self.fresh.forget(row)
+        return True
+
     # --- for people who open it
 
-    async def open(self, token: str, password: str | None, network: str, proof: str = "") -> Link:
-        """Return the link of a token. `proof`: what `proof_of` returned after the right password. Neither the limit of
-        downloads nor the link's user is checked here. Raises NotFound (410 once the link has expired), PasswordNeeded,
-        Denied (429) after too many wrong passwords from this network, Unavailable."""
+    async def open(
+        self, token: str, password: str | None, network: str, proof: str = "",
+        settle: Callable[[Link], Awaitable[Link]] | None = None,
+    ) -> Link:  # fmt: skip
+        """Return the link of a token. `proof`: what `proof_of` returned after the right password. `settle` finds out
+        where its files are (GUEST-5). Neither the limit of downloads nor the link's user is checked here."""
         row = row_of_token(token, SECRET_BYTES)
         link = None if row is None else await self.fresh.get(row)
         if link is None:
             raise no_link()
+        if settle is not None:
+            link = await settle(link)
+        if link.lost_files:
+            raise NotFound(
+                "what this link opened was deleted or moved; ask its sender for a new one",
+                code="LinkEnded", status=410,
+            )  # fmt: skip
         if link.until_us and self._env.wall_us() >= link.until_us:
             raise NotFound(
                 "this link has expired; ask its sender for a new one", code="LinkExpired", status=410
@@ -163,7 +288,7 @@ class Links:
         wrong, and Denied after TRIES wrong ones within an hour."""
         if not password:
             raise PasswordNeeded("this link needs a password; with curl: -u :PASSWORD")
-        given = link.user + link.id + password.encode("utf-8", "surrogateescape")
+        given = link.user + link.id + link.password.encode() + password.encode("utf-8", "surrogateescape")
         proof = hmac.digest(self._own_key, given, "sha256")
         if proof in self._proven:
             return
@@ -244,6 +369,15 @@ class Links:
 
             with contextlib.suppress(AtollError):  # it was revoked, or its owners do not answer
                 await self._table.change(row, judge)
+
+
+def _place(link: Link) -> tuple[bytes, bytes, Moving | None]:
+    return link.bucket_id, link.key, link.moving
+
+
+def _buckets_of(link: Link) -> tuple[bytes, ...]:
+    moving = link.moving
+    return (link.bucket_id, moving.bucket_id) if moving and moving.bucket else (link.bucket_id,)
 
 
 def _mark(link: Link, network: str, content: bytes) -> bytes:

@@ -29,6 +29,8 @@ UNLOCK: Final = "unlock"
 """The optional field of an access key with grants that may lift legal holds and bypass governance where it may write."""
 REVOKED: Final = "revoked"
 """The optional field of a given access key that was revoked. Its record stays, so that it cannot be given again."""
+MOVING: Final = "moving"
+"""The optional field of a share link that holds a `Moving`."""
 KEY_BYTES: Final = 4
 GIVEN: Final = b"given\0"
 """How the `number` of a given access key begins. Its public id follows."""
@@ -217,6 +219,24 @@ class Download(NamedTuple):
     at_us: int
 
 
+class Moving(NamedTuple):
+    """That the files of a share link are to be moved or deleted (GUEST-5)."""
+
+    since_us: int
+    first: bytes
+    """The key of the first of them."""
+    bucket: str = ""
+    """With the next two, where they go; "" if the link cannot follow."""
+    bucket_id: bytes = b""
+    key: bytes = b""
+    until_us: int | None = None
+    """Once the link has ended because they are gone: its own end, which holds again if they are restored."""
+
+    @property
+    def has_ended(self) -> bool:
+        return self.until_us is not None
+
+
 class Link(NamedTuple):
     """A share link. Anybody with its token can read an object, or all objects below a prefix, on behalf of a user."""
 
@@ -245,6 +265,30 @@ class Link(NamedTuple):
     recent: tuple[Download, ...] = ()
     """Downloads that can still be continued (GUEST-3)."""
     more: dict[str, Any] | None = None
+
+    @property
+    def moving(self) -> Moving | None:
+        fields = self.more.get(MOVING) if self.more else None
+        return None if fields is None else Moving(*fields[: len(Moving._fields)])
+
+    @property
+    def lost_files(self) -> bool:
+        """Whether it has ended because its files are gone."""
+        return self.moving is not None and self.moving.has_ended
+
+    def noting(self, moving: Moving | None) -> Link:
+        more = {name: value for name, value in (self.more or {}).items() if name != MOVING}
+        return self._replace(more=(more if moving is None else more | {MOVING: list(moving)}) or None)
+
+    def ended(self, now_us: int) -> Link:
+        """The link once its files are gone. It also expires, which is what earlier peers and the sweep go by."""
+        assert self.moving is not None
+        noted = self.noting(self.moving._replace(until_us=self.until_us))
+        return noted._replace(until_us=min(self.until_us or now_us, now_us))
+
+    def revived(self) -> Link:
+        assert self.moving is not None
+        return self.noting(None)._replace(until_us=self.moving.until_us or 0)
 
 
 class Applied(NamedTuple):

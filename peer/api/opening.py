@@ -29,6 +29,7 @@ from peer.api.arguments import read_body
 from peer.api.console import over_tls
 from peer.api.context import Call
 from peer.api.declare import JSON, Answer, Raw, Reply, route
+from peer.api.following import settled
 from peer.api.headers import CONTENT, OF_GET, OF_HEAD, RANGE, RANGES, VALIDATORS
 from peer.api.objects import BYTES, Listing, listing_of, permitted_page, text_of
 from peer.api.previews import NO_PREVIEW, PreviewSize, answer_preview
@@ -67,6 +68,7 @@ WHY: Final = {
         "It was revoked, or a part of its address is missing. Ask the person who sent it.",
     ),
     "LinkExpired": ("This link has expired", "Ask the person who sent it for a new one."),
+    "LinkEnded": ("This link has ended", "What it opened was deleted or moved. Ask the person who sent it."),
     "LinkUsedUp": (
         "This link is used up",
         "All its downloads were made. Ask the person who sent it for a new one.",
@@ -86,7 +88,7 @@ _PART: Final = Answer(206, "The bytes that Range asks for.", (*_SENT, RANGE), BY
 _UNCHANGED: Final = Answer(304, "The client has it already.", VALIDATORS)
 _ERRORS: Final = (
     (401, "PasswordNeeded, WrongPassword: send the link's password as that of HTTP Basic, with any name."),
-    (410, "LinkExpired. LinkUsedUp: all downloads were made."),
+    (410, "LinkExpired. LinkUsedUp: all downloads were made. LinkEnded: its files are gone."),
     429,
 )
 _OF_READS: Final = (
@@ -224,7 +226,8 @@ async def _open(call: Call, token: str, name: bytes, wanted: _Wanted) -> Opened:
     """Find the link of a token, act for its user within what the link shares, and answer with what it opens."""
     links, credentials = call.context.accounts.links, call.context.accounts.credentials
     headers, proof = call.request.headers, call.request.cookies.get(_cookie(token), "")
-    link = await links.open(token, _password(headers.get("Authorization")), call.origin.network, proof)
+    password = _password(headers.get("Authorization"))
+    link = await links.open(token, password, call.origin.network, proof, partial(settled, call))
     granted = Grant(link.bucket, link.key.decode("utf-8", "replace"), True, False)
     principal = await credentials.without_session(link.user, (granted,))
     if principal is None:

@@ -1,27 +1,37 @@
-"""/v1/shares: the share links of a user."""
+"""/v1/shares: the share links of a user, and those into a bucket."""
 
 from __future__ import annotations
 
-from typing import Annotated, Final
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Annotated, Final, Literal, TypeVar
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from peer.access.actions import Action
 from peer.access.facts import Does
 from peer.accounts.links import ID_CHARACTERS, LinkTarget, id_text
 from peer.accounts.principal import ROOT
 from peer.accounts.records import ROOT_USER, Link
+from peer.accounts.tables import READS_AT_ONCE
 from peer.api.arguments import time_us
 from peer.api.context import Call, links_url
 from peer.api.declare import Later, route
+from peer.api.following import Follower, Obstacle
 from peer.api.objects import text_of
 from peer.base.shapes import Time, about
 from peer.base.times import SECOND_US, iso_time
-from peer.errors import Invalid
+from peer.errors import Invalid, NotFound
+from peer.objects.heads import Bucket
 from peer.objects.names import check_key
 
 LIFE_S: Final = 7 * 86_400
 """A link ends after this time if the request does not give another one."""
+STEPS_MOST: Final = 1000
+
+T = TypeVar("T")
+Named = Annotated[str, about("The link's id, or the token in its address.")]
 
 
 class NewShare(Struct):
@@ -56,13 +66,65 @@ class NewShare(Struct):
             )
 
 
+class ShareChange(Struct):
+    expires: Annotated[str, about(format="date-time")] | UnsetType | None = UNSET
+    """The end of the link; null for never. With an access key, it ends with that key at the latest."""
+    password: Annotated[str, about(minLength=8)] | UnsetType | None = UNSET
+    """Null for none. Whoever has entered the former one is asked again."""
+
+    def __post_init__(self) -> None:
+        if self.expires is UNSET and self.password is UNSET:
+            raise Invalid("give what to change: expires, password or both", code="InvalidArgument")
+        if self.password == "":
+            raise Invalid("the password is empty; give null for a link without one", code="InvalidArgument")
+
+
+class Step(Struct):
+    key: str
+    """An object; or a folder, which ends with a slash, or is empty for the whole bucket."""
+    to: str | None = None
+    """Its new name; null if it is deleted."""
+
+    def __post_init__(self) -> None:
+        if self.to is not None and _is_folder(self.key) != _is_folder(self.to):
+            raise Invalid("a folder and its new name both end with a slash", code="InvalidArgument")
+
+
+class Moves(Struct):
+    bucket: str
+    steps: Annotated[list[Step], Meta(max_length=STEPS_MOST)]
+    stage: Literal["plan", "begin", "end"]
+    """`plan` only asks. Send `begin` before the first object goes, also when you continue, and `end` when you stop."""
+    to_bucket: str | None = None
+    """The same bucket if it is missing."""
+
+
+class Concerned(Struct):
+    """A link to what is moved or deleted."""
+
+    id: str
+    user: str | None
+    """Who made it; null if you did."""
+    key: str
+    """The object or prefix that it opens."""
+    obstacle: Obstacle | None
+    """Why it ends; null if it follows. It is to one `version`; opens nothing (`empty`); would be `merged` with other
+    files; or its user may not read the new place (`unreadable`)."""
+
+
+class AllConcerned(Struct):
+    shares: list[Concerned]
+
+
 class Share(Struct, kw_only=True):
     """A share link."""
 
     id: str
     """Names the link, and does not open it."""
-    url: str
-    """Whoever has this address can open it."""
+    url: str | UnsetType = UNSET
+    """Whoever has this address can open it. Only its user is told."""
+    user: str | UnsetType = UNSET
+    """Who made it, if not you."""
     bucket: str
     key: str | UnsetType = UNSET
     prefix: str | UnsetType = UNSET
@@ -75,6 +137,9 @@ class Share(Struct, kw_only=True):
     """The most there may be; null for any number."""
     used: int | None
     """Downloads so far. Without a limit, the count may be a few seconds behind."""
+    files_gone: bool | UnsetType = UNSET
+    """It has ended, because its files were deleted, or went where it could not follow. It works again if they are
+    restored."""
 
 
 class Shares(Struct):
@@ -93,7 +158,10 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
     The link acts for you, and never gives more than you may read at the time. It ends once your account is disabled, or
     the bucket is another tenant's. The root key may make links; access keys with grants may not."""
     user, asked = _user(call), await body()
-    until_us = await _until(call, asked)
+    if asked.expires is not None or asked.forever:
+        until_us = await _until(call, asked.expires)
+    else:
+        until_us = await _with_key(call, call.context.replica.env.wall_us() + LIFE_S * SECOND_US)
     name = (asked.key or asked.prefix or "").encode()
     if name or asked.key is not None:
         check_key(name)
@@ -112,22 +180,141 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
     return _share(call, link)
 
 
-@route("GET /v1/shares", "view_account", Action.Authenticated)
-async def list_shares(call: Call) -> Shares:
+@route("GET /v1/shares", "view_account", Action.Authenticated, errors=[404])
+async def list_shares(
+    call: Call, *,
+    bucket: Annotated[str, about("All users' links into this bucket. A new one may take 30 s to appear.")] | None = None,
+) -> Shares:  # fmt: skip
     """Your share links, the newest first. Those that expired are listed for a month."""
-    links = await call.context.accounts.links.of(_user(call))
-    links.sort(key=lambda link: link.created_us, reverse=True)
-    return Shares([_share(call, link) for link in links])
+    user, links = _user(call), call.context.accounts.links
+    if bucket is None:
+        found = await _settled(call, await links.of(user))
+    else:
+        known = await _bucket(call, bucket)
+        found = await _settled(call, await links.into(known, user, fresh=False))
+        found = [one for one in found if one.link.bucket_id == known.id and _is_shown(one, known)]
+    found.sort(key=lambda one: one.link.created_us, reverse=True)
+    return Shares([_share(call, one.link, _other(call, one)) for one in found])
+
+
+@route(
+    "PATCH /v1/shares/{share}", "change_account", Action.Authenticated,
+    errors=[404, (409, "LinkEnded: its files are gone.")],
+)  # fmt: skip
+async def change_share(call: Call, share: Named, body: ShareChange) -> Share:
+    """Change the end or the password of your link, also after it has expired.
+
+    Its address stays. Within 5 seconds all peers go by the change."""
+    user = _user(call)
+    call.audit("share.change", share if len(share) == ID_CHARACTERS else "")
+    link = await call.context.accounts.links.change(
+        user,
+        share,
+        until_us=None if body.expires is UNSET else await _until(call, body.expires),
+        password=None if body.password is UNSET else body.password or "",
+    )
+    return _share(call, link)
 
 
 @route("DELETE /v1/shares/{share}", "change_account", Action.Authenticated)
-async def revoke_share(
-    call: Call, share: Annotated[str, about("The link's id, or the token in its address.")]
-) -> None:
+async def revoke_share(call: Call, share: Named) -> None:
     """End a link; within 5 seconds no peer opens it."""
     user = _user(call)
     call.audit("share.revoke", share if len(share) == ID_CHARACTERS else "")
     await call.context.accounts.links.revoke(user, share)
+
+
+@route(
+    "POST /v1/shares/moves", "change_account", Action.DeleteObject, by_handler=True,
+    errors=[404, (409, "LinkChanged: try again. TooManyLinks.")],
+)  # fmt: skip
+async def announce_moves(call: Call, body: Moves) -> AllConcerned:
+    """Announce that you rename or delete objects and folders, so that the links of all users to them follow or end.
+
+    A link goes to the new name when its last file has left, if they were moved with `rename`. If they go anywhere else,
+    or are deleted, it ends. So it never shows what later takes the old name, also if you are interrupted."""
+    source = await _bucket(call, body.bucket)
+    target = await _bucket(call, body.to_bucket or body.bucket)
+    steps = {step.key.encode(): step for step in body.steps}
+    links = call.context.accounts.links
+    found = await _settled(call, await links.into(source, _sender(call), fresh=body.stage != "end"))
+    found = [
+        one for one in found if one.link.bucket_id == source.id and not one.link.lost_files and _step(steps, one.link)
+    ]  # fmt: skip
+    for one in found:
+        await call.need(Action.DeleteObject, source.name, one.link.key)
+
+    async def note(one: Follower) -> Concerned | None:
+        link, step = one.link, _step(steps, one.link)
+        assert step is not None
+        if body.stage == "end":
+            await one.settle(over=True)
+            return None
+        to_key = (step.to or "").encode() + link.key[len(step.key.encode()) :]
+        plan = await one.plan(None if step.to is None else target, to_key)
+        if plan is not None and body.stage == "begin":
+            await links.announce(link, plan[0])
+        if plan is None or not _is_shown(one, source):
+            return None
+        return Concerned(id_text(link), _other(call, one), text_of(link.key), plan[1])
+
+    if found and body.stage == "begin":
+        call.audit("share.move", f"{source.name}/{text_of(found[0].link.key)}")
+    return AllConcerned([one for one in await _each(note, found) if one is not None])
+
+
+def _is_folder(key: str) -> bool:
+    return not key or key.endswith("/")
+
+
+def _step(steps: dict[bytes, Step], link: Link) -> Step | None:
+    """The step that takes all files of a link."""
+    if not link.is_prefix and link.key in steps:
+        return steps[link.key]
+    ends = [0, *(at + 1 for at, byte in enumerate(link.key) if byte == ord("/"))]
+    return next((steps[link.key[:end]] for end in ends if link.key[:end] in steps), None)
+
+
+async def _bucket(call: Call, name: str) -> Bucket:
+    """A bucket of the sender's own tenant, also for operators."""
+    permit = await call.need(Action.DescribeBucket, name)
+    await call.context.gate.find(call.principal, name)
+    return await permit.objects.buckets.find(name, fresh=True)
+
+
+async def _each(work: Callable[[Follower], Awaitable[T]], followers: Sequence[Follower]) -> list[T]:
+    """Do work for several links at a time, leaving out those that are revoked meanwhile."""
+
+    async def unless_revoked(one: Follower) -> list[T]:
+        with contextlib.suppress(NotFound):
+            return [await work(one)]
+        return []
+
+    done: list[T] = []
+    for at in range(0, len(followers), READS_AT_ONCE):
+        for results in await asyncio.gather(*map(unless_revoked, followers[at : at + READS_AT_ONCE])):
+            done += results
+    return done
+
+
+async def _settled(call: Call, links: Sequence[Link]) -> list[Follower]:
+    followers = [await Follower.of(call, link) for link in links]
+    await _each(Follower.settle, [one for one in followers if one.link.moving is not None])
+    return followers
+
+
+def _is_shown(follower: Follower, bucket: Bucket) -> bool:
+    """False if the link opens nothing, because its user is disabled or in another tenant."""
+    return follower.user is not None and follower.user.caller.tenant == bucket.tenant
+
+
+def _other(call: Call, follower: Follower) -> str | None:
+    """The name of the link's user; None if that is the sender."""
+    return None if follower.user is None or follower.link.user == _sender(call) else follower.user.name
+
+
+def _sender(call: Call) -> bytes:
+    return call.principal.caller.user or ROOT_USER
 
 
 def _user(call: Call) -> bytes:
@@ -138,21 +325,23 @@ def _user(call: Call) -> bytes:
     return call.principal.caller.user
 
 
-async def _until(call: Call, asked: NewShare) -> int:
-    """When the link ends, in µs since 1970; 0 for never. It ends with the access key that makes it, at the latest."""
-    if asked.expires is not None:
-        until_us = time_us(asked.expires, "the share: expires")
-    else:
-        until_us = 0 if asked.forever else call.context.replica.env.wall_us() + LIFE_S * SECOND_US
+async def _until(call: Call, expires: str | None) -> int:
+    """When the link ends, in µs since 1970; 0 for never."""
+    return await _with_key(call, 0 if expires is None else time_us(expires, "the share: expires"))
+
+
+async def _with_key(call: Call, until_us: int) -> int:
+    """A link ends with the access key that makes or prolongs it, at the latest."""
     used = await call.context.accounts.keys.cached(call.principal.access_key)
     ends_us = 0 if used is None else used.until_us
     return min(until_us or ends_us, ends_us) if ends_us else until_us
 
 
-def _share(call: Call, link: Link) -> Share:
+def _share(call: Call, link: Link, other: str | None = None) -> Share:
     return Share(
         id=id_text(link),
-        url=f"{links_url(call)}/s/{call.context.accounts.links.token_of(link)}",
+        url=f"{links_url(call)}/s/{call.context.accounts.links.token_of(link)}" if other is None else UNSET,
+        user=UNSET if other is None else other,
         bucket=link.bucket,
         key=UNSET if link.is_prefix else text_of(link.key),
         prefix=text_of(link.key) if link.is_prefix else UNSET,
@@ -162,4 +351,5 @@ def _share(call: Call, link: Link) -> Share:
         password=bool(link.password),
         downloads=link.most or None,
         used=link.used,
+        files_gone=link.lost_files or UNSET,
     )

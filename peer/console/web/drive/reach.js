@@ -1,13 +1,14 @@
-/** Tells whether a share link still works, and from where it can be opened. */
+/** Tells whether a share link still works, what it opens, and from where it can be opened. */
 
-/** A link as the API describes it.
- * @typedef {{id: string, url: string, bucket: string, key?: string, prefix?: string, version?: string | null, expires: string | null, password: boolean, downloads: number | null, used: number | null}} Link */
+/** A link as the API describes it. That of another `user` has no `url`.
+ * @typedef {{id: string, url?: string, user?: string, files_gone?: boolean, bucket: string, key?: string, prefix?: string, version?: string | null, expires: string | null, password: boolean, downloads: number | null, used: number | null}} Link */
 
 const PRIVATE = /^(10\.|192\.168\.|169\.254\.|172\.(1[6-9]|2\d|3[01])\.|\[f[cde])/;
 
 /** Why a link does not work any more; "" while it works.
- * @param {Link} link @param {number} [now] @returns {"expired" | "used up" | ""} */
-export function whyEnded({ expires, downloads, used }, now = Date.now()) {
+ * @param {Link} link @param {number} [now] @returns {"files gone" | "expired" | "used up" | ""} */
+export function whyEnded({ expires, downloads, used, files_gone }, now = Date.now()) {
+  if (files_gone) return "files gone";
   if (expires && Date.parse(expires) <= now) return "expired";
   return downloads && (used ?? 0) >= downloads ? "used up" : "";
 }
@@ -26,3 +27,10 @@ export function reachOf(url) {
   }
   return "";
 }
+
+/** The key or prefix of a link. @param {Link} link */
+export const targetOf = (link) => link.key ?? link.prefix ?? "";
+
+/** Whether a link shows what has this key now, or all that is below it. @param {Link} link @param {string} key */
+export const opens = (link, key) =>
+  link.prefix === undefined ? link.key === key && !link.version : key.startsWith(link.prefix);

@@ -1,5 +1,6 @@
 /** Share links: everyone who has the link can open the file or folder. */
 
+import { publicPart } from "../buckets/public.js";
 import { h, show } from "../core/dom.js";
 import { count, counted, when } from "../core/format.js";
 import { icon } from "../core/icons.js";
@@ -9,20 +10,17 @@ import { joined } from "../core/visible.js";
 import { ask } from "../link/api.js";
 import { copyable, dialog, field } from "../ui/dialog.js";
 import { fail, toast } from "../ui/toast.js";
-import { drives } from "./drives.js";
 import { kindOf } from "./kinds.js";
-import { reachOf, whyEnded } from "./reach.js";
+import { opens, reachOf, targetOf, whyEnded } from "./reach.js";
+import { driveOf, linksInto, nameAt, reload } from "./shared.js";
 
 /** @typedef {import("./listing.js").Entry} Entry */
 /** @typedef {import("./reach.js").Link} Link */
 
 const DAY_MS = 86_400_000;
-/** For how many days a link works; 0: always. */
-const LIVES = /** @type {const} */ ([
-  ["7 days", 7],
-  ["30 days", 30],
-  ["Always", 0],
-]);
+const [ALWAYS, DATE] = [0, -1];
+/** For how many days a link works. */
+const LIVES = /** @type {const} */ ([["7 days", 7], ["30 days", 30], ["Until…", DATE], ["Always", ALWAYS]]);
 
 /** The user's links, including those that ended lately; null if not read yet. */
 const known = signal(/** @type {Link[] | null} */ (null));
@@ -30,22 +28,41 @@ const load = async () => {
   known.value = (await ask("/v1/shares")).shares;
 };
 
-/** The working links to a file or folder. @param {string} bucket @param {Entry} entry */
-const linksTo = (bucket, entry) =>
-  (known.value ?? []).filter(
-    (one) => one.bucket === bucket && (entry.folder ? one.prefix : one.key) === entry.key && !whyEnded(one),
-  );
+/** @param {Link} link */
+const nameOf = (link) => nameAt(link.bucket, targetOf(link));
 
-/** Ends a link for everyone. @param {Link} link */
+/** The working links of all users to a file or folder. @param {string} bucket @param {Entry} entry */
+const linksTo = (bucket, entry) =>
+  linksInto(bucket).filter((one) => (entry.folder ? one.prefix : one.key) === entry.key);
+
+/** Shows everywhere that a link was made or changed, or with null as `now` revoked. @param {Link} link @param {Link | null} now */
+function noted(link, now) {
+  const all = known.value;
+  const is_new = !all?.some((one) => one.id === link.id);
+  if (all) known.value = is_new && now ? [now, ...all] : all.flatMap((one) => (one.id === link.id ? now ?? [] : one));
+  reload(link.bucket).catch(() => {});
+}
+
+/** Asks, and ends a link for everyone. Resolves to whether it did. @param {Link} link */
 async function stop(link) {
-  await ask(`/v1/shares/${encodeURIComponent(link.id)}`, { method: "DELETE" });
-  known.value = (known.value ?? []).filter((one) => one !== link);
-  toast("The link no longer works");
+  const revoke = async () => {
+    await ask(`/v1/shares/${link.id}`, { method: "DELETE" }).catch((error) => {
+      if (error.code !== "NoSuchLink") throw error;
+    });
+    noted(link, null);
+    return true;
+  };
+  if (whyEnded(link)) return await revoke();
+  const text = h("p", {}, "The link stops working for everyone who has it. A new link has another address.");
+  const done = await dialog("Stop sharing?", [text], revoke, { does: "Stop sharing", danger: true });
+  if (done) toast("The link no longer works");
+  return Boolean(done);
 }
 
 /** The limits of a link, in words. @param {Link} link */
 function limits(link) {
   const ended = whyEnded(link);
+  if (ended === "files gone") return "its files were deleted or moved";
   if (ended === "expired") return `expired ${when(Date.parse(/** @type {string} */ (link.expires)))}`;
   return [
     ended || (link.expires ? `until ${when(Date.parse(link.expires))}` : "always"),
@@ -61,12 +78,13 @@ function limits(link) {
 /** Copies the address of a link, or shows it if the browser cannot copy. @param {Link} link */
 async function copy(link) {
   if (!navigator.clipboard) return void told(link);
-  await navigator.clipboard.writeText(link.url);
+  await navigator.clipboard.writeText(link.url ?? "");
   toast("Link copied");
 }
 
 /** The buttons for a link. @param {Link} link */
 function acts(link) {
+  if (link.user) return [];
   const ended = whyEnded(link);
   const button = (
     /** @type {import("../core/icons.js").IconName} */ sign,
@@ -75,13 +93,14 @@ function acts(link) {
   ) =>
     h(
       "button",
-      { type: "button", class: "bare", title: name, onclick: () => void run().catch(fail) },
+      { type: "button", class: "bare", title: name, "aria-label": name, onclick: () => void run().catch(fail) },
       icon(sign),
       h("span", {}, name),
     );
   return [
     ended ? "" : button("copy", "Copy link", () => copy(link)),
-    button("close", ended ? "Forget it" : "Stop it", () => stop(link)),
+    ended && ended !== "expired" ? "" : button("edit", "Change", () => change(link)),
+    button("close", ended ? "Remove" : "Stop sharing", () => stop(link)),
   ];
 }
 
@@ -107,58 +126,122 @@ const choice = (label, choices, chosen) =>
     ),
   );
 
+/** A day as a field for dates has it, in the user's zone. @param {number} ms */
+const dayOf = (ms) => new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 10);
+
+/** The fields for the end of a link, and a function that returns what they say: a time, or null for never.
+ * @param {number} first The choice at first. @param {number} first_ms The day at first. */
+function ending(first, first_ms) {
+  const [days, day] = [signal(first), signal(dayOf(first_ms))];
+  const bounds = { type: "date", required: true, min: dayOf(Date.now()), max: "9998-12-31" };
+  const fields = [
+    choice("Works for", LIVES, days),
+    show(h("div", { class: "soon" }), () => days.value === DATE && field("Last day", day, bounds)),
+  ];
+  const expires = () => {
+    if (days.value === ALWAYS) return null;
+    return new Date(days.value === DATE ? `${day.value}T23:59:59` : Date.now() + days.value * DAY_MS).toISOString();
+  };
+  return { fields, expires, touched: () => days.value !== first || (first === DATE && day.value !== dayOf(first_ms)) };
+}
+
+/** @param {string} label @param {import("../core/signal.js").Signal<string>} password @param {boolean} required */
+const secret = (label, password, required) =>
+  field(
+    label,
+    password,
+    { autocomplete: "off", minlength: 8, required },
+    `${required ? "" : "Optional. "}At least 8 characters. Send it separately from the link.`,
+  );
+
 /** Asks for the limits of a new link, makes it, and shows it. @param {string} bucket @param {Entry} entry */
 export async function share(bucket, entry) {
-  const [days, password, most] = [signal(/** @type {number} */ (LIVES[0][1])), signal(""), signal("")];
-  load().catch(() => {}); // only needed to show the existing links
+  const [password, most] = [signal(""), signal("")];
+  const end = ending(7, Date.now() + 7 * DAY_MS);
+  reload(bucket).catch(() => {}); // only needed to show the existing links
   const there = show(
     h("ul", { class: "links-there" }),
-    () => linksTo(bucket, entry).map((one) => h("li", {}, h("span", {}, `Works ${limits(one)}`), ...acts(one))),
+    () =>
+      linksTo(bucket, entry).map((one) =>
+        h("li", {}, h("span", {}, `${one.user ? `The link of ${one.user} works` : "Works"} ${limits(one)}`), acts(one))
+      ),
   );
-  const make = () =>
-    ask("/v1/shares", {
-      method: "POST",
-      json: {
-        bucket,
-        [entry.folder ? "prefix" : "key"]: entry.key,
-        ...(days.value ? { expires: new Date(Date.now() + days.value * DAY_MS).toISOString() } : { forever: true }),
-        password: password.value || undefined,
-        downloads: Number(most.value) || undefined,
-      },
-    });
+  const make = () => {
+    const expires = end.expires();
+    const json = {
+      bucket,
+      [entry.folder ? "prefix" : "key"]: entry.key,
+      ...(expires ? { expires } : { forever: true }),
+      password: password.value || undefined,
+      downloads: Number(most.value) || undefined,
+    };
+    return ask("/v1/shares", { method: "POST", json });
+  };
+  const what = entry.folder ? "what is in the folder" : "the file";
   const made = await dialog(
     `Share “${entry.name}”`,
     [
       there,
-      h(
-        "p",
-        { class: "soft" },
-        `Whoever has the link can see ${entry.folder ? "what is in the folder" : "the file"}, without an account.`,
-      ),
-      choice("Works for", LIVES, days),
-      field("Password", password, { autocomplete: "off" }, "Optional. Send it separately from the link."),
+      h("p", { class: "soft" }, `Whoever has the link can see ${what} and your user name, without an account.`),
+      ...end.fields,
+      secret("Password", password, false),
       field("Downloads", most, { type: "number", min: 1, max: 1_000_000, placeholder: "Any number" }),
     ],
     make,
     { does: "Make a link" },
   );
   if (!made) return;
-  known.value = [made, ...(known.value ?? [])];
+  noted(made, made);
   await told(made);
+}
+
+/** Asks for another end or password of a link. @param {Link} link */
+async function change(link) {
+  const ends_ms = link.expires ? Date.parse(link.expires) : 0;
+  const expired = whyEnded(link) === "expired";
+  const end = ends_ms && !expired ? ending(DATE, ends_ms) : ending(expired ? 7 : ALWAYS, Date.now() + 7 * DAY_MS);
+  const [way, password] = [signal(link.password ? "keep" : "new"), signal("")];
+  const save = async () => {
+    const json = {
+      expires: expired || end.touched() ? end.expires() : undefined,
+      password: way.value === "remove" ? null : (way.value === "new" && password.value) || undefined,
+    };
+    if (json.expires === undefined && json.password === undefined) return null;
+    return await ask(`/v1/shares/${link.id}`, { method: "PATCH", json }).catch((error) => {
+      throw error.status === 405 ? new Error("This peer is too old to change links. Make a new link instead.") : error;
+    });
+  };
+  const changed = await dialog(
+    "Change link",
+    [
+      h("p", { class: "soft" }, `The link to “${nameOf(link)}” keeps its address.`),
+      ...end.fields,
+      link.password && choice("Password", [["Keep", "keep"], ["Replace", "new"], ["Remove", "remove"]], way),
+      show(
+        h("div", { class: "soon" }),
+        () => way.value === "new" && secret(link.password ? "New password" : "Password", password, link.password),
+      ),
+    ],
+    save,
+    { does: "Save" },
+  );
+  if (!changed) return;
+  noted(link, changed);
+  toast(`The link works ${limits(changed)}`);
 }
 
 /** Shows a link in a dialog, with its limits and a button that stops it. @param {Link} link */
 function told(link) {
-  const where = reachOf(link.url);
-  const { host } = new URL(link.url);
+  const url = link.url ?? "";
+  const where = reachOf(url);
   const end = (/** @type {Event} */ event) => {
     const box = /** @type {Element} */ (event.target).closest("dialog");
-    stop(link).then(() => box?.close(), fail);
+    stop(link).then((done) => done && box?.close(), fail);
   };
   return dialog(
     "The link",
     [
-      copyable("", link.url),
+      copyable("", url),
       h("p", { class: "soft" }, `It works ${limits(link)}.`),
       where
         ? h(
@@ -168,37 +251,41 @@ function told(link) {
           h(
             "p",
             {},
-            `Its address is that of this peer, ${host}. If people reach the cluster at another one, an operator starts the`,
-            " peers with --public-url and that address.",
+            `Its address is that of this peer, ${new URL(url).host}. If people reach the cluster at another one, an`,
+            " operator starts the peers with --public-url and that address.",
           ),
         )
         : "",
-      h("button", { type: "button", class: "bare danger stop", onclick: end }, "Stop it"),
+      h("button", { type: "button", class: "bare danger stop", onclick: end }, "Stop sharing"),
     ],
     () => true,
     { does: "Done", told: true },
   );
 }
 
-/** A note beside a file that it is shared. @param {string} bucket @param {Entry} entry */
+/** Notes beside a file or folder on who can see it without an account. @param {string} bucket @param {Entry} entry */
 export function sharedNote(bucket, entry) {
-  if (!untracked(() => known.value)) load().catch(() => {});
-  return show(h("div", {}), () => {
+  /** @param {import("../core/icons.js").IconName} sign @param {...import("../core/dom.js").Child} words */
+  const note = (sign, ...words) => h("p", { class: "shared-note" }, icon(sign), h("span", {}, ...words));
+  const button = (/** @type {string} */ name, /** @type {() => Promise<unknown>} */ run) =>
+    h("button", { class: "link", onclick: () => void run().catch(fail) }, name);
+  const byLink = () => {
     const [one, ...more] = linksTo(bucket, entry);
-    if (!one) return "";
-    const who = one.password ? "Whoever has the link and its password" : "Whoever has the link";
+    if (!one) {
+      const above = linksInto(bucket).find((link) => opens(link, entry.key));
+      return above && note("link", `Whoever has the link to “${nameOf(above)}” can see this.`);
+    }
+    if (more.length) {
+      return note("link", `${count(more.length + 1)} links open this. `, button("Show", () => share(bucket, entry)));
+    }
+    const who = `Whoever has the link${one.user ? ` of ${one.user}` : ""}${one.password ? " and its password" : ""}`;
     const until = one.expires ? ` until ${when(Date.parse(one.expires))}` : "";
-    return h(
-      "p",
-      { class: "shared-note" },
-      icon("link"),
-      h(
-        "span",
-        {},
-        more.length ? `${count(more.length + 1)} links open this. ` : `${who} can see this${until}. `,
-        h("button", { class: "link", onclick: () => void share(bucket, entry).catch(fail) }, "Change"),
-      ),
-    );
+    return note("link", `${who} can see this${until}. `, !one.user && button("Change", () => change(one)));
+  };
+  return show(h("div", { class: "shared-notes" }), () => {
+    const open = publicPart(driveOf(bucket)?.public, entry.key);
+    const settings = h("a", { href: to("~buckets", bucket) }, "Settings");
+    return [byLink(), open && note("globe", `Anyone can read ${open === "all" ? "" : "some of "}this. `, settings)];
   });
 }
 
@@ -206,11 +293,11 @@ export function sharedNote(bucket, entry) {
 export function links() {
   load().catch(fail);
   const row = (/** @type {Link} */ one) => {
-    const path = one.key ?? one.prefix ?? "";
-    const drive = drives.value?.find((drive) => drive.name === one.bucket)?.title ?? one.bucket;
+    const path = targetOf(one);
+    const drive = nameAt(one.bucket, "");
     const is_folder = one.key === undefined;
     const folders = path.split("/").slice(0, is_folder ? -2 : -1);
-    const name = path.replace(/\/$/, "").split("/").at(-1) || drive;
+    const name = nameOf(one);
     return h(
       "li",
       { class: whyEnded(one) ? "over" : "" },

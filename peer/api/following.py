@@ -1,0 +1,178 @@
+"""Share links follow their files through a rename, and end when these are deleted.
+
+A folder moves one object at a time, and its client may stop anywhere. So the client only announces the move, which is
+noted in each link (`Moving`). Whoever uses the link next looks where the files are (`settled`).
+
+GUEST-5  From its announcement on, a move or deletion never makes a link show another folder or file. The link opens its
+    old name only while an object from before the announcement is there. Then it opens the new name, if objects have
+    arrived there from the old one, and nothing else was there before them. Otherwise it has ended.
+GUEST-6  Where a link leads is decided by the heads of objects, read with the rights of the link's user. So nobody can
+    aim a link at anything but the place to which its files went.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine
+from contextvars import Context
+from typing import Any, Final, Literal, TypeAlias, TypeVar
+
+from peer.access.actions import Action
+from peer.access.facts import Does
+from peer.accounts.principal import Principal
+from peer.accounts.records import Grant, Link, Moving
+from peer.api.context import Call
+from peer.base.times import SECOND_US
+from peer.errors import Denied, NotFound
+from peer.objects import listing
+from peer.objects.heads import Bucket, Head
+from peer.objects.names import MAX_KEY_BYTES
+
+LOOKED_AT: Final = 1000
+"""The objects of a folder, from its first on, by which it is recognised."""
+PATIENCE_S: Final = 7 * 86_400
+"""An announcement is forgotten if the files are still at their old name after so long."""
+SKEW_S: Final = 60
+
+Obstacle: TypeAlias = Literal["deleted", "version", "empty", "merged", "unreadable"]
+Objects: TypeAlias = list[tuple[bytes, Head]]
+T = TypeVar("T")
+
+
+class Follower:
+    """One link, and the objects as its user sees them."""
+
+    def __init__(self, call: Call, link: Link, user: Principal | None) -> None:
+        self._call = call
+        self.link = link
+        self.user = user
+        """None if the user is disabled or gone."""
+
+    @classmethod
+    async def of(cls, call: Call, link: Link) -> Follower:
+        reads_all = (Grant("", "", True, False),)
+        return cls(call, link, await call.context.accounts.credentials.without_session(link.user, reads_all))
+
+    async def plan(self, to: Bucket | None, to_key: bytes) -> tuple[Moving, Obstacle | None] | None:
+        """What to note before the link's files go to `to_key` in `to` (None: are deleted), and why the link cannot
+        follow. None if it is to a version that stays."""
+        link, known = self.link, self.link.moving
+        here = await self._objects(link.bucket, link.bucket_id, link.key)
+        if link.version and here is not None:
+            stays = to is None and link.version != "null"
+            if stays or not here or here[0][1].version != link.version:
+                return None
+        since_us = max([self._now_us(), *(head.modified_us for _, head in here or ())])
+        moving = Moving(since_us, here[0][0] if here else link.key)
+        if to is None:
+            return moving, "deleted"
+        if known is not None and (known.bucket_id, known.key) == (to.id, to_key):
+            return known, None
+        if link.version:
+            return moving, "version"
+        if here == [] or len(to_key) > MAX_KEY_BYTES:
+            return moving, "empty"
+        there = await self._objects(to.name, to.id, to_key)
+        if there is None and here is not None:
+            return moving, "unreadable"
+        if link.is_prefix and (there or (link.key and not to_key)):
+            return moving, "merged"
+        return moving._replace(bucket=to.name, bucket_id=to.id, key=to_key), None
+
+    async def settle(self, *, over: bool = False) -> None:
+        """Bring `link` and its record in line with where the files are (GUEST-5). `over`: the client has stopped
+        moving them."""
+        link, moving = self.link, self.link.moving
+        if moving is not None and (next := await self._outcome(moving, over)) is not None:
+            self.link = await self._call.context.accounts.links.relocate(link, next)
+
+    async def _outcome(self, moving: Moving, over: bool) -> Link | None:
+        link = self.link
+        stays = await self._stays(moving)
+        if moving.has_ended:
+            return link.revived() if stays else None
+        if stays is None:
+            return None
+        if stays:
+            is_stale = self._now_us() > moving.since_us + PATIENCE_S * SECOND_US
+            return link.noting(None) if is_stale or (over and not await self._arrived(moving)) else None
+        if await self._arrived(moving):
+            return link.noting(None)._replace(
+                bucket=moving.bucket, bucket_id=moving.bucket_id, key=moving.key
+            )
+        return link.ended(self._now_us())
+
+    async def _stays(self, moving: Moving) -> bool | None:
+        """Whether an object from before the announcement has the old name; None if the user may not look."""
+        link = self.link
+        found = await self._objects(
+            link.bucket, link.bucket_id, moving.first, alone=True, version=link.version
+        )
+        if found and found[0][1].modified_us <= moving.since_us:
+            return True
+        if (
+            link.is_prefix and not moving.has_ended
+        ):  # a deleted folder is slow to list, and is asked for often
+            found = await self._objects(link.bucket, link.bucket_id, link.key)
+        return None if found is None else any(head.modified_us <= moving.since_us for _, head in found)
+
+    async def _arrived(self, moving: Moving) -> bool:
+        """Whether the first that was stored at the new name came from the old one (GUEST-6)."""
+        there = await self._objects(moving.bucket, moving.bucket_id, moving.key) if moving.bucket else None
+        if not there:
+            return False
+        key, head = min(there, key=lambda one: one[1].modified_us)
+        if head.origin is None or head.modified_us < moving.since_us - SKEW_S * SECOND_US:
+            return False
+        former = head.origin.former[0]
+        return (former.bucket, former.key) == (self.link.bucket, self.link.key + key[len(moving.key) :])
+
+    async def _objects(
+        self, bucket: str, bucket_id: bytes, key: bytes, *, alone: bool = False, version: str = ""
+    ) -> Objects | None:
+        """What the link would show at this name; with `alone`, the object of this name. None if its user may not
+        look."""
+        user, call = self.user, self._call
+        if user is None:
+            return None
+        lists = self.link.is_prefix and not alone
+
+        async def read() -> Objects | None:
+            action = Action.ListBucket if lists else Action.GetObject
+            does = Does(prefix=key, delimiter=b"/") if lists else Does()
+            try:
+                permit = await call.context.gate.permit(
+                    user, action, bucket, b"" if lists else key, version or None, call, does
+                )
+                if lists:
+                    page = await listing.list_objects(
+                        permit.objects, call.context.replica, bucket, prefix=key, delimiter=b"", after=b"", limit=LOOKED_AT
+                    )  # fmt: skip
+                    found = page.objects
+                else:
+                    one = await permit.objects.find(bucket, key, inline=False, version=version or None)
+                    found = [(key, one.head)]
+                return found if (await permit.objects.buckets.find(bucket)).id == bucket_id else []
+            except NotFound:
+                return []
+            except Denied:
+                return None
+
+        return await _apart(read()) if key or lists else []
+
+    def _now_us(self) -> int:
+        return self._call.context.replica.env.wall_us()
+
+
+async def settled(call: Call, link: Link) -> Link:
+    """The link as it is after what was announced for its files."""
+    if link.moving is None:
+        return link
+    follower = await Follower.of(call, link)
+    await follower.settle()
+    return follower.link
+
+
+async def _apart(work: Coroutine[Any, Any, T]) -> T:
+    """Do work for another user, whose permits must not mix with those of the request (GATE-1)."""
+    return await asyncio.create_task(work, context=Context())

@@ -1,0 +1,138 @@
+/** Share links through a move or deletion: what the user is asked before, and what the peers are told. The peers decide
+ * where each link leads (GUEST-5). */
+
+import { publicPart } from "../buckets/public.js";
+import { h } from "../core/dom.js";
+import { count, counted } from "../core/format.js";
+import { icon } from "../core/icons.js";
+import { ask, Problem } from "../link/api.js";
+import { dialog } from "../ui/dialog.js";
+import { opens, targetOf } from "./reach.js";
+import { driveOf, nameAt, reload } from "./shared.js";
+
+/** Without `to`, it is deleted. @typedef {{key: string, to?: string}} Step */
+/** @typedef {{id: string, user: string | null, key: string, obstacle: keyof typeof OBSTACLES | null, old?: boolean}} Concerned */
+/** @typedef {[import("../core/icons.js").IconName, string]} Line */
+
+const STEPS_MOST = 200;
+const LINES_MOST = 6;
+const OBSTACLES = {
+  deleted: "",
+  version: ": it opens one version only",
+  empty: ": it opens nothing that could take it along",
+  merged: ": it would show other files, too",
+  unreadable: ": its maker may not read the new place",
+  old: ": this peer is too old to take it along",
+};
+
+/** @param {string} bucket @param {string} key */
+const named = (bucket, key) => `“${nameAt(bucket, key)}”`;
+/** Whether a step takes all that has this key or prefix. @param {Step} step @param {string} key */
+const takes = (step, key) => step.key === key || (step.key.endsWith("/") && key.startsWith(step.key));
+
+/** Tells the peers of a stage, and returns the links concerned. An older peer cannot take links along: then these are
+ * the user's own, marked `old`.
+ * @param {string} bucket @param {string | null} to_bucket @param {Step[]} steps @param {"plan" | "begin" | "end"} stage @returns {Promise<Concerned[]>} */
+async function announce(bucket, to_bucket, steps, stage) {
+  const found = [];
+  try {
+    for (let start = 0; start < steps.length; start += STEPS_MOST) {
+      const some = steps.slice(start, start + STEPS_MOST).map(({ key, to }) => ({ key, to: to_bucket ? to : null }));
+      const json = { bucket, to_bucket, stage, steps: some };
+      found.push(...(await ask("/v1/shares/moves", { method: "POST", json })).shares);
+    }
+    return found;
+  } catch (error) {
+    if (!(error instanceof Problem && error.status === 405)) throw error;
+    return (await reload(bucket))
+      .filter((link) => link.url && steps.some((step) => takes(step, targetOf(link))))
+      .map((link) => ({ id: link.id, user: null, key: targetOf(link), obstacle: "old", old: true }));
+  }
+}
+
+/** @param {string} bucket @param {Concerned[]} links @returns {Line[]} */
+const endings = (bucket, links) =>
+  links.flatMap(({ user: maker, key, obstacle }) => {
+    const whose = maker ? `The link of ${maker}` : "Your link";
+    return obstacle ? [["link", `${whose} to ${named(bucket, key)} ends${OBSTACLES[obstacle]}.`]] : [];
+  });
+
+/** Who gains or loses sight of the files, because they enter or leave a shared or public folder.
+ * @param {string} bucket @param {string} to_bucket @param {Step[]} steps @returns {Promise<Line[]>} */
+async function crossings(bucket, to_bucket, steps) {
+  const here = await reload(bucket);
+  const there = to_bucket === bucket ? here : await reload(to_bucket);
+  /** @type {Map<string, Line[0]>} */
+  const lines = new Map();
+  const what = steps.length === 1 ? named(bucket, steps[0]?.key ?? "") : "what you move";
+  for (const step of steps) {
+    const to = step.to ?? "";
+    const staying = here.filter((link) => !takes(step, targetOf(link)));
+    const before = staying.filter((link) => opens(link, step.key));
+    const after = (to_bucket === bucket ? staying : there).filter((link) =>
+      opens(link, to) || (!link.version && takes({ key: to }, targetOf(link)))
+    );
+    for (const link of after.filter((one) => !before.includes(one))) {
+      lines.set(`Whoever has the link to ${named(to_bucket, targetOf(link))} will see ${what}.`, "link");
+    }
+    for (const link of before.filter((one) => !after.includes(one))) {
+      lines.set(`Whoever has the link to ${named(bucket, targetOf(link))} will no longer see ${what}.`, "link");
+    }
+    const [was, will] = [publicPart(driveOf(bucket)?.public, step.key), publicPart(driveOf(to_bucket)?.public, to)];
+    if (will && was !== "all" && was !== will) {
+      lines.set(`The new place is ${will === "all" ? "" : "partly "}public: anyone can read ${what} there.`, "globe");
+    } else if (was && was !== will) lines.set(`The public addresses of ${what} stop working.`, "globe");
+  }
+  return [...lines].map(([text, sign]) => [sign, text]);
+}
+
+/** @param {string} title @param {Line[]} lines @param {string} more @param {string} does */
+async function agreed(title, lines, more, does) {
+  const rest = lines.length - LINES_MOST;
+  const list = h(
+    "ul",
+    { class: "consequences" },
+    ...lines.slice(0, LINES_MOST).map(([sign, text]) => h("li", {}, icon(sign), h("span", {}, text))),
+    rest > 0 ? h("li", { class: "soft" }, h("span", {}, `And ${count(rest)} more.`)) : "",
+  );
+  return Boolean(await dialog(title, [list, more && h("p", { class: "soft" }, more)], () => true, { does }));
+}
+
+/** Asks whether to move, if a link cannot follow, or others will see more or less than before.
+ * @param {string} bucket @param {string} to_bucket @param {Step[]} steps */
+export async function beforeMove(bucket, to_bucket, steps) {
+  const [links, crossed] = await Promise.all([
+    announce(bucket, to_bucket, steps, "plan"),
+    crossings(bucket, to_bucket, steps),
+  ]);
+  const ending = endings(bucket, links);
+  if (!ending.length && !crossed.length) return true;
+  const title = ending.length ? `${counted(ending.length, "link")} cannot follow` : "This changes who can see it";
+  const more = ending.length ? "Moving the files back does not bring a link back." : "";
+  return await agreed(title, [...ending, ...crossed], more, "Continue");
+}
+
+/** Asks whether to delete, if links end by that. @param {string} bucket @param {Step[]} items */
+export async function beforeDelete(bucket, items) {
+  const links = await announce(bucket, null, items, "plan");
+  if (!links.length) return true;
+  const returns = driveOf(bucket)?.versions && !links.some((one) => one.old);
+  const more = returns ? "A link works again if you restore its files within 30 days." : "";
+  const lines = endings(bucket, links.map((one) => ({ ...one, obstacle: "deleted" })));
+  return await agreed("Delete what is shared?", lines, more, returns ? "Delete" : "Continue");
+}
+
+/** Runs `work`, which moves the steps or, if `to_bucket` is null, deletes them, so that their links follow or end. Also
+ * for work that is continued or undone.
+ * @template T @param {string} bucket @param {string | null} to_bucket @param {Step[]} steps @param {() => Promise<T>} work */
+export async function follow(bucket, to_bucket, steps, work) {
+  const links = await announce(bucket, to_bucket, steps, "begin");
+  for (const { id } of links.filter((one) => one.old)) await ask(`/v1/shares/${id}`, { method: "DELETE" });
+  try {
+    return await work();
+  } finally {
+    // If this fails, each link is settled when it is next opened.
+    if (links.length) await announce(bucket, to_bucket, steps, "end").catch(() => {});
+    for (const one of links.length ? new Set([bucket, to_bucket ?? bucket]) : []) reload(one).catch(() => {});
+  }
+}
