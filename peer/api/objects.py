@@ -34,9 +34,9 @@ from peer.api.headers import (
     version_header,
 )
 from peer.api.previews import NO_PREVIEW, PreviewSize, answer_preview
-from peer.base.filetimes import changed_us
+from peer.base.filetimes import MTIME, changed_us
 from peer.base.shapes import Count, Time, about
-from peer.base.times import iso_time
+from peer.base.times import iso_decimal, iso_time
 from peer.errors import Invalid
 from peer.http.bodies import Body
 from peer.http.conditions import write_conditions
@@ -243,14 +243,16 @@ def listing_of(page: listing.Listing) -> Listing:
     """A page as an answer, without the objects' metadata and cut."""
     objects = []
     for key, head in page.objects:
-        at_us, stored_us = head.modified_us, head.stored_us
-        entry = Object(
-            key.decode("utf-8", "replace"), head.size, head.etag, iso_time(at_us), head.content_type
-        )
-        if stored_us != at_us:
-            entry.stored = iso_time(stored_us)
-        if (own_us := changed_us(head.metadata, stored_us)) != at_us:
-            entry.changed = iso_time(own_us)
+        stored = iso_time(head.modified_us)
+        entry = Object(key.decode("utf-8", "replace"), head.size, head.etag, stored, head.content_type)
+        if head.more and head.stored_us != head.modified_us:
+            stored = entry.stored = iso_time(head.stored_us)
+        if own := head.metadata:
+            changed = iso_decimal(own.get(MTIME, ""))
+            if changed is None and (own_us := changed_us(own, -1)) != -1:
+                changed = iso_time(own_us)
+            if changed and changed != stored:
+                entry.changed = changed
         objects.append(entry)
     return Listing(
         objects, [text_of(one) for one in page.prefixes], None if page.next is None else text_of(page.next)

@@ -45,8 +45,10 @@ def modified_ns(metadata: Mapping[str, str], stored_ns: int) -> int:
     metadata has no valid time."""
     text = metadata.get(MTIME)
     if text is None:
-        attributes = _S3CMD.search(metadata.get("s3cmd-attrs", ""))
-        text = attributes[1] if attributes else ""
+        attributes = "s3cmd-attrs" in metadata and _S3CMD.search(metadata["s3cmd-attrs"])
+        if not attributes:
+            return stored_ns
+        text = attributes[1]
     match = _SECONDS.fullmatch(text)
     if match is None:
         return stored_ns

@@ -20,7 +20,8 @@ from peer.api.declare import encode
 from peer.api.headers import METADATA_PREFIX
 from peer.api.objects import list_objects
 from peer.api.server import error_body
-from peer.base.times import iso_time
+from peer.base.filetimes import changed_us
+from peer.base.times import iso_decimal, iso_time
 from peer.errors import Invalid, Unavailable
 from peer.http.conditions import parse_etags, read_status, write_conditions
 from peer.http.dispositions import disposition_of, names_in
@@ -353,6 +354,14 @@ def test_a_listing_entry_is_valid_json_for_any_key_and_content_type(
         **({"metadata": {"x": key}} if with_metadata else {}),
         **({"cut": "a1"} if more else {}),
     }
+
+
+@settings(max_examples=examples(100), deadline=None)
+@given(st.from_regex(r"\A[-+1٣][0-9]{9}(\.[0-9]{0,32})?[ _.²]?\Z"))
+def test_the_fast_way_to_format_a_files_time_agrees_with_the_general_one(text: str) -> None:
+    """Goal: listings show the time that zip files and `atoll get` use."""
+    assert iso_decimal(text) in (None, iso_time(changed_us({"mtime": text}, 0)))
+    assert iso_decimal("1556971201.1") == "2019-05-04T12:00:01.100000Z"
 
 
 @settings(max_examples=examples(200), deadline=None)
