@@ -66,7 +66,7 @@ def dropped_but_unread(page: Page, files: list[Path]) -> Iterator[None]:
 def test_go_on_after_a_reload_sends_all_loose_files(
     cluster: ClusterWorld, browser: Browser, tmp_path: Path
 ) -> None:
-    """Goal: two rows of equally many files both survive a reload. "Go on" sends every file that still exists and names
+    """Goal: two rows of equally many files both survive a reload. "Continue" sends every file that still exists and names
     the one that is gone. Afterwards the browser keeps neither row."""
     first, second = loose(tmp_path, "a"), loose(tmp_path, "b")
     with page_of(browser, cluster.api_url()) as page:
@@ -79,8 +79,8 @@ def test_go_on_after_a_reload_sends_all_loose_files(
         assert len(page.evaluate(KEPT, [])) == 2  # reading waits until both rows are written
         page.reload()
         second.pop(3).unlink()
-        until(page, "Go on", ".tray")
-        go_on = page.locator(".tray .notes").get_by_role("button", name="Go on", exact=True)
+        until(page, "Continue", ".tray")
+        go_on = page.locator(".tray .notes").get_by_role("button", name="Continue", exact=True)
         assert go_on.count() == 2
         assert not stored(ann)
         go_on.first.click()

@@ -157,6 +157,7 @@ SCENES: Final = (
     Scene("deleted", USER, "~deleted", "blurred.jpg"),
     Scene("you", USER, "~you", "laptop, restic"),
     Scene("you-new-key", USER, "~you", "laptop, restic", click("New key", "What is it for?"), costly=True),
+    Scene("folder-missing", USER, "{photos}/Iceland 2019/", "There is no folder", costly=True),
     Scene("upload", OTHER, "", "Upload", upload, costly=True),
     Scene("upload-names", USER, LOFOTEN, SUNRISE, upload_again, costly=True),
     Scene("shared-file", "", "/s/{file}", SUNRISE, costly=True),

@@ -1,6 +1,7 @@
 /** The selected entries of a list, and the current one, as in a desktop's file manager. */
 
 import { signal } from "../core/signal.js";
+import { plain } from "./names.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
 /** `shift` selects the range from the entry that was chosen last. `control` keeps the selection; with `shift`, the
@@ -117,13 +118,13 @@ export class Selection {
    * that begin with it.
    * @param {string} letter @param {number} now In milliseconds. */
   type(letter, now) {
-    this.#typed = (this.typing(now) ? this.#typed : "") + letter.toLocaleLowerCase();
+    this.#typed = (this.typing(now) ? this.#typed : "") + plain(letter);
     this.#typed_at = now;
     const same = new Set(this.#typed).size === 1;
-    const wanted = same ? letter.toLocaleLowerCase() : this.#typed;
+    const wanted = same ? plain(letter) : this.#typed;
     const all = this.entries.value;
     const from = same ? this.at + 1 : this.at;
-    const fits = (/** @type {Entry} */ one) => one.name.toLocaleLowerCase().startsWith(wanted);
+    const fits = (/** @type {Entry} */ one) => plain(one.name).startsWith(wanted);
     const after = all.findIndex((one, index) => index >= from && fits(one));
     const found = after < 0 ? all.findIndex(fits) : after;
     if (found >= 0) this.go(found);

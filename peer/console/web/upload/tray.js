@@ -67,7 +67,7 @@ function buttons(row) {
   };
   return [
     small(
-      paused ? `Go on with ${row.name}` : `Pause ${row.name}`,
+      paused ? `Continue ${row.name}` : `Pause ${row.name}`,
       paused ? "play" : "pause",
       () => pause(!paused, [row]),
     ),
@@ -140,10 +140,10 @@ function line(row) {
 function lineOf(one) {
   const end = () =>
     dialog(
-      `Forget “${one.name}”?`,
+      `Remove the upload of “${one.name}”?`,
       [h("p", {}, one.folder ? "Files that are stored stay." : "What has arrived of it is deleted.")],
       () => remove(one),
-      { does: "Forget", danger: true },
+      { does: "Remove", danger: true },
     );
   return h(
     "li",
@@ -155,14 +155,14 @@ function lineOf(one) {
       { class: "soft" },
       () => one.folder ? counted(one.files, "file") : `${size(one.arrived.value)} of ${size(one.bytes)}`,
     ),
-    h("span", { class: "acts" }, small(`Forget ${one.name}`, "close", end)),
+    h("span", { class: "acts" }, small(`Remove the upload of ${one.name}`, "close", end)),
     h(
       "div",
       { class: "notes" },
       h(
         "button",
         { onclick: () => void resume(one).catch(fail) },
-        one.handles.length ? "Go on" : "Choose it again to go on",
+        one.handles.length ? "Continue" : "Choose it again to continue",
       ),
     ),
   );
@@ -179,7 +179,7 @@ export function tray() {
       setTimeout(reload, 500);
     };
     return [
-      now.length ? small(paused ? "Go on" : "Pause", paused ? "play" : "pause", () => pause(!paused)) : "",
+      now.length ? small(paused ? "Continue" : "Pause", paused ? "play" : "pause", () => pause(!paused)) : "",
       small(now.length ? "Stop all uploads" : "Close", "close", end),
     ];
   };
@@ -189,7 +189,7 @@ export function tray() {
       : "");
   const told = () => [
     stalled.value
-      ? h("p", { class: "saved waits" }, icon("clock"), `Waiting for peers; goes on by itself. ${stalled.value}`)
+      ? h("p", { class: "saved waits" }, icon("clock"), `Waiting for peers; continues by itself. ${stalled.value}`)
       : "",
     moved.value ? h("p", { class: "saved" }, icon("check"), moved.value) : "",
   ];

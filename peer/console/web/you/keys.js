@@ -68,6 +68,11 @@ async function tell(made) {
       h("p", {}, saveButton(`atoll-key-${made.access_key.slice(-6).toLowerCase()}.json`, `${file}\n`)),
       ca ? h("p", {}, "Save the cluster's certificate, too, as ca.pem: ", saveButton("ca.pem", ca)) : "",
       ...lines(given).map(([name, line]) => copyable(name, line)),
+      h(
+        "p",
+        { class: "soft" },
+        "Give rclone sync --modify-window 1ms, or it makes a new version of each file uploaded here.",
+      ),
       here?.s3_url ? "" : h("p", { class: "soft" }, "S3 clients need another address here: ask an operator."),
     ],
     () => true,
