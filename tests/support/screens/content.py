@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
 from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.screens import papers
 
 PASSWORD: Final = "correct horse battery"
 OPERATOR: Final = "olga"
@@ -128,8 +129,23 @@ def fill(world: ClusterWorld, mark: str = "", *, small: bool = False) -> Content
     }.items():
         made = content.call("POST", "/v1/shares", shared | what, USER).json
         content.drives[name] = made["url"].partition("/s/")[2]
+    _papers(content)
     content.call("POST", "/v1/keys", {"label": "laptop, restic"}, USER)
     return content
+
+
+def _papers(content: Content) -> None:
+    content.drive("papers")
+    path = f"/v1/buckets/{content.drives['papers']}"
+    content.call("PUT", f"{path}/lock", {"mode": "governance", "days": 30}, USER)
+    content.put("papers", "plan.md", papers.PLAN.encode())
+    content.put("papers", "sky.png", picture(*SKIES["kvalvika-beach.jpg"], width=300, height=120))
+    described = {
+        "x-atoll-tags": "trip=Lofoten&settled=no",
+        "x-atoll-meta-author": "Ben",
+        "Content-Type": "text/csv",
+    }
+    content.call("PUT", f"{path}/objects/costs.csv", papers.COSTS.encode("cp1252"), USER, **described)
 
 
 def _path(content: Content, name: str) -> str:

@@ -73,6 +73,14 @@ def keys(*pressed: str, seen: str = "") -> Steps:
     return steps
 
 
+def inform(page: Page) -> None:
+    """Show the details of the selected file. Narrow pages have them in a dialog."""
+    if not page.get_by_role("button", name="Panel with details").is_visible():
+        page.keyboard.press("Shift+F10")
+        page.get_by_role("menuitem", name="Details").click()
+    until(page, "s3://")
+
+
 def _upload(page: Page) -> None:
     """Open the dialog that chooses files. On phones, a folder that has files offers this in a menu."""
     button = page.get_by_role("button", name="Upload", exact=True)
@@ -134,6 +142,13 @@ SCENES: Final = (
         SUNRISE,
         choose("equipment.md", keys("Enter", seen="Equipment")),
         costly=True,
+    ),
+    Scene("details", USER, "{papers}/", "costs.csv", choose("costs.csv", inform), costly=True),
+    Scene("details-markdown", USER, "{papers}/", "plan.md", choose("plan.md", inform), costly=True),
+    Scene("details-folder", USER, LOFOTEN, SUNRISE, choose("Raw", inform), costly=True),
+    Scene("reader-table", USER, "{papers}/", "costs.csv", choose("costs.csv", keys("Enter", seen="60 rows"))),
+    Scene(
+        "reader-markdown", USER, "{papers}/", "plan.md", choose("plan.md", keys("Enter", seen="Formatted"))
     ),
     Scene("drive-rename", USER, LOFOTEN, SUNRISE, choose(SUNRISE, keys("F2", seen="Name")), costly=True),
     Scene("drive-share", USER, LOFOTEN, SUNRISE, choose(SUNRISE, click("Share", "Make a link"))),

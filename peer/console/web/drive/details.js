@@ -38,7 +38,7 @@ function weight(bucket, key) {
   return show(h("span", { role: "status" }), () => {
     const known = weights.value.get(`${bucket}/${key}`);
     const count = () => void weigh(bucket, key, stop.signal).catch(fail);
-    if (!known) return h("button", { class: "bare link", onclick: count }, "Calculate");
+    if (!known) return h("button", { class: "bare link", onclick: count }, "Calculate size");
     return `${size(known.bytes)}, ${counted(known.files, "file")}${known.busy ? " so far…" : ""}`;
   });
 }
