@@ -170,7 +170,7 @@ def test_a_large_table_shows_its_beginning_and_grows_while_it_is_scrolled(desk: 
     for name in ("plain.csv", "packed.csv"):
         desk.open(name, "The first 20,000 rows")
         assert len(desk.cells()) < 2000
-        page.locator(".viewer .rest").scroll_into_view_if_needed()
+        page.locator(".viewer .ending").scroll_into_view_if_needed()
         until(page, str(1000 * 1000), ".viewer")
     desk.open("long.md", "Shown as text. It is too large")
 

@@ -5,6 +5,8 @@
 
 /** If several fit equally well, the first is taken: cells often have commas, and seldom tabs. */
 export const SEPARATORS = { "\t": "Tab", ";": "Semicolon", "|": "Bar", ",": "Comma" };
+/** Further columns are neither judged nor shown. */
+export const COLUMNS_MOST = 200;
 const NAMED = /^"?sep=(.)"?[,;\t]*\n/i;
 const SAMPLE_CHARS = 2 ** 16;
 const SAMPLE_ROWS = 200;
@@ -86,7 +88,7 @@ export function sheetOf(text, cut, chosen) {
   const [first = [], ...rest] = all.slice(begins);
   const width = rest.reduce((most, row) => Math.max(most, row.length), first.length);
   const sample = rest.slice(0, SAMPLE_ROWS);
-  const numeric = first.map((_, at) => {
+  const numeric = first.slice(0, COLUMNS_MOST).map((_, at) => {
     const cells = sample.map((row) => row[at] ?? "").filter(Boolean);
     return cells.filter(isNumber).length > cells.length * 0.6;
   });

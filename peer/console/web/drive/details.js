@@ -116,7 +116,7 @@ export function aboutFolder(bucket, prefix, reading) {
     "div",
     { class: "soon" },
     prefix ? [buttons(bucket, entry, () => void share(bucket, entry).catch(fail)), sharedNote(bucket, entry)] : "",
-    show(h("div", { class: "kinds" }), listed),
+    show(h("div", { class: "by-kind" }), listed),
     address(bucket, prefix),
   );
 }

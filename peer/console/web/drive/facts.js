@@ -28,7 +28,7 @@ const WITHHELD = { tags: "tags", retention: "retention", legal_hold: "legal hold
 /** @param {string} name @param {string} value */
 function pair(name, value) {
   const copied = signal(false);
-  const text = h("span", {}, value);
+  const text = h("span", {}, value.split(/(?<=\/)/).flatMap((part) => [part, h("wbr")]));
   const copy = async () => {
     try {
       await navigator.clipboard.writeText(value);
@@ -89,11 +89,9 @@ function checksums({ checksums, etag }) {
 function lock({ retention, legal_hold }) {
   const until = retention ? Date.parse(retention.until) : 0;
   const runs = until > Date.now();
-  const who = retention?.mode === "compliance"
-    ? "Nobody can end this earlier"
-    : "It takes a special right to end this earlier";
+  const who = retention?.mode === "compliance" ? "Nobody can end it earlier" : "A special right can end it earlier";
   const line = (/** @type {string} */ state, /** @type {string} */ words) =>
-    h("p", {}, h("strong", {}, state), " ", words);
+    h("p", {}, h("strong", {}, state), " ", h("small", {}, words));
   if (!runs && !legal_hold) return retention && h("p", { class: "soft" }, `Its lock ended on ${exactly(until)}.`);
   return h(
     "div",
@@ -102,9 +100,9 @@ function lock({ retention, legal_hold }) {
     h(
       "div",
       {},
-      runs && line(`Locked until ${exactly(until)}.`, `${who} (${retention?.mode} mode).`),
-      legal_hold && line("Legal hold.", "It lasts until somebody lifts it."),
-      h("p", {}, "This version cannot be renamed, moved or deleted forever."),
+      runs && line(`Locked until ${exactly(until)}`, `${who} (${retention?.mode} mode).`),
+      legal_hold && line("Legal hold", "It lasts until somebody lifts it."),
+      h("small", {}, "No renaming, moving or deleting forever."),
     ),
   );
 }

@@ -4,7 +4,7 @@
 /** @typedef {{kind: IconName, shown: "picture" | "text" | "page" | "sound" | "film" | ""}} Kind */
 
 const TEXT =
-  /\.(txt|md|csv|tsv|log|json|jsonl|xml|ya?ml|toml|ini|cfg|conf|py|js|ts|css|html?|c|h|cpp|rs|go|java|sh|sql|tex|gpx|srt)$/i;
+  /\.(txt|md|markdown|csv|tsv|log|json|jsonl|xml|ya?ml|toml|ini|cfg|conf|py|js|ts|css|html?|c|h|cpp|rs|go|java|sh|sql|tex|gpx|srt)$/i;
 const PACKED = /\.(zip|gz|tgz|bz2|xz|zst|7z|rar|tar|iso|jar)$/i;
 const BY_NAME = /** @type {const} */ ([
   [/\.(png|jpe?g|gif|webp|avif|bmp|svg)$/i, "image"],

@@ -2,10 +2,10 @@
 
 import { h } from "../core/dom.js";
 import { count, counted } from "../core/format.js";
+import { COLUMNS_MOST } from "./csv.js";
 
 /** @typedef {import("./csv.js").Sheet} Sheet */
 
-const COLUMNS_MOST = 200;
 const CELLS_MOST = 60_000;
 const CELLS_AT_ONCE = 2_000;
 const CELL_CHARS = 2_000;
@@ -41,11 +41,11 @@ export function table(sheet, cut) {
     });
   const body = h("tbody");
   const whole = !cut && rows === sheet.rows.length && columns === sheet.width;
-  const end = h("p", { class: "soft rest" }, whole ? "" : "Download the file to see the rest.");
+  const end = h("p", { class: "soft ending" }, whole ? "" : "Download the file to see the rest.");
   const box = h(
     "div",
-    { class: "cells" },
-    sheet.notes.length ? h("p", { class: "notes" }, sheet.notes.join("\n")) : "",
+    { class: "csv" },
+    sheet.notes.length ? h("p", { class: "preamble" }, sheet.notes.join("\n")) : "",
     h("table", {}, sheet.head ? h("thead", {}, h("tr", {}, h("td"), cells("th", sheet.head))) : "", body),
     end,
   );
