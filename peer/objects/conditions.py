@@ -24,6 +24,8 @@ class Conditions:
     user: bytes | None = None
     spare: bool = False
     """Like `old`, but a delete marker may be the current version."""
+    attempt: bytes = b""
+    """Like `judged`, for the version with this attempt, whose properties may have changed."""
 
     def refusal(self, current: Head | None) -> Conflict | Denied | NotFound | None:
         """Return the error to raise instead of writing; None if the conditions hold. `current` is None if there is no
@@ -37,6 +39,8 @@ class Conditions:
                 return NotFound("the object was deleted meanwhile", code="NoSuchKey")
             if _kept(current) != _kept(self.judged):
                 return Conflict("the object was replaced or changed meanwhile")
+        if self.attempt and (current is None or current.attempt != self.attempt):
+            return Conflict("the object was replaced or deleted meanwhile")
         if self.if_match:
             if current is None:
                 return NotFound("the object does not exist, so If-Match does not hold", code="NoSuchKey")

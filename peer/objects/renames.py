@@ -14,8 +14,8 @@ RENAME-2  A rename hides and removes no other version than the one that was copi
 RENAME-3  A version has one intent at a time, and is read again after the claim. A request for the same target joins the
     intent, and one for another target is refused. So a version is copied once, and the copy needs no room.
 RENAME-4  An intent outlives its request until the version is gone. The repeated request finishes it, as do a rename of
-    the copy and upkeep. It is given up, and the version stays, if the copy is missing LEASE_S after the last claim, if
-    the copy was deleted while the version was still current, or if the version was locked.
+    the copy and upkeep. It is given up, and the version stays, if that was locked; or if, LEASE_S after the last claim,
+    the copy is missing, or deleted while the version is still current.
 RENAME-5  Steps 3 and 4 were allowed with step 2, and are not judged again. So a client cannot keep both versions by
     giving up a right. It could by a lock, so a rename out of a bucket with locks needs room, as a copy does.
 
@@ -248,6 +248,8 @@ class Renames:
                     await self._release(intent)
                 return None
             if versions[0].is_marker and not versions[0].has_moved and (await self._leaving(intent))[1]:
+                if not self._is_stale(intent):
+                    raise _busy()  # its request may still go on
                 await self._end(intent)  # the user saw both, and has chosen the old name
                 return None
             return await self._finish(intent, copy)
@@ -256,7 +258,7 @@ class Renames:
         """Do steps 3 and 4. `copy` was accepted (RENAME-1)."""
         tags = intent.tags
         with callers.acting_for(intent.tenant):  # RENAME-5
-            for _ in range(TRIES):
+            for tries in range(TRIES):
                 head, is_current, is_free = await self._leaving(intent)
                 if head is None or Lock.of(head.more).refusal(self._replica.env.wall_us()):
                     await self._end(intent)
@@ -264,8 +266,13 @@ class Renames:
                 if head.tags != tags:
                     await self._carry_tags(intent, copy, tags, head.tags)
                     tags = head.tags
+                # A client that keeps changing the tags must not hold the version back.
+                same = Conditions(judged=head) if tries < TRIES // 2 else Conditions(attempt=head.attempt)
                 with contextlib.suppress(Conflict, NotFound):  # it has changed, so it is read again
-                    await (self._hide(intent, head, copy) if is_current else self._remove(intent, head))
+                    if is_current:
+                        await self._hide(intent, head, copy, same)
+                    else:
+                        await self._remove(intent, head, replace(same, old=True))
         raise contended()
 
     async def _leaving(self, intent: Intent) -> tuple[Head | None, bool, bool]:
@@ -286,18 +293,18 @@ class Renames:
         except NotFound:  # the bucket
             return None, False, True
 
-    async def _hide(self, intent: Intent, head: Head, copy: Head) -> None:
+    async def _hide(self, intent: Intent, head: Head, copy: Head, same: Conditions) -> None:
         went = Destination(
             intent.to_bucket, intent.to_key, copy.version, version_at(head.place), head.modified_us
         )
-        change = HeadChange(None, None, Conditions(judged=head), moves=True, went=went, with_id=True)
+        change = HeadChange(None, None, same, moves=True, went=went, with_id=True)
         with contextlib.ExitStack() as attempts:
             await self._writes.commit(intent.bucket, intent.key, change, attempts)
 
-    async def _remove(self, intent: Intent, head: Head) -> None:
+    async def _remove(self, intent: Intent, head: Head, same: Conditions) -> None:
         async def remove(known: Bucket) -> None:
             history = self._writes.history(known, intent.key)
-            removal = partial(history.remove, head.version, Conditions(judged=head, old=True))
+            removal = partial(history.remove, head.version, same)
             await self._writes.events.removing(known, intent.key, head.version, removal)
 
         try:
