@@ -208,10 +208,13 @@ class VersionInfo:
     size: int
     etag: str
     modified: datetime
+    moved_to: tuple[str, str] | None = None
+    """The bucket and key to which the object went, if a rename has left this delete marker."""
 
     @classmethod
     def from_json(cls, bucket: str, entry: Mapping[str, Any]) -> VersionInfo:
         """Make it from an entry of a listing of versions."""
+        went = entry.get("moved_to")
         return cls(
             bucket=bucket,
             key=str(entry["key"]),
@@ -221,10 +224,12 @@ class VersionInfo:
             size=int(entry.get("size") or 0),
             etag=unquoted(str(entry.get("etag") or "")),
             modified=parse_time(entry.get("modified")),
+            moved_to=(str(went["bucket"]), str(went["key"])) if went else None,
         )
 
     def to_json(self) -> dict[str, Any]:
         """The fields for JSON, without the bucket. An empty ETag becomes None."""
+        went = {"moved_to": {"bucket": self.moved_to[0], "key": self.moved_to[1]}} if self.moved_to else {}
         return {
             "key": self.key,
             "version": self.version,
@@ -233,6 +238,7 @@ class VersionInfo:
             "size": self.size,
             "etag": self.etag or None,
             "modified": format_time(self.modified),
+            **went,
         }
 
 

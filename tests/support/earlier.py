@@ -22,6 +22,8 @@ BEFORE_SERVE = "c7f98ed72b8a34bef96c85701b91dc52b371c351"
 """Version 0.8.0, the last one of format level 3."""
 BEFORE_CODES = "c9f7560a79daccee81983b6c19c981ea5c0465d9"
 """Version 0.9.0, the last one of format level 4."""
+BEFORE_RENAMES = "a3b2eeb8cd64a0adbc93bc47e8e56aa0b5d9360a"
+"""Version 0.10.0, the last one whose moves cannot rename."""
 BEFORE_RELEASE = "ccb484d3d04211d1cbdab27499bd5e0459b2eca8"
 """A version before the first release. It heals data, but has no TLS, journals or views."""
 VERSION = re.compile(r'^__version__ = "([^"]+)"$', re.MULTILINE)

@@ -12,7 +12,7 @@ import click
 
 from peer.client.model import Moved, Stored, name_of
 from peer.client.sync import Client
-from peer.errors import Conflict, NotFound
+from peer.errors import AtollError, Conflict, NotFound, UnknownArgument
 from tools.cli.candidates import objects
 from tools.cli.common_options import connects, lists
 from tools.cli.describing import of_version, pairs_in
@@ -127,7 +127,11 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
 
     def move(client: Client, pair: Pair) -> Moved:
         """Move one object. Raises Conflict if the source has changed meanwhile; the copy stays then."""
-        moved = client.move(*pair.source, *pair.target, if_none_match=if_none_match, rename=rename)
+        try:
+            moved = client.move(*pair.source, *pair.target, if_none_match=if_none_match, rename=rename)
+        except UnknownArgument:
+            why = "this peer is of an earlier version, which cannot rename; upgrade all peers, or leave out --rename"
+            raise AtollError(why, code="NotImplemented", status=501) from None
         if not moved.removed:
             raise Conflict(
                 "it was replaced while it was copied, so it exists in both places now; move it again"

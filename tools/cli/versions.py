@@ -54,10 +54,14 @@ def versions(target: str, recursive: bool) -> None:
 
 def _line(one: VersionInfo, with_key: bool) -> str:
     """The table line for a version or delete marker: time, size, id, state and, if `with_key`, the key."""
-    state = "deleted" if one.marker else "current" if one.latest else ""
+    state = "renamed" if one.moved_to else "deleted" if one.marker else "current" if one.latest else ""
     size = "" if one.marker else size_text(one.size)
     line = f"{time_text(one.modified):20}  {size:>10}  {one.version:32}  {state:7}"
-    return f"{line}  {clean(one.key)}" if with_key else line.rstrip()
+    if with_key:
+        line += f"  {clean(one.key)}"
+    if one.moved_to:
+        return f"{line} to {clean('/'.join(one.moved_to))}"
+    return line if with_key else line.rstrip()
 
 
 def _of_object(client: Client, bucket: str, key: str) -> list[VersionInfo]:
@@ -101,6 +105,11 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
             if not newest.marker:
                 raise Conflict(
                     f"{target} is not deleted; give the --version to restore: `atoll versions {target}` lists them"
+                )
+            if newest.moved_to:
+                raise Conflict(
+                    f"{target} is not deleted, but was renamed to {'/'.join(newest.moved_to)}; move it back, or give the"
+                    " --version of an older one"
                 )
             version = _last(older)
             if version is None:
@@ -157,9 +166,10 @@ def _danger(why: str, bucket: str, objects: str) -> str:
 
 
 def _last(versions: Iterable[VersionInfo]) -> str | None:
-    """The id of the newest version that is not a delete marker; None if there is none. `versions` must be newest
-    first."""
-    return next((one.version for one in versions if not one.marker), None)
+    """The id of the newest version that is not a delete marker; None if there is none, or the object was renamed
+    since. `versions` must be newest first."""
+    since = takewhile(lambda one: not one.moved_to, versions)
+    return next((one.version for one in since if not one.marker), None)
 
 
 def _restore_tree(client: Client, target: str, jobs: int) -> int:
@@ -199,12 +209,14 @@ def _bring_back(client: Client, bucket: str, key: str, version: str) -> Stored:
 
 
 def _deleted(versions: Iterable[VersionInfo]) -> Iterator[tuple[str, str]]:
-    """The deleted keys, each with its newest version that is not a delete marker. Keys with only markers are left out.
-    `versions` must be ordered by key, then newest first."""
+    """The deleted keys, each with its newest version that is not a delete marker. Keys with only markers are left out,
+    and so are renamed ones. `versions` must be ordered by key, then newest first."""
     key, deleted = None, False
     for one in versions:
         if one.key != key:
             key, deleted = one.key, one.marker
+        if one.moved_to:
+            deleted = False
         elif deleted and not one.marker:
             yield one.key, one.version
             deleted = False

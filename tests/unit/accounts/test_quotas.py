@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
@@ -15,8 +16,9 @@ from peer.accounts.usage import Amount
 from peer.accounts.users import NewUser
 from peer.errors import AtollError, Denied
 from peer.objects.callers import CALLER, ROOT, Caller
-from peer.objects.heads import LIMITS
-from peer.objects.weights import bucket_label
+from peer.objects.heads import ENABLED, LIMITS, USER
+from peer.objects.locks import LOCK, Default
+from peer.objects.weights import bucket_label, user_label
 from peer.replication.messages import USAGE
 from tests.support.accounts_world import accounts_of
 from tests.support.objects_world import Body
@@ -220,6 +222,41 @@ def test_tenants_and_users_have_limits_of_their_own() -> None:
         await asyncio.sleep(5)
         CALLER.set(Caller(ann.tenant, ann.id))
         await c.put(b"l", b"x" * 5000, "bucket-1")
+
+    simulate(scenario)
+
+
+def test_a_rename_needs_room_only_in_a_bucket_that_it_enters_or_out_of_one_with_locks() -> None:
+    """Goal (RENAME-3, RENAME-5): bucket, tenant and the renaming user are full. The file stays that of its user."""
+
+    async def scenario(world: World, a: Limited, b: Limited, c: Limited) -> None:
+        ann = await a.accounts.users.create(NewUser("ann", limits=Limits(bytes=100)))
+        bob = await a.accounts.users.create(NewUser("bob", tenant=ann.tenant, limits=Limits(bytes=1)))
+        await a.accounts.tenants.change(ann.tenant, lambda now: now._replace(limits=Limits(100, 1)))
+        CALLER.set(Caller(ann.tenant, ann.id))
+        buckets = a.objects.buckets
+
+        async def more(bucket: str, name: str, value: list[object]) -> None:
+            await buckets.set_more(await buckets.find(bucket, fresh=True), name, value, obeyed=True)
+
+        async def rename(bucket: str, key: bytes, *to: Any) -> None:
+            moved = await b.objects.renames.rename(await b.objects.find(bucket, key), *to)
+            assert moved.removed and (moved.head.more or {})[USER] == ann.id
+
+        for name in ("first", "small", "large"):
+            await buckets.create(name, 1)
+            await buckets.set_versioning(name, ENABLED)
+            await b.objects.buckets.find(name)  # it does not know of the limits below
+        await a.put(b"a", b"x" * 100, "first")
+        for name, most in (("first", 100), ("small", 99), ("large", 100)):
+            await more(name, LIMITS, [most, 0])
+        CALLER.set(Caller(ann.tenant, bob.id))
+        await rename("first", b"a", "first", b"b")
+        assert "the bucket" in str(await error_of(rename("first", b"b", "small", b"b")))
+        await rename("first", b"b", "large", b"b")
+        assert await a.holds(user_label(ann.id)) == (100, 1)
+        await more("large", LOCK, list(Default()))
+        assert (await error_of(rename("large", b"b", "large", b"c"))).code == "QuotaExceeded"
 
     simulate(scenario)
 

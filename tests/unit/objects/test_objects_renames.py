@@ -21,6 +21,7 @@ from peer.objects.renames import FORMER_MOST, LEASE_S, Intent, renames_space
 from peer.objects.store import Objects
 from peer.replication.messages import NO_GATE
 from tests.support import objects_encrypted
+from tests.support.effort import only
 from tests.support.objects_tended import DAY_S, Cluster
 from tests.support.objects_told import ALL, Told
 from tests.support.replication_chunks import Store, simulate_stores
@@ -29,9 +30,8 @@ from tests.support.replication_world import POWER, World, error_of
 FREE = Conditions(if_none_match=frozenset("*"))
 Act = Callable[[], Awaitable[object]]
 every_kind = pytest.mark.parametrize(
-    "versioning",
-    [pytest.param(NEVER, id="never"), pytest.param(ENABLED, id="enabled"), pytest.param(SUSPENDED, id="suspended", marks=pytest.mark.full)],
-)  # fmt: skip
+    "versioning", only([ENABLED], [NEVER, SUSPENDED]), ids=("never", "enabled", "suspended").__getitem__
+)
 
 
 class Died(BaseException):
