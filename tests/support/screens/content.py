@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
 from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.photos import photo
 from tests.support.screens import papers
 
 PASSWORD: Final = "correct horse battery"
@@ -18,6 +19,7 @@ OTHERS: Final = ("ben", "clara", "david", "emma")
 KB: Final = 1000
 MB: Final = 1000 * KB
 FOLDER: Final = "2026/Lofoten/"
+ALBUM: Final = "Summer/"
 SKIES: Final = {
     "hamnoy-sunrise-01.jpg": ("#f6c9a0", "#eaa08a", "#54789a", "#14303f"),
     "hamnoy-sunrise-02.jpg": ("#f3d9b0", "#e7b28f", "#6a88a3", "#1c3947"),
@@ -120,6 +122,14 @@ def fill(world: ClusterWorld, mark: str = "", *, small: bool = False) -> Content
     for _ in range(2):
         name = "hamnoy-sunrise-01.jpg"
         content.put("photos", FOLDER + name, _bytes(name, 100 if small else FILES[name]))
+    for number in range(4 if small else 22):
+        name = (
+            "the long evening on which we missed the ferry.jpg" if number == 21 else f"IMG_{number + 1}.jpg"
+        )
+        made = photo(*((40, 30) if small else (2400, 1800)), seed=number, turned=number % 3 == 1, grain=True)
+        content.put("family", ALBUM + name, made)
+    for name in ("Best/notes.txt", "IMG_3.mp4"):
+        content.put("family", ALBUM + name, b"x")
     content.put("photos", FOLDER + "blurred.jpg", b"blurred")
     content.call("DELETE", _path(content, "blurred.jpg"), None, USER)
     shared = {"bucket": content.drives["photos"]}

@@ -10,7 +10,7 @@ from typing import Final
 from playwright.sync_api import Page
 
 from tests.support.browser import until
-from tests.support.screens.content import FOLDER, OPERATOR, OTHERS, USER
+from tests.support.screens.content import ALBUM, FOLDER, OPERATOR, OTHERS, USER
 
 Steps = Callable[[Page], object]
 
@@ -134,6 +134,8 @@ SCENES: Final = (
         choose(SUNRISE, keys("Shift+ArrowDown", "Shift+ArrowDown")),
         costly=True,
     ),
+    Scene("drive-grid", USER, "{family}/" + ALBUM, "IMG_2.jpg", choose("IMG_2.jpg"), costly=True),
+    Scene("drive-portrait", USER, "{family}/" + ALBUM + "IMG_2.jpg", "2 of ", costly=True),
     Scene("drive-preview", USER, LOFOTEN, SUNRISE, choose(SUNRISE, keys("Enter", seen="of "))),
     Scene(
         "drive-text",

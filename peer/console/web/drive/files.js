@@ -1,11 +1,14 @@
-/** The list of files: its rows, and what mouse, touch and keys do in it. */
+/** The list of files: its rows or tiles, and what mouse, touch and keys do in it. */
 
 import { h } from "../core/dom.js";
 import { size, when } from "../core/format.js";
 import { icon } from "../core/icons.js";
-import { effect, untracked } from "../core/signal.js";
+import { effect, ended, untracked } from "../core/signal.js";
+import { visible } from "../core/visible.js";
 import "../ui/virtual-list.js";
 import { cut, drag, dropTarget } from "./carried.js";
+import { thumbnail } from "./later.js";
+import { tiled } from "./layout.js";
 import { weights } from "./weights.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
@@ -24,6 +27,15 @@ import { weights } from "./weights.js";
 
 export const narrow = matchMedia("(width < 760px)");
 const mouse = matchMedia("(pointer: fine)");
+
+const TILE_PX = { narrow: 120, wide: 152 };
+const NAME_PX = 26;
+
+/** As many square tiles as fit. @param {number} width */
+function tiles(width) {
+  const columns = Math.max(2, Math.floor(width / (narrow.matches ? TILE_PX.narrow : TILE_PX.wide)));
+  return { columns, height: Math.max(100, Math.round(width / columns)) + NAME_PX - Math.round(24 / columns) };
+}
 
 /** The list of files. Also returns its key handler, for keys that are pressed elsewhere on the page.
  * @param {Selection} selection @param {Acts} acts */
@@ -118,6 +130,23 @@ export function fileList(selection, { bucket, open, press, menu, ground, place, 
     );
   }
 
+  /** A row with a thumbnail, which the styles arrange as a tile. @param {Entry} entry */
+  function tile(entry) {
+    const pictured = entry.shown === "picture" && entry.size > 0;
+    const box = h("span", { class: `thumbnail ${entry.kind}`, "aria-hidden": "true" }, icon(entry.kind));
+    if (pictured) {
+      const gone = new AbortController();
+      ended(() => gone.abort());
+      box.setAttribute("aria-busy", "true");
+      thumbnail(box, bucket, entry, gone.signal);
+    }
+    const made = row(entry);
+    made.classList.add("tile");
+    made.title = visible(entry.name);
+    made.append(box);
+    return made;
+  }
+
   /** Shows the frame around the current row while the user works with keys. @param {boolean} yes */
   const frame = (yes) => void list.toggleAttribute("data-keys", yes);
 
@@ -127,7 +156,16 @@ export function fileList(selection, { bucket, open, press, menu, ground, place, 
     const all = entries.value;
     const control = event.ctrlKey || event.metaKey;
     const how = { shift: event.shiftKey, control };
-    const steps = { ArrowDown: 1, ArrowUp: -1, PageDown: list.rows - 1, PageUp: 1 - list.rows };
+    const { columns } = list;
+    const [page, aside] = [Math.max(1, list.rows - 1) * columns, columns > 1 ? 1 : 0];
+    const steps = {
+      ArrowDown: columns,
+      ArrowUp: -columns,
+      ArrowRight: aside,
+      ArrowLeft: -aside,
+      PageDown: page,
+      PageUp: -page,
+    };
     const step = steps[/** @type {keyof typeof steps} */ (event.key)];
     const entry = all[selection.at];
     const letter = event.key.length === 1 && !control && !event.altKey;
@@ -169,9 +207,10 @@ export function fileList(selection, { bucket, open, press, menu, ground, place, 
     })
   );
   const id = (/** @type {Entry} */ one) => `${one.key}\n${one.etag}\n${one.modified}`;
-  const look = { row, id, height: narrow.matches ? 60 : 44 };
+  const as_rows = { row, id, shape: () => ({ columns: 1, height: narrow.matches ? 60 : 44 }) };
+  const as_tiles = { row: tile, id, shape: tiles };
   effect(() => {
-    const all = entries.value;
+    const [all, look] = [entries.value, tiled.value ? as_tiles : as_rows];
     untracked(() => list.fill(all, look));
   });
   return { list, keys };

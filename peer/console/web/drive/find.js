@@ -15,6 +15,7 @@ import { follow } from "./changes.js";
 import { drives } from "./drives.js";
 import { entryOf, folderAround, folderOf, plain } from "./names.js";
 import { order, sortItems } from "./columns.js";
+import { layoutButton } from "./layout.js";
 import { listPage } from "./page.js";
 import { Reading } from "./reading.js";
 
@@ -144,6 +145,7 @@ export function foundPage(bucket, text, by) {
         h("h1", {}, name),
       ),
       searchField(bucket, title, text),
+      layoutButton(),
       themeButton(),
     ],
     where: (entry) => joined(folderAround(entry.key).split("/").slice(0, -1)),

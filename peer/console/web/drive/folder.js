@@ -21,6 +21,7 @@ import { narrow } from "./files.js";
 import { searchField } from "./find.js";
 import { typeOf } from "./kinds.js";
 import { aboutFolder, driveItems, newFolder, place, upload } from "./later.js";
+import { layoutButton } from "./layout.js";
 import { openFolder } from "./listing.js";
 import { entryOf, folderAround, folderOf } from "./names.js";
 import { listPage } from "./page.js";
@@ -229,6 +230,7 @@ export function folderPage(bucket, prefix) {
       { class: "bare only-icon wide", "aria-label": "New folder", title: "New folder", onclick: make },
       icon("new_folder"),
     ),
+    layoutButton(),
     themeButton(),
     h("button", { class: "bare only-icon", "aria-label": "More of this folder", onclick: open(all) }, icon("more")),
     h(

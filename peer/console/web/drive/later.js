@@ -33,6 +33,7 @@ function part(load) {
 
 const organise = part(() => import("./organise.js"));
 const looks = part(() => import("./preview.js"));
+const grid = part(() => import("./grid.js"));
 const places = part(() => import("./places.js"));
 const you = part(() => import("../you/account.js"));
 const start = part(() => import("../upload/start.js"));
@@ -65,6 +66,9 @@ export const again = (...given) => start.run((its) => its.again(...given));
 
 /** @type {typeof import("./preview.js").viewer} */
 export const viewer = (...given) => void looks.run((its) => its.viewer(...given)).catch(fail);
+
+/** @type {typeof import("./grid.js").thumbnail} */
+export const thumbnail = (...given) => void grid.run((its) => its.thumbnail(...given)).catch(() => {});
 
 /** @type {typeof import("./preview.js").preview} */
 export function preview(...given) {

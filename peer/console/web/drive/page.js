@@ -4,18 +4,19 @@
 import { addCommands } from "../core/commands.js";
 import { h, show } from "../core/dom.js";
 import { counted } from "../core/format.js";
-import { go } from "../core/route.js";
+import { file, go, place as address, to } from "../core/route.js";
 import { derived, effect, ended, untracked } from "../core/signal.js";
 import { visible } from "../core/visible.js";
 import { dialog } from "../ui/dialog.js";
 import { menu } from "../ui/menu.js";
 import { say } from "../ui/say.js";
-import { fail } from "../ui/toast.js";
+import { fail, toast } from "../ui/toast.js";
 import { actsOf } from "./acts.js";
 import { chosenBar, chosenDetails, hasPanel, panelButton } from "./chosen.js";
 import { heads, order } from "./columns.js";
 import { fileList } from "./files.js";
 import { details, place, share, tray, viewer } from "./later.js";
+import { layOut } from "./layout.js";
 import { listenToKeys } from "./list-keys.js";
 import { listState } from "./list-state.js";
 import { Selection } from "./selection.js";
@@ -38,11 +39,18 @@ import { Selection } from "./selection.js";
  */
 
 /** The actions for entries of a page, and the details of one entry.
- * @param {import("./organise.js").Here} here @param {Selection} selection */
-function workOn(here, selection) {
+ * @param {import("./organise.js").Here} here @param {Selection} selection @param {() => void} reveal Scrolls to the current entry. */
+function workOn(here, selection, reveal) {
+  /** After the viewer, the file that it showed last is the current one. @param {Entry} last */
+  const seen = (last) => {
+    const at = selection.entries.value.findIndex((one) => one.key === last.key);
+    if (at < 0) return;
+    selection.go(at, { control: !hasPanel() || selection.chosen.value.size > 1 });
+    reveal();
+  };
   const open = (/** @type {Entry} */ entry) => {
     if (entry.folder) go(here.bucket, ...entry.key.split("/"));
-    else viewer(here.bucket, selection.entries.value, entry);
+    else viewer(here.bucket, () => selection.entries.value, entry, seen);
   };
   const about = (/** @type {Entry} */ one) =>
     details(here, one, {
@@ -63,12 +71,36 @@ function workOn(here, selection) {
   return { open, about, acts, press };
 }
 
+/** Opens the file that the address names, as soon as the list has it.
+ * @param {Parts["here"]} here @param {Parts["reading"]} reading @param {(entry: Entry) => void} open */
+function openAddressed({ bucket, prefix }, reading, open) {
+  let since = 0;
+  effect(() => {
+    const name = file.value;
+    if (!name || to(...address.value) !== to(bucket, ...prefix.split("/"))) return;
+    const { entries, busy, as_of } = reading.state.value;
+    const found = entries.find((one) => one.key === prefix + name);
+    if (!found && (busy || !since || as_of < since)) {
+      if (!since && !busy) reading.again(); // the list may be older than the file
+      since ||= Date.now();
+      return;
+    }
+    [file.value, since] = ["", 0];
+    const folder = entries.some((one) => one.key === `${prefix}${name}/`);
+    untracked(() => {
+      if (found) return open(found);
+      location.replace(to(bucket, ...prefix.split("/").slice(0, -1), ...(folder ? [name] : []), ""));
+      if (!folder) toast(`“${name}” is not in this list. It may have been moved, renamed or deleted.`);
+    });
+  });
+}
+
 /** @param {Parts} parts */
 export function listPage(
   { here, reading, name, bar, nothing, about, ground, where, area = {}, from = "", button = "" },
 ) {
   const selection = new Selection();
-  const work = workOn(here, selection);
+  const work = workOn(here, selection, () => list.reveal(selection.at));
   const { list, keys } = fileList(selection, {
     bucket: here.bucket,
     open: work.open,
@@ -82,16 +114,20 @@ export function listPage(
   ended(addCommands(() => work.acts().map((one) => ({ ...one, group: "Do", told: "Selected" }))));
 
   let wanted = from;
+  let laid_out = false;
   effect(() => {
     const { entries } = reading.state.value;
     const found = wanted ? entries.findIndex((one) => one.key === wanted) : -1;
     untracked(() => {
+      if (!laid_out) layOut(entries);
+      laid_out = entries.length > 0;
       const follows = selection.fill(entries);
       if (found >= 0) selection.go(found, { control: !hasPanel() }); // on narrow pages a selection would hide the path
       if (found >= 0 || follows) queueMicrotask(() => list.reveal(selection.at));
     });
     if (found >= 0) wanted = "";
   });
+  openAddressed(here, reading, work.open);
   effect(() => {
     const now = order.value;
     untracked(() => {

@@ -1,34 +1,38 @@
-/** Previews of files: pictures, text, PDF, sound and film. Pictures and media are loaded from a signed address that opens
- * only this object. Text is inserted as text, never as HTML. */
+/** Previews of files: pictures, text, PDF, sound and film. Media are loaded from a signed address that opens only this
+ * object. Text is inserted as text, never as HTML. */
 
 import { h } from "../core/dom.js";
-import { exactly, size } from "../core/format.js";
+import { count, exactly, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
-import { signal } from "../core/signal.js";
-import { object, request } from "../link/api.js";
+import { back, inTurn, isAt, to } from "../core/route.js";
+import { derived, scope, signal } from "../core/signal.js";
 import { fail } from "../ui/toast.js";
 import { glimpse, reader } from "./document.js";
 import { download, signed } from "./download.js";
-import { thumbnail } from "./exif.js";
+import { UNKNOWN } from "./kinds.js";
+import { folderAround } from "./names.js";
+import { isKept, original, picture, prefetch } from "./pictures.js";
 import { share } from "./share.js";
 
 /** @typedef {import("./listing.js").Entry} Entry */
-/** @typedef {"picture" | "sound" | "film" | "page"} Media */
+/** @typedef {"sound" | "film" | "page"} Media */
 
-const PICTURE_BYTES = 40 * 2 ** 20;
+/** Up to these sizes the viewer shows a picture itself: sharper than its preview, and a GIF moves. */
+const SMALL_BYTES = 2 ** 19;
+const GIF_BYTES = 40 * 2 ** 20;
 const SWIPE_PX = 60;
-/** For JPEGs larger than this, the thumbnail in the file is shown first. */
-const LARGE_BYTES = 2 ** 19;
-const NOTES_BYTES = 2 ** 16;
-const STAYS_MS = 1_000;
 /** If a film waits for data for so long, its peer may have stopped. */
 const SILENT_MS = 3_000;
 const TRIES = 10;
-/** Types that say nothing about the content. */
-const UNKNOWN = /^(application|binary)\/octet-stream$/;
 
 /** Whether the browser can show a file at all. @param {Entry} entry */
-const can = (entry) => Boolean(entry.shown && entry.size) && (entry.shown !== "picture" || entry.size <= PICTURE_BYTES);
+const can = (entry) => Boolean(entry.shown && entry.size);
+
+/** Whether the viewer does without a picture's preview. @param {Entry} entry */
+function asItIs({ name, type, size }) {
+  const format = UNKNOWN.test(type) ? name : type;
+  return !/tiff?$/i.test(format) && size <= (/gif$/i.test(format) ? GIF_BYTES : SMALL_BYTES);
+}
 
 /** A small preview for the details of a file; its icon if there is no preview.
  * @param {string} bucket @param {Entry} entry */
@@ -36,8 +40,12 @@ export function preview(bucket, entry) {
   const nothing = () => h("div", { class: `preview ${entry.kind}` }, icon(entry.kind));
   if (!can(entry)) return nothing();
   const box = h("div", { class: "preview shown", "aria-busy": "true" });
-  const is_large = entry.type.startsWith("image/jpeg") && entry.size > LARGE_BYTES;
-  const fill = entry.shown === "text" ? glimpse(bucket, entry) : is_large ? photo(bucket, entry) : media(bucket, entry);
+  const small = () => picture(bucket, entry, "small");
+  const fill = entry.shown === "text"
+    ? glimpse(bucket, entry)
+    : entry.shown === "picture"
+    ? small()
+    : media(bucket, entry);
   fill.then(
     (made) => {
       box.append(made);
@@ -48,30 +56,32 @@ export function preview(bucket, entry) {
   return box;
 }
 
-/** A camera's picture: first the thumbnail in it, then the whole picture if the user stays for a second.
- * @param {string} bucket @param {Entry} entry */
-async function photo(bucket, entry) {
-  const headers = { range: `bytes=0-${NOTES_BYTES - 1}` };
-  const answer = await request(object(bucket, entry.key), { headers });
-  const small = thumbnail(new Uint8Array(await answer.arrayBuffer()));
-  if (!small) return media(bucket, entry);
-  const url = URL.createObjectURL(new Blob([small], { type: "image/jpeg" }));
-  const shown = h("img", { src: url, alt: entry.name });
-  await ready(shown).finally(() => URL.revokeObjectURL(url));
-  setTimeout(() => {
-    if (shown.isConnected) media(bucket, entry).then((whole) => shown.replaceWith(whole), () => {});
-  }, STAYS_MS);
-  return shown;
+/** A picture for the viewer. Its thumbnail, if that is in memory, goes into `box` meanwhile.
+ * @param {string} bucket @param {Entry} entry @param {HTMLElement} box @param {AbortSignal} left */
+function photo(bucket, entry, box, left) {
+  if (asItIs(entry)) return original(bucket, entry);
+  if (isKept(bucket, entry, "small") && !isKept(bucket, entry, "large")) {
+    picture(bucket, entry, "small").then((small) => {
+      small.className = "meanwhile";
+      if (box.hasAttribute("aria-busy")) box.replaceChildren(small);
+    }, () => {});
+  }
+  return picture(bucket, entry, "large", left);
 }
 
-/** A picture, PDF, sound or film, which the browser loads by itself. Sound and film go on through another peer if theirs
+/** A PDF, sound or film, which the browser loads by itself. Sound and film go on through another peer if theirs
  * stops answering. Throws if the browser cannot show the file.
  * @param {string} bucket @param {Entry} entry @returns {Promise<HTMLElement>} */
 async function media(bucket, entry) {
   const kind = /** @type {Media} */ (entry.shown);
   const [url] = await signed(bucket, [{ key: entry.key }]);
-  if (kind === "page") return h("iframe", { src: url, title: entry.name });
-  const made = kind === "picture" ? h("img", { src: url, alt: entry.name }) : h(kind === "film" ? "video" : "audio", {
+  if (kind === "page") {
+    // Peers before 0.11.0 would have the browser save a PDF that was stored without its type.
+    const sent = UNKNOWN.test(entry.type) && (await fetch(url ?? "", { method: "HEAD" })).headers.get("content-type");
+    if (sent && UNKNOWN.test(sent)) throw new Error("The browser cannot show this file.");
+    return h("iframe", { src: url, title: entry.name });
+  }
+  const made = h(kind === "film" ? "video" : "audio", {
     src: url,
     controls: true,
     preload: "metadata",
@@ -108,14 +118,15 @@ function outlive(film, sign) {
 /** Resolves once something can be seen or heard. @param {HTMLElement} made @returns {Promise<void>} */
 const ready = (made) =>
   new Promise((go, stop) => {
-    made.addEventListener(made instanceof HTMLImageElement ? "load" : "loadedmetadata", () => go(), { once: true });
+    made.addEventListener("loadedmetadata", () => go(), { once: true });
     made.addEventListener("error", () => stop(new Error("The browser cannot show this file.")), { once: true });
   });
 
 // --- large
 
-/** What the viewer shows of one file. @param {string} bucket @param {Entry} entry @param {() => void} again */
-function stage(bucket, entry, again) {
+/** What the viewer shows of one file.
+ * @param {string} bucket @param {Entry} entry @param {{again: () => void, shown: () => void, left: AbortSignal}} viewer */
+function stage(bucket, entry, { again, shown, left }) {
   const told = (/** @type {string} */ words, /** @type {boolean} */ retry) =>
     h(
       "div",
@@ -136,47 +147,104 @@ function stage(bucket, entry, again) {
       h("button", { class: "main", onclick: () => download(bucket, [entry]) }, icon("download"), "Download"),
     );
   if (!entry.size) return told("The file is empty", false);
-  if (!can(entry)) return told(entry.shown ? "Too large for a preview" : "No preview for this kind of file", false);
+  if (!can(entry)) return told("No preview for this kind of file", false);
   const box = h(
     "div",
     { class: "large", "aria-busy": "true" },
     h("p", { class: "soft" }, size(entry.size)),
   );
-  const fill = entry.shown === "text" ? reader(bucket, entry) : media(bucket, entry);
+  const fill = entry.shown === "text"
+    ? reader(bucket, entry)
+    : entry.shown === "picture"
+    ? photo(bucket, entry, box, left)
+    : media(bucket, entry);
   fill.then(
     (made) => {
       box.removeAttribute("aria-busy");
       box.replaceChildren(made);
+      if (!left.aborted) shown();
     },
-    (error) => box.replaceWith(told(String(error.message), true)),
+    (error) => box.replaceWith(told(String(error.message), error.status !== 415)),
   );
   return box;
 }
 
-/** Opens the viewer: one file, large. Arrow keys and buttons go to the other files.
- * @param {string} bucket @param {Entry[]} entries @param {Entry} first */
-export function viewer(bucket, entries, first) {
-  const files = entries.filter((one) => !one.folder);
-  const now = signal(Math.max(0, files.findIndex((one) => one.key === first.key)));
-  const entry = () => /** @type {Entry} */ (files[now.value]);
+/** Gives the viewer an entry in the browser's history, with the address of its file. `leave` is called if the browser goes
+ * elsewhere. Returns functions for another file, and for the viewer's end.
+ * @param {string} first @param {string} folder The address to return to, if the viewer was opened by its own. @param {() => void} leave */
+function inHistory(first, folder, leave) {
+  const end = new AbortController();
+  inTurn(() => {
+    if (!isAt(first)) history.pushState({ viewer: true }, "", first);
+    addEventListener("hashchange", () => (end.abort(), leave()), { signal: end.signal });
+  });
+  const turn = (/** @type {string} */ address) => inTurn(() => history.replaceState(history.state, "", address));
+  const close = () =>
+    inTurn(() => {
+      if (end.signal.aborted) return;
+      end.abort();
+      if (history.state?.viewer) back();
+      else history.replaceState(null, "", folder);
+    });
+  return { turn, close };
+}
+
+/** Calls `turn` after a swipe to the side. @param {(step: number) => void} turn */
+function swipes(turn) {
+  /** @type {Touch | undefined} */
+  let from;
+  return {
+    ontouchstart: (/** @type {TouchEvent} */ { touches }) => (from = touches.length === 1 ? touches[0] : undefined),
+    ontouchend(/** @type {TouchEvent} */ { changedTouches: [to] }) {
+      if (!from || !to || (visualViewport?.scale ?? 1) > 1.05) return; // a zoomed picture is being moved
+      const [x, y] = [to.clientX - from.clientX, to.clientY - from.clientY];
+      if (Math.abs(x) > Math.max(SWIPE_PX, Math.abs(y))) turn(x < 0 ? 1 : -1);
+    },
+  };
+}
+
+/** Opens the viewer: one file, large. Arrow keys and buttons go to the other files, and Back closes it.
+ * @param {string} bucket @param {Entry[] | (() => Entry[])} entries @param {Entry} first @param {(last: Entry) => void} [seen] Called at the end. */
+export function viewer(bucket, entries, first, seen) {
+  const now = signal(first);
+  const entry = () => now.value;
+  const [files, end] = scope(() =>
+    derived(() => (Array.isArray(entries) ? entries : entries()).filter((one) => !one.folder))
+  );
+  const index = () => files.value.findIndex((one) => one.key === entry().key);
+  const beside = (/** @type {number} */ step) => files.value.at((index() + step) % files.value.length);
+  const addressOf = (/** @type {string} */ key) => to(bucket, ...key.split("/"));
+  const addressed = isAt(addressOf(first.key));
+  const past = inHistory(addressOf(first.key), addressOf(folderAround(first.key)), () => {
+    for (const one of document.querySelectorAll("dialog:not(.viewer)")) /** @type {HTMLDialogElement} */ (one).close();
+    box.close();
+  });
   const place = h("div", { class: "stage", tabindex: -1, autofocus: true });
-  const draw = () => place.replaceChildren(stage(bucket, entry(), draw));
+  let left = new AbortController();
+  let last_step = 1;
+  const ahead = () => {
+    const next = beside(last_step);
+    if (next?.shown === "picture" && !asItIs(next)) prefetch(bucket, next);
+  };
+  const draw = () => {
+    left.abort();
+    left = new AbortController();
+    if (place.contains(document.activeElement)) place.focus();
+    place.replaceChildren(stage(bucket, entry(), { again: draw, shown: ahead, left: left.signal }));
+  };
   const turn = (/** @type {number} */ step) => () => {
-    now.value = (now.value + step + files.length) % files.length;
+    now.value = beside(last_step = step) ?? entry();
+    past.turn(addressOf(entry().key));
     draw();
   };
   const keys = (/** @type {KeyboardEvent} */ event) => {
     const step = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
-    if (!step || event.target instanceof HTMLMediaElement) return; // in a film the arrow keys change the position
+    const taken = /** @type {Element} */ (event.target).matches("video, audio, input"); // these use the arrow keys
+    if (!step || taken || event.altKey || event.metaKey) return;
     turn(step)();
     event.preventDefault();
   };
-  let from = 0;
-  const touch = (/** @type {TouchEvent} */ event) => {
-    const x = event.changedTouches[0]?.clientX ?? 0;
-    if (event.type === "touchstart") from = x;
-    else if (Math.abs(x - from) > SWIPE_PX) turn(x < from ? 1 : -1)();
-  };
+  const touch = swipes((step) => entry().shown === "text" || turn(step)()); // a text scrolls sideways
   const open = async () => {
     const [url] = await signed(bucket, [{ key: entry().key }]);
     globalThis.open(url, "_blank", "noopener");
@@ -189,18 +257,22 @@ export function viewer(bucket, entries, first) {
   const arrow = (/** @type {string} */ side, /** @type {string} */ name, /** @type {number} */ step) =>
     h(
       "button",
-      { class: `only-icon ${side}`, "aria-label": name, hidden: files.length < 2, onclick: turn(step) },
+      { class: `only-icon ${side}`, "aria-label": name, hidden: () => files.value.length < 2, onclick: turn(step) },
       icon("back"),
     );
   const box = /** @type {HTMLDialogElement} */ (
     h(
       "dialog",
-      { class: "viewer", "aria-label": "Preview", onkeydown: keys, ontouchstart: touch, ontouchend: touch },
+      { class: "viewer", "aria-label": "Preview", onkeydown: keys, ...touch },
       h(
         "div",
         { class: "head" },
         h("h2", {}, () => entry().name),
-        h("span", { class: "soft" }, () => `${now.value + 1} of ${files.length}`),
+        h(
+          "span",
+          { class: "soft" },
+          () => (index() < 0 ? "" : `${count(index() + 1)} of ${count(files.value.length)}`),
+        ),
         button("download", "Download", () => void download(bucket, [entry()])),
         button("link", "Share", () => void share(bucket, entry()).catch(fail)),
         button("out", "Open in a new tab", () => void open().catch(fail)),
@@ -211,7 +283,17 @@ export function viewer(bucket, entries, first) {
       arrow("after", "Next file", 1),
     )
   );
-  box.addEventListener("close", () => box.remove());
+  const finish = () => {
+    if (!box.isConnected) return;
+    box.close();
+    left.abort();
+    end();
+    past.close();
+    box.remove();
+    if (entry().key !== first.key || addressed) seen?.(entry());
+  };
+  // `close` comes late: after Escape, the next key may have opened another viewer by then.
+  for (const event of ["cancel", "close"]) box.addEventListener(event, finish);
   document.body.append(box);
   draw();
   box.showModal();

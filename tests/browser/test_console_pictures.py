@@ -1,0 +1,224 @@
+"""The grid of thumbnails, the viewer, and the address of a file."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from urllib.parse import quote, unquote
+
+import pytest
+from playwright.sync_api import Browser, Page, Route, expect
+
+from tests.support.browser import CHROMIUM, MISSING, PATIENCE_S, browsers, page_of, until, violations
+from tests.support.cluster_world import ClusterWorld
+from tests.support.console_steps import Owner, choose
+from tests.support.photos import photo
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
+expect.set_options(timeout=PATIENCE_S * 1000)
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with browsers() as one:
+        yield one
+
+
+def store(owner: Owner, key: str, content: bytes) -> None:
+    """Store a file without a type, as boto3 does."""
+    path = f"/v1/buckets/<drive>/objects/{quote(key, safe='')}"
+    assert owner.call("PUT", path, content, Content_Type="binary/octet-stream").status == 200
+
+
+def visit(page: Page, owner: Owner, path: str) -> None:
+    page.goto(f"{owner.world.api_url()}/#/{owner.drive}/{path}")
+
+
+def watch_previews(page: Page) -> list[str]:
+    """The names of the files whose thumbnails the page asks for from now on."""
+    asked: list[str] = []
+    page.on(
+        "request",
+        lambda one: (
+            one.url.endswith("?preview=small") and asked.append(unquote(one.url)[:-14].rpartition("/")[2])
+        ),
+    )
+    return asked
+
+
+def is_whole(page: Page, selector: str) -> bool:
+    """Whether a portrait picture lies within the element around it."""
+    picture = page.locator(selector)
+    inner, outer = picture.bounding_box(), picture.locator("..").bounding_box()
+    assert inner and outer
+    return inner["width"] < inner["height"] <= outer["height"] + 1 and outer["height"] <= outer["width"] + 9
+
+
+def test_pictures_are_shown_in_a_grid_and_a_viewer_that_has_an_address(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "pictures-ann")
+        store(owner, "p/1 %#.jpg", photo(1200, 900, turned=True).ljust(600_000, b"\0"))
+        store(owner, "p/2.jpg", b"no picture")
+        for number in range(3, 8):
+            store(owner, f"p/{number}.jpg", photo(40, 30))
+        visit(page, owner, "p/")
+        expect(page.locator(".tile img")).to_have_count(6)
+        expect(page.locator(".tile [aria-busy]")).to_have_count(0)
+        choose(page, "1 %#.jpg")
+        assert is_whole(page, "#row-0 img") and is_whole(page, "aside .preview img")
+        assert not violations(page)
+        for key, name in (
+            ("ArrowDown", "6.jpg"),
+            ("ArrowRight", "7.jpg"),
+            ("ArrowUp", "2.jpg"),
+            ("ArrowLeft", "1 %"),
+        ):
+            page.keyboard.press(key)
+            until(page, name, "[aria-selected=true]")
+
+        folder = page.url
+        page.keyboard.press("Enter")
+        expect(page.locator(".large:not([aria-busy]) img")).to_have_js_property("naturalHeight", 1200)
+        address = page.url
+        assert address == folder + "1%20%25%23.jpg"
+        page.keyboard.press("ArrowRight")
+        until(page, "cannot show", ".viewer")
+        page.get_by_role("button", name="Next file").click()
+        until(page, "3 of 7", ".viewer")
+        page.go_back()
+        expect(page.locator(".viewer")).to_have_count(0)
+        assert page.url == folder
+        until(page, "3.jpg", "[aria-selected=true]")
+        page.go_forward()
+        until(page, "3 of 7", ".viewer")
+        page.keyboard.press("Escape")
+        expect(page).to_have_url(folder)
+
+        page.get_by_role("button", name="Show as a list").click()
+        expect(page.locator(".row:not(.tile)")).to_have_count(7)
+        page.goto("about:blank")
+        page.goto(address)
+        until(page, "1 of 7", ".viewer")
+        page.get_by_role("button", name="Close").click()
+        expect(page).to_have_url(folder)
+        expect(page.locator(".row:not(.tile)")).to_have_count(7)
+        store(owner, "p/new.jpg", photo(40, 30))
+        visit(page, owner, "p/new.jpg")
+        until(page, "8 of 8", ".viewer")
+        visit(page, owner, "p/gone.jpg")
+        until(page, "“gone.jpg” is not in this list", ".toasts")
+        assert not page.locator(".viewer").count()
+
+
+@pytest.mark.full
+def test_the_viewer_returns_to_where_it_was_opened(cluster: ClusterWorld, browser: Browser) -> None:
+    """Goal: also from Recent and from a search, and if a key follows Escape at once."""
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "pictures-ben")
+        store(owner, "a//../b.jpg", photo(40, 30))
+        store(owner, "a/paper.pdf", b"%PDF-1.4")
+        for place in ("~recent", f"~find/{owner.drive}/jpg"):
+            page.goto(f"{cluster.api_url()}/#/{place}")
+            page.get_by_text("b.jpg", exact=True).click()
+            if place != "~recent":
+                page.keyboard.press("Enter")
+            expect(page.locator(".stage img")).to_be_visible()
+            assert page.url.endswith("/a//../b.jpg")
+            page.go_back()
+            expect(page.locator(".viewer")).to_have_count(0)
+            assert page.url.endswith(place)
+        visit(page, owner, "a")
+        expect(page).to_have_url(f"{cluster.api_url()}/#/{owner.drive}/a/")
+        choose(page, "paper.pdf")
+        for key in ("Enter", "Escape", "Enter"):
+            page.keyboard.press(key)
+        sent = page.request.head(str(page.locator(".stage iframe").get_attribute("src")))
+        assert sent.headers["content-type"] == "application/pdf" and page.url.endswith("paper.pdf")
+        for key in ("Escape", "Escape", "Escape"):
+            page.keyboard.press(key)
+        expect(page).to_have_url(f"{cluster.api_url()}/#/{owner.drive}/")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("status", [400, 503])
+def test_thumbnails_come_from_an_older_peer_and_after_an_outage(
+    cluster: ClusterWorld, browser: Browser, status: int
+) -> None:
+    refusals = iter(range(4 * 6 if status == 503 else 1000))  # a request tries three peers twice
+
+    def refuse(route: Route) -> None:
+        if route.request.method != "GET" or next(refusals, None) is None:
+            return route.continue_()
+        return route.fulfill(status=status, json={"error": {}}, headers={"Access-Control-Allow-Origin": "*"})
+
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, f"pictures-{status}")
+        for number in range(4):
+            store(owner, f"p/{number}.jpg", photo(40, 30))
+        page.route(lambda url: "preview=" in url, refuse)
+        visit(page, owner, "p/")
+        expect(page.locator(".tile img")).to_have_count(4)
+
+
+SCREEN_IS_FILLED = """() => {
+  const seen = [...document.querySelectorAll(".tile")].filter((one) => {
+    const [box, list] = [one, one.closest("virtual-list")].map((it) => it.getBoundingClientRect());
+    return box.top < list.bottom && box.bottom > list.top + 32;
+  });
+  return seen.every((one) => one.querySelector("img")) ? seen.length : 0;
+}"""
+FLING = """async () => {
+  const list = document.querySelector("virtual-list");
+  const times = [];
+  while (list.scrollTop + list.clientHeight < list.scrollHeight - 1) {
+    list.scrollTop += 500;
+    times.push(await new Promise(requestAnimationFrame));
+  }
+  return times.slice(1).map((time, at) => time - times[at]).sort((a, b) => a - b);
+}"""
+
+
+def cpu_s(pid: int) -> float:
+    """The CPU time of a process and all its descendants, also those that have ended."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    children = [
+        one for task in Path(f"/proc/{pid}/task").iterdir() for one in (task / "children").read_text().split()
+    ]
+    return sum(map(int, fields[11:15])) / 100 + sum(cpu_s(int(one)) for one in children)
+
+
+@pytest.mark.full
+def test_of_2000_photos_only_those_on_the_screen_are_decoded(browser: Browser, tmp_path: Path) -> None:
+    """With `-s` it prints the times. The photos are copies of four, but the cache knows a preview by its key."""
+    with ClusterWorld(tmp_path, 3) as world, page_of(browser, world.api_url()) as page:
+        owner = Owner(world, page, "pictures-many")
+        originals = [photo(4000, 3000, seed=seed, turned=seed == 1, grain=True) for seed in range(4)]
+        for seed, content in enumerate(originals):
+            store(owner, f"{seed}.jpg", content)
+
+        def copy(number: int) -> int:
+            asked = json.dumps({"key": f"{number % 4}.jpg", "to_key": f"p/IMG_{number}.jpg"}).encode()
+            return world.call("POST", f"/v1/buckets/{owner.drive}/copy", asked).status
+
+        assert set(map(copy, range(2000))) == {200}
+        asked = watch_previews(page)
+        before_s, began_s = sum(cpu_s(world.pid(one)) for one in range(3)), time.monotonic()
+        visit(page, owner, "p/")
+        wait_until(lambda: page.evaluate(SCREEN_IS_FILLED), "the first screen", PATIENCE_S)
+        took_s, tiles = time.monotonic() - began_s, page.evaluate(SCREEN_IS_FILLED)
+        expect(page.locator(".tile [aria-busy]")).to_have_count(0)
+        used_s, first = sum(cpu_s(world.pid(one)) for one in range(3)) - before_s, len(asked)
+        frames_ms = page.evaluate(FLING)
+        until(page, "IMG_1999.jpg", "virtual-list")
+        expect(page.locator(".tile [aria-busy]")).to_have_count(0)
+        print(
+            f"\nphotos of {len(originals[0]) / 1e6:.1f} MB; first screen: {tiles} tiles in {took_s:.2f} s;"
+            f" {first} thumbnails for {used_s:.2f} CPU-seconds of the peers\nscrolling to the end: {len(asked) - first}"
+            f" thumbnails; frames: median {frames_ms[len(frames_ms) // 2]:.0f} ms, worst {frames_ms[-1]:.0f} ms"
+        )
+        assert first <= 40 and len(asked) < 500 and page.locator(".tile").count() <= 40
