@@ -30,7 +30,7 @@ from peer.accounts.tenants import Tenants
 from peer.accounts.throttles import SIGNED_IN_S, Throttles, knows, signed_in_us, with_sign_in
 from peer.accounts.users import Users
 from peer.base.times import SECOND_US
-from peer.errors import AtollError, Denied, Invalid, NotFound
+from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
 
 LOGIN_CHARACTERS: Final = 254
 UNKNOWN: Final = "(nobody)"
@@ -40,6 +40,7 @@ RESETS_MOST: Final = 5
 """Mails with a code for a new password that an account gets within an hour."""
 LINK_S: Final = 900
 """A link that was not used signs in for this long."""
+INVITED_S: Final = 7 * 86_400
 ASKED_MOST: Final = 100
 """Requests for a new password that a network may send within an hour."""
 
@@ -109,6 +110,17 @@ class SignIn:
         used; Unavailable."""
         await self._check_usable(user)
         return await self._proofs.begin(user, LINK, LINK_S)
+
+    async def invite(self, user: User) -> str:
+        """Return a code with which a user chooses a first password within INVITED_S (`reset`)."""
+        await self._check_usable(user)
+        if user.password:
+            raise Conflict(
+                f"{user.name} has a password already; set another one, or make a link that signs in",
+                code="HasPassword",
+                status=409,
+            )
+        return await self._proofs.begin(user, RESET, INVITED_S)
 
     async def by_link(self, ticket: str, origin: Origin) -> NewSession:
         """Begin a session with a ticket from `make_link`. Raises SecondFactorRequired if the user has second factors;

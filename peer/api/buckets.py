@@ -10,6 +10,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from peer.access.actions import Action
 from peer.access.public import Public, public_of
+from peer.access.rules import OWNERSHIP
 from peer.accounts.records import limits_of
 from peer.accounts.tables import READS_AT_ONCE
 from peer.api.context import Call
@@ -56,6 +57,10 @@ class Bucket(Struct):
     """For operators: whose bucket it is; empty if that tenant is gone."""
     public: Public | UnsetType | None = UNSET
     """Null if it is not public; missing if not known now. Who may not read the policy gets `*` for any pattern."""
+    acl: str | UnsetType = UNSET
+    """The canned ACL that an S3 client has set, unless it is private. Only for those who may read the policy."""
+    ownership: str | UnsetType = UNSET
+    """The object ownership that an S3 client has set. Only for those who may read the policy."""
 
 
 class Buckets(Struct):
@@ -183,23 +188,25 @@ async def _entries(call: Call, buckets: Sequence[heads.Bucket], *, with_tenant: 
     return entries
 
 
-async def _public(call: Call, bucket: heads.Bucket) -> Public | UnsetType | None:
+async def _with_access(call: Call, bucket: heads.Bucket, entry: Bucket) -> Bucket:
     try:
         rights = await call.objects.rights.of(bucket)
     except Unavailable:
         rights = None
     if rights is None:
-        return UNSET
-    public = public_of(rights, bucket.name)
-    if public is None or call.permit.shows_policy(bucket):
-        return public
-    return Public(["*"] if public.read else [], [], public.lists, public.writes)
+        return entry
+    entry.public = public = public_of(rights, bucket.name)
+    if call.permit.shows_policy(bucket):
+        entry.acl, entry.ownership = rights.get(heads.ACL) or UNSET, rights.get(OWNERSHIP, UNSET)
+    elif public is not None:
+        entry.public = Public(["*"] if public.read else [], [], public.lists, public.writes)
+    return entry
 
 
 async def entry_of(call: Call, bucket: heads.Bucket, tenant: str | UnsetType = UNSET) -> Bucket:
     """A bucket as answers describe it."""
     default = Default.of(bucket)
-    return Bucket(
+    entry = Bucket(
         name=bucket.name,
         created=iso_time(bucket.created_us),
         shards=bucket.shards,
@@ -209,5 +216,5 @@ async def entry_of(call: Call, bucket: heads.Bucket, tenant: str | UnsetType = U
         lock=None if default is None else Retention(*default),
         title=(bucket.more or {}).get(TITLE.name, UNSET),
         tenant=tenant,
-        public=await _public(call, bucket),
     )
+    return await _with_access(call, bucket, entry)

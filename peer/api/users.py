@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Annotated, Any, Literal, TypeAlias
+from urllib.parse import quote
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
 from peer.accounts import records
@@ -13,11 +15,10 @@ from peer.accounts.names import check_email, check_phone
 from peer.accounts.records import ACTIVE, DISABLED, NEW, OPERATOR, ROLES, USER
 from peer.accounts.removal import delete_user as remove
 from peer.accounts.removal import leave
-from peer.accounts.signin import LINK_S
+from peer.accounts.signin import INVITED_S, LINK_S
 from peer.accounts.tables import read_records
 from peer.accounts.throttles import signed_in_us
 from peer.accounts.users import NewUser, check_role
-from peer.api.arguments import Nothing
 from peer.api.context import Call, links_url
 from peer.api.declare import OPERATION, route
 from peer.api.limits import Limits
@@ -25,8 +26,9 @@ from peer.api.objects import operation_of
 from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
 from peer.base.shapes import Time, about
 from peer.base.times import SECOND_US, iso_time
-from peer.errors import Conflict, Invalid
+from peer.errors import AtollError, Conflict, Invalid
 from peer.objects.callers import OPERATORS
+from peer.objects.weights import user_label
 
 Named: TypeAlias = Annotated[str, about("A name, or an e-mail address.")]
 Role: TypeAlias = Annotated[str, about(enum=ROLES)]
@@ -40,6 +42,13 @@ NewPassword: TypeAlias = Annotated[str, about(minLength=8, maxLength=1024)]
 Factors: TypeAlias = Annotated[
     list[str], about("Kinds of second factors, of which one is needed to sign in.")
 ]
+
+
+class Stored(Struct):
+    """What a user has stored in all buckets, with old versions and unfinished uploads."""
+
+    bytes: int
+    objects: int
 
 
 class User(Struct):
@@ -60,6 +69,8 @@ class User(Struct):
     password: bool
     """Whether there is one."""
     factors: Factors
+    used: Stored | UnsetType = UNSET
+    """Only in lists; missing while it cannot be counted."""
 
 
 class Users(Struct):
@@ -99,6 +110,11 @@ class Password(Struct):
     password: NewPassword
 
 
+class LinkWanted(Struct):
+    invite: bool = False
+    """An invitation instead: within 7 days, a user without a password chooses one there."""
+
+
 class SignInLink(Struct):
     """The link. Its secret part stands behind the `#`, which browsers send to no server."""
 
@@ -124,13 +140,13 @@ async def list_users(
         if tenant is not None:
             raise Invalid("give search or tenant, not both", code="InvalidArgument")
         hits = await accounts.users.search(search, start, limit)
-        return Users(await _entries(call, hits.records), next_of(hits.next))
+        return Users(await _with_use(call, hits.records), next_of(hits.next))
     only = None if tenant is None else (await accounts.tenants.find(tenant)).id
     page = await accounts.users.page(start, limit)
     found = [
         user for user in page.records if only in (None, user.tenant) and not accounts.users.is_stale(user)
     ]
-    return Users(await _entries(call, found), next_of(page.next))
+    return Users(await _with_use(call, found), next_of(page.next))
 
 
 @route(
@@ -207,14 +223,19 @@ async def set_user_password(call: Call, name: Named, body: Password) -> None:
 
 
 @route(
-    "POST /v1/users/{user}/link", "change_account", Action.Operate, status=201, audit="user.link", secret=True
-)
-async def make_link(call: Call, name: Named, body: Nothing) -> SignInLink:
+    "POST /v1/users/{user}/link", "change_account", Action.Operate, status=201, audit="user.link", secret=True,
+    errors=[(409, "HasPassword: only a user without a password can be invited.")],
+)  # fmt: skip
+async def make_link(call: Call, name: Named, body: LinkWanted) -> SignInLink:
     """An address that signs a user in once, without the password. A second factor is asked for all the same."""
     accounts = call.context.accounts
-    ticket = await accounts.signin.make_link(await accounts.users.find(name))
-    until_us = call.context.replica.env.wall_us() + LINK_S * SECOND_US
-    return SignInLink(f"{links_url(call)}/#/~in/{ticket}", iso_time(until_us))
+    user = await accounts.users.find(name)
+    if body.invite:
+        place, life_s = f"~invite/{await accounts.signin.invite(user)}/{quote(user.name, safe='')}", INVITED_S
+    else:
+        place, life_s = f"~in/{await accounts.signin.make_link(user)}", LINK_S
+    until_us = call.context.replica.env.wall_us() + life_s * SECOND_US
+    return SignInLink(f"{links_url(call)}/#/{place}", iso_time(until_us))
 
 
 @route(
@@ -252,6 +273,15 @@ async def _entries(call: Call, users: Sequence[records.User]) -> list[User]:
         )
         for user in users
     ]
+
+
+async def _with_use(call: Call, users: Sequence[records.User]) -> list[User]:
+    entries = await _entries(call, users)
+    with suppress(AtollError):  # the list is of use without it
+        amounts, complete = await call.context.accounts.usage.of([user_label(user.id) for user in users])
+        for entry, amount in zip(entries, amounts, strict=True):
+            entry.used = Stored(amount.bytes, amount.objects) if complete else UNSET
+    return entries
 
 
 async def _answer(call: Call, user: records.User) -> User:

@@ -1,10 +1,13 @@
 /** Shared by the lists of users and of tenants: pages, quotas, states. */
 
+import { planned } from "../buckets/change.js";
+import { pair } from "../buckets/fields.js";
 import { h, show } from "../core/dom.js";
 import { counted, size } from "../core/format.js";
+import { quoted } from "../core/shell.js";
 import { signal } from "../core/signal.js";
 import { ask } from "../link/api.js";
-import { dialog, field } from "../ui/dialog.js";
+import { field } from "../ui/dialog.js";
 import { fail } from "../ui/toast.js";
 import { waiting } from "../ui/waiting.js";
 import { bytesIn, countIn } from "./quota.js";
@@ -47,7 +50,7 @@ export function paged(path, kind) {
     /** Replaces a row by its new state; null removes the row. @param {string} name @param {One | null} now */
     put(name, now) {
       if (!state.value) return;
-      const rows = state.value.rows.flatMap((one) => (one.name === name ? (now ? [now] : []) : [one]));
+      const rows = state.value.rows.flatMap((one) => (one.name === name ? (now ? [{ ...one, ...now }] : []) : [one]));
       state.value = { ...state.value, rows };
     },
   };
@@ -55,42 +58,56 @@ export function paged(path, kind) {
 
 /** A quota in words; "" without one. @param {One} limits */
 export const quotaOf = (limits) =>
-  [limits.bytes ? size(limits.bytes) : "", limits.objects ? counted(limits.objects, "file") : ""].filter(Boolean).join(
-    ", ",
-  );
+  [limits.bytes ? size(limits.bytes) : "", limits.objects ? counted(limits.objects, "object") : ""].filter(Boolean)
+    .join(
+      " and ",
+    );
 
-/** Asks for a quota for the user or tenant `one`, and sets it. `what` explains the quota in the dialog. Resolves to the
- * changed account; undefined if the dialog was closed.
- * @param {string} path @param {One} one @param {string} what @param {number} [held] Bytes that are stored already. */
-export async function setQuota(path, one, what, held = 0) {
+const BOUND = {
+  user: "What this user stores, in all drives together,",
+  tenant: "What all drives of this tenant hold together",
+  bucket: "What this bucket holds",
+};
+
+/** Asks for a quota for `one`, and sets it. Resolves to what has changed; undefined if the dialog was closed.
+ * @param {keyof typeof BOUND} kind @param {One} one @param {One} [held] The bytes and objects that are stored already. */
+export function setQuota(kind, one, held) {
   const bytes = signal(one.limits.bytes ? size(one.limits.bytes) : "");
   const objects = signal(one.limits.objects ? String(one.limits.objects) : "");
   const before = bytes.value;
-  const wanted = () => (bytes.value === before ? one.limits.bytes : bytesIn(bytes.value));
-  const meant = () => {
-    const found = wanted();
-    if (found === null) return "Type a size like 500 GB or 1.5 TB.";
-    if (!found) return "No limit.";
-    return found < held ? `${size(held)} are stored already: nothing more can be added.` : `Up to ${size(found)}.`;
+  const none = { placeholder: "no limit", autocomplete: "off" };
+  const form = [
+    pair(
+      field("Space", bytes, { ...none, autofocus: true }),
+      field("Number of objects", objects, { ...none, inputmode: "numeric" }),
+    ),
+  ];
+  const plan = () => {
+    const [space, number] = [bytes.value === before ? one.limits.bytes : bytesIn(bytes.value), countIn(objects.value)];
+    if (space === null) return { wrong: "Type a size like 500 GB or 1.5 TB." };
+    if (number === null) return { wrong: "Type a whole number of objects." };
+    const limits = {
+      ...(space === one.limits.bytes ? {} : { bytes: space }),
+      ...(number === one.limits.objects ? {} : { objects: number }),
+    };
+    const options = Object.entries(limits).map(([name, most]) =>
+      `--quota${name === "bytes" ? "" : "-objects"} ${most || "none"}`
+    );
+    if (!options.length) return { wrong: "Type a size like 500 GB, or nothing for no limit." };
+    const quota = quotaOf({ bytes: space, objects: number });
+    const full = held && ((space && held.bytes >= space) || (number && held.objects >= number));
+    const says = [
+      `${BOUND[kind]} ${
+        quota ? `is limited to ${quota}. Old versions and unfinished uploads count` : "has no limit of its own"
+      }.`,
+      full ? `It is ${quotaOf(held)} already. Nothing is deleted, but nothing more can be stored.` : "",
+    ];
+    return { says, json: { limits }, command: `atoll ${kind} set ${quoted(one.name)} ${options.join(" ")}` };
   };
-  return dialog(
-    `Quota of ${one.name}`,
-    [
-      h("p", {}, what),
-      field(
-        "Space",
-        bytes,
-        { autofocus: true, placeholder: "no limit", autocomplete: "off" },
-        h("span", { role: "status" }, meant),
-      ),
-      field("Number of files", objects, { inputmode: "numeric", placeholder: "no limit", autocomplete: "off" }),
-    ],
-    () =>
-      ask(`${path}/${encodeURIComponent(one.name)}`, {
-        method: "PATCH",
-        json: { limits: { bytes: wanted(), objects: countIn(objects.value) } },
-      }),
-    { does: "Set it", ready: () => wanted() !== null && countIn(objects.value) !== null },
+  return planned(
+    { title: `Quota of ${one.name}`, form },
+    plan,
+    ({ json }) => ask(`/v1/${kind}s/${encodeURIComponent(one.name)}`, { method: "PATCH", json }),
   );
 }
 

@@ -22,7 +22,7 @@ const DID = /** @type {Record<string, string>} */ ({
   "user.create": "created the user",
   "user.change": "changed the user",
   "user.delete": "deleted the user",
-  "user.link": "made a link that signs in",
+  "user.link": "made a link or an invitation for",
   "tenant.create": "created the tenant",
   "tenant.change": "changed the tenant",
   "tenant.delete": "deleted the tenant",

@@ -17,6 +17,7 @@ import { shell, themeButton } from "../ui/shell.js";
 import { fail } from "../ui/toast.js";
 import { waiting } from "../ui/waiting.js";
 import { mayAct } from "./act.js";
+import { buckets } from "./buckets.js";
 import { isDown } from "./judged.js";
 import { backButtons, dev, lab, watch } from "./lab.js";
 import { log } from "./log.js";
@@ -41,6 +42,7 @@ const PAGES = [
   { name: "log", title: "Log", icon: "log", key: "6", build: log },
   { name: "objects", title: "Objects", icon: "box", key: "7", build: objects, aside: true, when: mayAct },
   { name: "people", title: "People", icon: "person", key: "8", build: people, aside: true, when: mayAct },
+  { name: "buckets", title: "Buckets", icon: "drive", key: "0", build: buckets, aside: true, when: mayAct },
   {
     name: "break",
     title: "Break something",

@@ -1,7 +1,7 @@
 /** Tenants, which own drives: their list, and what can be done with each. */
 
 import { h } from "../core/dom.js";
-import { counted, size, when } from "../core/format.js";
+import { count, size, when } from "../core/format.js";
 import { signal } from "../core/signal.js";
 import { ask, user as me } from "../link/api.js";
 import { dialog, field } from "../ui/dialog.js";
@@ -45,8 +45,7 @@ export function tenants(changed) {
       changed();
     };
     const quota = async () => {
-      const told = "What all its drives may hold together.";
-      const now = await setQuota("/v1/tenants", one, told, held.value.get(one.name)?.bytes);
+      const now = await setQuota("tenant", one, held.value.get(one.name));
       if (now) put(now);
     };
     const turn = async (/** @type {string} */ state) => put(await ask(path, { method: "PATCH", json: { state } }));
@@ -82,7 +81,7 @@ export function tenants(changed) {
       {},
       h("th", { scope: "row" }, one.name),
       h("td", {}, stateOf(one)),
-      h("td", { class: "wide number" }, () => (used() ? counted(used()?.objects, "file") : "")),
+      h("td", { class: "wide number" }, () => (used() ? count(used()?.objects) : "")),
       h(
         "td",
         { class: "number" },
@@ -92,7 +91,7 @@ export function tenants(changed) {
       h("td", { class: "number" }, menuButton(`What to do with ${one.name}`, () => acts(one))),
     );
   };
-  const heads = [["Tenant", ""], ["", ""], ["Files", "wide number"], ["Used", "number"], ["Since", "wide number"], [
+  const heads = [["Tenant", ""], ["", ""], ["Objects", "wide number"], ["Used", "number"], ["Since", "wide number"], [
     "",
     "",
   ]];

@@ -1,7 +1,12 @@
 /** Users: their list, and what can be done with each. */
 
+import { planned } from "../buckets/change.js";
+import { used } from "../buckets/facts.js";
+import { oneOf, only, pair, PLAIN } from "../buckets/fields.js";
+import { tooOld } from "../buckets/known.js";
 import { h } from "../core/dom.js";
-import { exactly, when } from "../core/format.js";
+import { counted, exactly, when } from "../core/format.js";
+import { quoted } from "../core/shell.js";
 import { signal } from "../core/signal.js";
 import { ask, mails, user as me } from "../link/api.js";
 import { copyable, dialog, field } from "../ui/dialog.js";
@@ -9,7 +14,7 @@ import { menuButton } from "../ui/menu.js";
 import { fail, toast } from "../ui/toast.js";
 import { choice } from "../you/choice.js";
 import { newPasswordField } from "../you/secret.js";
-import { paged, quotaOf, setQuota, stateOf, table } from "./accounts.js";
+import { paged, setQuota, stateOf, table } from "./accounts.js";
 
 /** @typedef {import("./accounts.js").One} One */
 
@@ -19,21 +24,66 @@ const ROLES = /** @type {const} */ ([
   ["operator", "Operator", "Can change the cluster, and every account."],
 ]);
 
-async function newUser() {
-  const [name, email, password] = [signal(""), signal(""), signal("")];
-  return dialog(
-    "New user",
+/** Makes an invitation for a user without a password, and shows it. @param {One} one */
+async function invite({ name }) {
+  const path = `/v1/users/${encodeURIComponent(name)}/link`;
+  const made = await ask(path, { method: "POST", json: { invite: true } }).catch((error) => {
+    const why = tooOld(error) ? "This peer is of an earlier version, which has no invitations." : error.message;
+    throw new Error(`${why} ${name} has an account, but no invitation; the user's menu makes one, or sets a password.`);
+  });
+  await dialog(
+    `Invitation for ${name}`,
     [
-      field("Name", name, { required: true, autofocus: true, autocomplete: "off", autocapitalize: "none" }),
-      field("E-mail", email, { type: "email", autocomplete: "off" }, "For codes, and for a forgotten password."),
-      newPasswordField("First password", password, "The user can change it."),
+      h(
+        "p",
+        {},
+        `Send this link to ${name}, who chooses a password there. It works once, until ` +
+          `${when(Date.parse(made.expires))}, for whoever opens it first. “End all sessions” withdraws it.`,
+      ),
+      copyable("", made.url),
     ],
-    () =>
-      ask("/v1/users", {
-        method: "POST",
-        json: { name: name.value.trim(), email: email.value || undefined, password: password.value },
-      }),
-    { does: "Create" },
+    () => true,
+    { does: "Done", told: true, wide: true },
+  );
+}
+
+function newUser() {
+  const [name, email, tenant, password] = [signal(""), signal(""), signal(""), signal("")];
+  const how = signal("invite");
+  const invited = () => how.value === "invite";
+  const form = [
+    field("Name", name, { ...PLAIN, required: true, autofocus: true }),
+    pair(
+      field("E-mail", email, { ...PLAIN, type: "email", placeholder: "for codes and a forgotten password" }),
+      field("Tenant", tenant, { ...PLAIN, placeholder: "a new one" }),
+    ),
+    oneOf("How the user gets in", how, [["invite", "Invite by link"], ["password", "Set a password now"]]),
+    only(
+      () => !invited(),
+      newPasswordField("First password", password, "The user can change it.", { disabled: invited }),
+    ),
+  ];
+  const plan = () => {
+    const given = { email: email.value.trim() || undefined, tenant: tenant.value.trim() || undefined };
+    const who = name.value.trim();
+    if (!who) return { wrong: "Type a name." };
+    const options = Object.entries(given).map(([option, value]) => (value ? ` --${option} ${quoted(value)}` : ""));
+    const then = invited() ? ` --no-password && atoll user link ${quoted(who)} --invite` : "";
+    return {
+      says: [
+        given.tenant ? `${who} shares all drives of ${given.tenant}.` : `${who} gets drives that nobody else sees.`,
+        invited()
+          ? `You get a link to pass on, at which ${who} chooses a password within 7 days. No mail is sent.`
+          : "",
+      ],
+      json: { name: who, ...given, password: invited() ? undefined : password.value },
+      command: `atoll user create ${quoted(who)}${options.join("")}${then}`,
+    };
+  };
+  return planned(
+    { title: "New user", form, does: "Create" },
+    plan,
+    ({ json }) => ask("/v1/users", { method: "POST", json }),
   );
 }
 
@@ -55,10 +105,10 @@ function userActs(one, changed) {
       `A new password for ${one.name}`,
       [newPasswordField("Password", password, "All sessions of this user end.", { autofocus: true })],
       () => ask(`${path}/password`, { method: "PUT", json: { password: password.value } }).then(() => true),
-      { does: "Set it" },
+      { does: "Save" },
     );
     if (!done) return;
-    changed(one);
+    changed({ ...one, password: true });
     toast(`${one.name} has a new password`);
   };
   const mailCode = async () => {
@@ -100,7 +150,7 @@ function userActs(one, changed) {
         h("p", { class: "soft", role: "status" }, () => ROLES.find(([name]) => name === wanted.value)?.[2] ?? ""),
       ],
       () => change({ role: wanted.value }),
-      { does: "Set it", ready: () => wanted.value !== one.role },
+      { does: "Save", ready: () => wanted.value !== one.role },
     );
     if (!now) return;
     changed(now);
@@ -120,9 +170,10 @@ function userActs(one, changed) {
   const own = one.name === me.value?.name;
   const all = /** @type {[string, import("../core/icons.js").IconName, () => Promise<unknown>, boolean?][]} */ ([
     ["Quota…", "drive", async () => {
-      const now = await setQuota("/v1/users", one, "What this user may store, in all drives together.");
+      const now = await setQuota("user", one, one.used);
       if (now) changed(now);
     }],
+    ...(one.password ? [] : [["Invite by link", "link", () => invite(one).finally(() => changed(one))]]),
     ["New password…", "key", newPassword],
     ...(one.email && mails.value ? [["Mail a code for a new password", "link", mailCode]] : []),
     ["Link that signs in once", "link", link],
@@ -171,6 +222,12 @@ function userActs(one, changed) {
   return all.map(([name, drawn, run, danger]) => ({ name, icon: drawn, danger, run: () => void run().catch(fail) }));
 }
 
+/** @param {One} one */
+const objects = ({ used, limits }) =>
+  used
+    ? `${counted(used.objects, "object")}${limits.objects ? ` of at most ${limits.objects}` : ""}`
+    : "Not counted now";
+
 /** @param {import("../core/signal.js").Signal<string>} who @param {() => void} changed */
 export function users(who, changed) {
   const list = paged("/v1/users", "users");
@@ -200,25 +257,26 @@ export function users(who, changed) {
         stateOf(one),
       ),
       h("td", { class: "wide soft" }, one.tenant === one.name ? "" : one.tenant),
-      h("td", { class: "wide number" }, quotaOf(one.limits)),
+      h("td", { class: "number", title: objects(one) }, used(one.used, one.limits.bytes)),
       h(
         "td",
-        { class: "soft number", title: one.signed_in ? exactly(Date.parse(one.signed_in)) : "" },
+        { class: "wide soft number", title: one.signed_in ? exactly(Date.parse(one.signed_in)) : "" },
         one.signed_in ? when(Date.parse(one.signed_in)) : "never",
       ),
       h("td", { class: "number" }, menuButton(`What to do with ${one.name}`, () => userActs(one, put))),
     );
   };
-  const heads = [["User", ""], ["", ""], ["Tenant", "wide"], ["Quota", "wide number"], ["Signed in", "number"], [
+  const heads = [["User", ""], ["", ""], ["Tenant", "wide"], ["Used", "number"], ["Signed in", "wide number"], [
     "",
     "",
   ]];
   const make = async () => {
     const made = await newUser();
     if (!made) return;
-    toast(`${made.name} can sign in`);
     changed();
     await list.load();
+    if (made.password) toast(`${made.name} can sign in`);
+    else await invite(made).finally(changed);
   };
   return { list, make, name: "New user", hint: "Find by name or e-mail", table: table(list, "user", heads, row) };
 }

@@ -12,8 +12,9 @@ import { loadDrives } from "./drives.js";
 
 /** @typedef {import("./drives.js").Drive} Drive */
 
-/** Deletes a drive. The user must type its name first, because it cannot be restored. @param {Drive} drive */
-async function askAndRemove({ name, title }) {
+/** Deletes a drive. The user must type its name first, because it cannot be restored.
+ * @param {{name: string, title: string}} drive */
+export async function askAndRemove({ name, title }) {
   const typed = signal("");
   const sure = await dialog(
     `Delete the drive “${title}”?`,
@@ -22,7 +23,7 @@ async function askAndRemove({ name, title }) {
       field(`Type ${title}`, typed, { autofocus: true, autocomplete: "off", spellcheck: "false" }),
     ],
     () => true,
-    { does: "Delete for ever", danger: true, ready: () => typed.value.trim() === title },
+    { does: "Delete forever", danger: true, ready: () => typed.value.trim() === title },
   );
   if (!sure) return;
   go();

@@ -16,15 +16,16 @@ export const KEPT_DAYS = 30;
 export const drives = signal(null);
 
 /** @param {any} bucket @returns {Drive} */
-const driveOf = (bucket) => ({
+export const driveOf = (bucket) => ({
   ...bucket,
   title: bucket.title || bucket.name,
   versions: bucket.versioning === "enabled",
   suspended: bucket.versioning === "suspended",
 });
 
-/** Loads the drives, sorted by title. A user without one gets a first drive, unless it is an operator. */
-export async function loadDrives() {
+/** Loads the drives, sorted by title. A user without one gets a first drive, unless it is an operator or this
+ * is only a look for changes. */
+export async function loadDrives(looks = false) {
   /** @type {Drive[]} */
   const found = [];
   let after = "";
@@ -33,8 +34,9 @@ export async function loadDrives() {
     found.push(...page.buckets.map(driveOf));
     after = page.next ?? "";
   } while (after);
-  if (!found.length && user.value && !user.value.operator) found.push(await first(user.value.tenant));
-  drives.value = found.sort((a, b) => a.title.localeCompare(b.title));
+  if (!looks && !found.length && user.value && !user.value.operator) found.push(await first(user.value.tenant));
+  found.sort((a, b) => a.title.localeCompare(b.title));
+  if (JSON.stringify(found) !== JSON.stringify(drives.value)) drives.value = found;
 }
 
 /** Makes the first drive. Its bucket name is derived from the tenant's name, so that several pages that open at once make

@@ -47,7 +47,7 @@ export function ownDrives() {
         h("small", { class: "soft" }, one.versions ? "keeps old versions" : "keeps no old versions"),
       ),
       h("td", { class: "wide" }, h("code", {}, one.name)),
-      h("td", { class: "soft number" }, held ? `${size(held.bytes)}, ${counted(held.objects, "file")}` : ""),
+      h("td", { class: "soft number" }, held ? `${size(held.bytes)}, ${counted(held.objects, "object")}` : ""),
       h("td", { class: "number" }, h("button", { onclick: () => renameDrive(one).catch(fail) }, "Rename")),
     );
   };

@@ -9,7 +9,7 @@ import { toast } from "../ui/toast.js";
 import { mailed } from "./mailed.js";
 import { newPasswordField, passwordField } from "./secret.js";
 
-/** @typedef {"in" | "code" | "new" | "confirm" | "forgotten" | "reset"} Step */
+/** @typedef {"in" | "code" | "new" | "confirm" | "forgotten" | "reset" | "invite"} Step */
 
 const HOW = /** @type {const} */ ({
   totp: "Enter the code that your authenticator app shows.",
@@ -23,12 +23,26 @@ function sentence(error) {
   return error instanceof Error ? error.message : String(error);
 }
 
+/** A part of an address as text; "" if it is damaged. @param {string} part */
+function decoded(part) {
+  try {
+    return decodeURIComponent(part);
+  } catch {
+    return "";
+  }
+}
+
 /** The page for signing in, and for links in mails.
  * @param {{wrong?: string, challenge?: string, told?: string}} [begun] What remains to be done after a sign-in link, and a message. */
 export function signIn({ wrong: first = "", challenge = "", told = "" } = {}) {
   const link = mailed.value;
   const step = signal(/** @type {Step} */ (link?.step ?? (challenge ? "code" : "in")));
-  const [name, email, password, code] = [signal(""), signal(""), signal(""), signal(link?.code ?? "")];
+  const [name, email, password, code] = [
+    signal(decoded(link?.name ?? "")),
+    signal(""),
+    signal(""),
+    signal(link?.code ?? ""),
+  ];
   const [busy, wrong, said] = [signal(false), signal(first), signal(told)];
   /** The kinds of codes that are accepted, if known. */
   const kinds = signal(/** @type {string[]} */ ([]));
@@ -99,6 +113,20 @@ export function signIn({ wrong: first = "", challenge = "", told = "" } = {}) {
       if (name.value) return login();
       password.value = "";
       turn("in", "The new password is set. Sign in with it.");
+    },
+    invite: async () => {
+      const json = { code: code.value, password: password.value };
+      const refused = await ask("/v1/auth/reset", { method: "POST", json }).then(() => false, (error) => {
+        if (error.code !== "CodeExpired") throw error;
+        return true;
+      });
+      // Also if it was refused: the answer to an earlier try may have been lost.
+      await login().catch((error) => {
+        if (!refused) return turn("in", "Your password is set. Sign in with it.");
+        if (!error.status) throw error;
+        turn("in");
+        wrong.value = "This invitation was used already, or is too old. Sign in, or ask for another one.";
+      });
     },
   };
   const busily = async (/** @type {() => Promise<void>} */ work) => {
@@ -266,6 +294,13 @@ export function signIn({ wrong: first = "", challenge = "", told = "" } = {}) {
           h("p", { class: "soft" }, "This cluster sends no mails. Ask an operator for a new password."),
           others(way("Back", "in")),
         ]),
+    ],
+    invite: () => [
+      h("h1", {}, "Welcome"),
+      h("p", { class: "soft" }, "An account was made for you. Choose its password."),
+      field("Name", name, { name: "username", autocomplete: "username", readonly: true }),
+      newPasswordField("Password", password, "", { name: "password" }),
+      ...end("Open my account"),
     ],
     reset: () => [
       h("h1", {}, "Choose a new password"),

@@ -1,0 +1,121 @@
+/** The rows and forms for who may use a bucket: public reading, policy, public access block, ACL and ownership. */
+
+import { signal } from "../core/signal.js";
+import { members } from "../link/members.js";
+import { change } from "./change.js";
+import { area, group, oneOf, only, tick } from "./fields.js";
+import { TOO_OLD } from "./known.js";
+import { linesOf, listed } from "./plan.js";
+import {
+  documentOf,
+  planBlock,
+  planPolicy,
+  planPublic,
+  publicPrefixes,
+  statementsOf,
+  statementWords,
+  SWITCHES,
+} from "./policy.js";
+
+/** @typedef {import("./change.js").Shown} Shown */
+/** @typedef {import("./known.js").Known} Known */
+
+const BLOCK = "public-access-block";
+
+/** What the peer says is open to everybody. @param {Known} known */
+function publicWords({ bucket: { public: open }, own }) {
+  if (open === undefined) return TOO_OLD;
+  if (!open) return "Not public. Others get in only by share links, or by a statement or ACL that lets them.";
+  const named = (/** @type {string[]} */ patterns) => listed(patterns.map((one) => `“${one.replace(/\/\*$/, "/")}”`));
+  const files = !own ? "files" : open.read.includes("*") ? "all files" : named(open.read);
+  const may = [
+    open.read.length ? `read ${files}${open.closed.length ? ` (except ${named(open.closed)})` : ""}` : "",
+    open.lists ? "list names" : "",
+    open.writes ? "store, delete or change things" : "",
+  ].filter(Boolean);
+  return `Public: anybody may ${listed(may) || "do what the policy allows"}.`;
+}
+
+/** @param {Shown} shown */
+function editPublic(shown) {
+  const before = publicPrefixes(shown.known.value);
+  const folders = before.filter(Boolean);
+  const first = before.includes("") ? "all" : before.length ? "some" : "none";
+  const [how, text] = [signal(first), signal(folders.join("\n"))];
+  const s3 = members.value.find((one) => one.alive)?.s3_url ?? "";
+  const form = [
+    oneOf("Who may read files without signing in?", how, [
+      ["none", "Nobody"],
+      ["some", "Everybody, in some folders"],
+      ["all", "Everybody, in the whole bucket"],
+    ]),
+    only(() => how.value === "some", area("Folders", text, { placeholder: "site/" }, "One on each line.")),
+  ];
+  return change(shown, "policy", { title: "Public access", form }, (known) => {
+    if (how.value !== "some") return planPublic(known, how.value === "all" ? [...new Set(["", ...before])] : [], s3);
+    const typed = linesOf(text.value, folders);
+    return typed.length ? planPublic(known, typed, s3) : { wrong: "Name a folder." };
+  });
+}
+
+/** @param {Shown} shown */
+function editPolicy(shown) {
+  const opened = documentOf(shown.known.value);
+  const text = signal(opened ? JSON.stringify(opened, null, 2) : "");
+  const props = { rows: 12, class: "json", autofocus: true, placeholder: '{"Version": "2012-10-17", "Statement": []}' };
+  const form = [area("Policy in the JSON of S3", text, props, "Leave it empty to have none.")];
+  return change(shown, "policy", { title: "Policy", form }, (known) => planPolicy(known, text.value, opened));
+}
+
+/** @param {Shown} shown */
+function editBlock(shown) {
+  const before = shown.known.value.set[BLOCK] ?? {};
+  const all = SWITCHES.map(([name, label]) => ({ name, label, on: signal(Boolean(before[name])) }));
+  const turned = () => all.filter(({ name, on }) => on.value !== Boolean(before[name]));
+  const form = [group("What keeps this bucket from being public", all.map(({ label, on }) => tick(label, on)))];
+  return change(
+    shown,
+    BLOCK,
+    { title: "Block public access", form },
+    (known) => planBlock(known, Object.fromEntries(turned().map(({ name, on }) => [name, on.value]))),
+  );
+}
+
+const ACLS = /** @type {Record<string, string>} */ ({
+  "public-read": "everybody may list names",
+  "public-read-write": "everybody may list names and add files",
+  "authenticated-read": "every user of the cluster may list names",
+});
+
+/** @param {Known} known */
+function aclWords({ bucket: { acl, ownership, public: open }, set }) {
+  if (open === undefined) return TOO_OLD;
+  const ignored = set[BLOCK]?.ignore_public_acls || ownership === "BucketOwnerEnforced";
+  return [
+    acl ? `ACL ${acl}: ${ACLS[acl] ?? "see S3's manual"}.` : "The bucket's ACL is private.",
+    ownership ? `Object ownership: ${ownership}.` : "",
+    ignored ? "ACLs have no effect here." : "",
+    "Only S3 clients change these.",
+  ].filter(Boolean).join(" ");
+}
+
+/** @type {import("./one.js").Row[]} */
+export const ACCESS = [
+  { title: "Public access", settings: ["policy"], listed: true, state: publicWords, edit: editPublic },
+  {
+    title: "Policy",
+    settings: ["policy"],
+    state: (known) => (known.set.policy ? "" : "None."),
+    items: (known) =>
+      statementsOf(known).map((one) => ({ words: statementWords(one, known.bucket.name), name: one.Sid })),
+    edit: editPolicy,
+  },
+  {
+    title: "Block public access",
+    settings: [BLOCK],
+    state: ({ set }) =>
+      SWITCHES.flatMap(([name, label]) => (set[BLOCK]?.[name] ? `${label}.` : [])).join(" ") || "Off.",
+    edit: editBlock,
+  },
+  { title: "ACL and ownership", settings: ["acl", "ownership"], state: aclWords },
+];

@@ -1,0 +1,77 @@
+/** The row and the form for CORS rules. */
+
+import { duration } from "../core/format.js";
+import { signal } from "../core/signal.js";
+import { field } from "../ui/dialog.js";
+import { change } from "./change.js";
+import { area, pair, PLAIN, someOf } from "./fields.js";
+import { linesOf, listed, numberIn, othersStay, replaced, setting } from "./plan.js";
+
+/** @typedef {{id?: string, origins: string[], methods: string[], headers?: string[], exposed?: string[], max_age_s?: number}} Rule */
+/** @typedef {import("./change.js").Shown} Shown */
+
+const METHODS = ["GET", "HEAD", "PUT", "POST", "DELETE"];
+
+/** @param {Rule} rule */
+function words({ origins, methods, headers, exposed, max_age_s }) {
+  const sent = !headers ? "" : headers.includes("*") ? " with any header" : ` with the headers ${listed(headers)}`;
+  return `Pages of ${origins.includes("*") ? "any site" : listed(origins)} may send ${listed(methods)}${sent}.` +
+    (exposed ? ` They may read ${listed(exposed)}.` : "") +
+    (max_age_s ? ` Browsers remember this for ${duration(max_age_s)}.` : "");
+}
+
+/** @param {import("./known.js").Known} known @param {Rule | null} old @param {Rule | null} rule @returns {import("./plan.js").Plan} */
+function plan({ bucket, set }, old, rule) {
+  const rules = replaced(set.cors?.rules ?? [], old, rule);
+  if ("wrong" in rules) return rules;
+  const json = rules.length ? { rules } : null;
+  const says = rule
+    ? [words(rule), "This gives no rights: requests still need a signature, or a public bucket."]
+    : [`This ends: ${old && words(old)}`];
+  says.push(...othersStay(rules.length - Number(Boolean(rule))));
+  return { says, json, command: setting(json, "cors", bucket.name) };
+}
+
+/** @param {Shown} shown @param {Rule | null} old */
+function edit(shown, old) {
+  const text = (/** @type {string[] | undefined} */ lines) => signal(lines?.join("\n") ?? "");
+  const [origins, headers, exposed] = [text(old?.origins), text(old ? old.headers : ["*"]), text(old?.exposed)];
+  const methods = signal(old?.methods ?? ["GET", "HEAD"]);
+  const age = signal(String(old?.max_age_s ?? ""));
+  const form = [
+    area("Sites", origins, { autofocus: true, placeholder: "https://app.example.org" }, "One on each line; * for any."),
+    someOf("Methods", methods, METHODS.map((one) => [one]), "inline"),
+    pair(area("Headers that pages may send", headers), area("Headers that pages may read", exposed)),
+    pair(field("Seconds for which browsers remember it", age, { ...PLAIN, inputmode: "numeric" })),
+  ];
+  return change(shown, "cors", { title: old ? "Change a CORS rule" : "New CORS rule", form }, (known) => {
+    const some = (/** @type {string[]} */ lines) => (lines.length ? lines : undefined);
+    const rule = {
+      ...old,
+      origins: linesOf(origins.value, old?.origins),
+      methods: methods.value,
+      headers: some(linesOf(headers.value, old?.headers)),
+      exposed: some(linesOf(exposed.value, old?.exposed)),
+      max_age_s: numberIn(age.value),
+    };
+    if (!rule.origins.length || !rule.methods.length) return { wrong: "Name a site, and choose a method." };
+    const odd = rule.origins.find((one) =>
+      !old?.origins.includes(one) && !/^(\S+:\/\/[^\s/]+|\*[^\s/]*|null)$/.test(one)
+    );
+    if (odd) {
+      return { wrong: `No browser sends “${odd}”. A site is written as https://app.example.org, without a path.` };
+    }
+    if (Number.isNaN(rule.max_age_s)) return { wrong: "The seconds are a whole number." };
+    return plan(known, old, rule);
+  });
+}
+
+/** @type {import("./one.js").Row} */
+export const CORS = {
+  title: "CORS",
+  settings: ["cors"],
+  state: ({ set }) => (set.cors ? "" : "None. Scripts of other sites cannot read this bucket's answers."),
+  items: ({ set }) =>
+    (set.cors?.rules ?? []).map((/** @type {Rule} */ rule) => ({ rule, words: words(rule), name: rule.id })),
+  rules: { edit, remove: (known, old) => plan(known, old, null) },
+};

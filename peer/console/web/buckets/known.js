@@ -1,0 +1,63 @@
+/** Reads what the page shows of buckets: their entries, what they hold, and the settings of one. */
+
+import { ask, at, Problem, query, user } from "../link/api.js";
+import { setting } from "../link/settings.js";
+
+/** A bucket as the API describes it. `held` is missing while it cannot be counted.
+ * @typedef {import("./public.js").Facts & {name: string, title?: string, tenant?: string, created?: string, versioning: string, limits: {bytes: number, objects: number}, acl?: string, ownership?: string, held?: {bytes: number, objects: number}}} Bucket */
+/** `own`: it belongs to the user's tenant, which alone reads and changes its settings. `set`: those that its entry does
+ * not tell, null if one is not set. `unread`: why some of them could not be read.
+ * @typedef {{bucket: Bucket, own: boolean, set: Record<string, any>, unread: Record<string, string>}} Known */
+
+const ROUTED = ["policy", "public-access-block", "cors", "lifecycle", "notifications", "tagging"];
+const PAGE = 1000;
+export const TOO_OLD = "This peer is of an earlier version, and cannot tell.";
+
+/** Whether a peer refused a request because it is older than the route or the option. @param {unknown} error */
+export const tooOld = (error) =>
+  error instanceof Problem && (error.status === 405 || /^(NoSuchPath|UnknownArgument)$/.test(error.code));
+
+/** A page of the buckets of the user's tenant, or of all tenants, and the tenant's totals.
+ * @param {boolean} all @param {string} after @returns {Promise<{buckets: Bucket[], next: string, tenant?: import("../drive/usage.js").Line}>} */
+export async function readBuckets(all, after) {
+  const asked = query({ all: all ? "true" : "", after, limit: PAGE });
+  const [listed, usage] = await Promise.all([
+    ask(`/v1/buckets${asked}`).catch((error) => (all && tooOld(error) ? null : Promise.reject(error))),
+    ask(`/v1/usage${asked}`).catch(() => null),
+  ]);
+  if (!listed && !usage) throw new Error(TOO_OLD);
+  /** @type {Map<string, any>} */
+  const lines = new Map(usage?.buckets.map((/** @type {any} */ one) => [one.name, one]));
+  const found = listed?.buckets ??
+    [...lines.values()].map(({ name, tenant, max_bytes, max_objects }) => (
+      { name, tenant, limits: { bytes: max_bytes ?? 0, objects: max_objects ?? 0 } }
+    ));
+  return {
+    buckets: found.map((/** @type {Bucket} */ one) => ({ ...one, held: lines.get(one.name) })),
+    next: (listed ?? usage).next ?? "",
+    tenant: all ? undefined : usage?.tenants[0],
+  };
+}
+
+/** @param {string} name @param {boolean} own */
+async function heldBy(name, own) {
+  // No other name lies between this text and the name.
+  const after = `${name.slice(0, -1)}${String.fromCharCode(name.charCodeAt(name.length - 1) - 1)}~`;
+  const told = await ask(`/v1/usage${query({ all: own ? "" : "true", after, limit: 1 })}`).catch(() => null);
+  return told?.buckets.find((/** @type {Bucket} */ one) => one.name === name);
+}
+
+/** @param {string} name @returns {Promise<Known>} */
+export async function readBucket(name) {
+  const bucket = await ask(at(name));
+  const own = bucket.tenant === undefined || bucket.tenant === user.value?.tenant;
+  /** @type {Known} */
+  const known = { bucket, own, set: {}, unread: {} };
+  const read = (/** @type {string} */ called) =>
+    setting(name, called).then(
+      (found) => (known.set[called] = found),
+      (error) => (known.unread[called] = tooOld(error) ? TOO_OLD : error.message),
+    );
+  [bucket.held] = await Promise.all([heldBy(name, own), ...(own ? ROUTED.map(read) : [])]);
+  return known;
+}

@@ -1,0 +1,153 @@
+/** The list of buckets with their use, quotas and marks: those of the user's tenant, or for operators those of all. */
+
+import { h, show } from "../core/dom.js";
+import { count, counted, size } from "../core/format.js";
+import { icon } from "../core/icons.js";
+import { go } from "../core/route.js";
+import { signal } from "../core/signal.js";
+import { ask, at } from "../link/api.js";
+import { field } from "../ui/dialog.js";
+import { fail } from "../ui/toast.js";
+import { waiting } from "../ui/waiting.js";
+import { planned } from "./change.js";
+import { marks, markWords, used } from "./facts.js";
+import { PLAIN } from "./fields.js";
+import { readBuckets } from "./known.js";
+
+/** @typedef {import("./known.js").Bucket} Bucket */
+
+const SHOWN = 200;
+const text = new Intl.Collator(undefined, { numeric: true });
+/** @type {Record<string, (a: Bucket, b: Bucket) => number>} */
+const ORDERS = {
+  Bucket: (a, b) => text.compare(a.title || a.name, b.title || b.name),
+  Tenant: (a, b) => text.compare(a.tenant ?? "", b.tenant ?? ""),
+  Objects: (a, b) => (b.held?.objects ?? 0) - (a.held?.objects ?? 0),
+  Used: (a, b) => (b.held?.bytes ?? 0) - (a.held?.bytes ?? 0),
+};
+
+/** Makes a bucket with exactly the name that is typed, as programs need it. Resolves to it. */
+function newBucket() {
+  const typed = signal("");
+  const rule = "3 to 63 small letters, digits, dots and hyphens. No other tenant can have the same name.";
+  const form = [field("Name", typed, { ...PLAIN, autofocus: true }, rule)];
+  const plan = () => {
+    const name = typed.value.trim();
+    if (!/^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/.test(name)) return { wrong: "Type a name such as backups-2027." };
+    const says = [`The bucket ${name} is made, private and empty. It keeps no old versions until you turn that on.`];
+    return { says, json: {}, command: `atoll mb ${name}` };
+  };
+  const create = () => ask(at(typed.value.trim()), { method: "PUT", json: {} });
+  return planned({ title: "New bucket", form, does: "Create" }, plan, create);
+}
+
+/** @param {boolean} all Of all tenants. @param {(name: string) => string} href The address of a bucket's settings. */
+export function bucketList(all, href) {
+  const state = signal(/** @type {Awaited<ReturnType<typeof readBuckets>> | null} */ (null));
+  const [trouble, words, order, most] = [signal(""), signal(""), signal(all ? "Used" : "Bucket"), signal(SHOWN)];
+  const load = async () => {
+    const before = state.value;
+    const page = await readBuckets(all, before?.next ?? "");
+    if (state.value !== before) return;
+    state.value = {
+      ...page,
+      tenant: before?.tenant ?? page.tenant,
+      buckets: [...before?.buckets ?? [], ...page.buckets],
+    };
+  };
+  const begin = () => (trouble.value = "", load().catch((error) => (trouble.value = error.message)));
+  queueMicrotask(begin);
+  const head = (/** @type {string} */ name, look = "") =>
+    h(
+      "th",
+      {
+        scope: "col",
+        class: look,
+        "aria-sort": () => order.value === name && (look.includes("number") ? "descending" : "ascending"),
+      },
+      h("button", { class: "bare sort", onclick: () => (order.value = name) }, name),
+    );
+  const row = (/** @type {Bucket} */ one) =>
+    h(
+      "tr",
+      {},
+      h(
+        "th",
+        { scope: "row" },
+        h("div", { class: "named" }, h("a", { href: href(one.name) }, one.title || one.name), marks(one, !all)),
+        h("small", { class: "soft" }, one.title ? one.name : "", all ? h("span", { class: "whose" }, one.tenant) : ""),
+      ),
+      all ? h("td", { class: "wide soft tenant" }, one.tenant || "deleted") : "",
+      h(
+        "td",
+        { class: "wide soft number" },
+        one.held ? count(one.held.objects) : "–",
+        one.limits.objects ? ` of ${count(one.limits.objects)}` : "",
+      ),
+      h("td", { class: "number" }, used(one.held, one.limits.bytes)),
+    );
+  const found = () => {
+    const wanted = words.value.toLowerCase().split(/\s+/);
+    const fits = (/** @type {Bucket} */ one) => {
+      const about = [one.name, one.title, all ? one.tenant : "", ...markWords(one)].join(" ").toLowerCase();
+      return wanted.every((word) => about.includes(word));
+    };
+    return (state.value?.buckets ?? []).filter(fits).sort(ORDERS[order.value]);
+  };
+  const foot = () => {
+    const { buckets = [], next, tenant } = state.value ?? {};
+    const hits = found().length;
+    const of = hits === buckets.length ? "" : `${count(hits)} of `;
+    const quota = tenant?.max_bytes ? ` of ${size(tenant.max_bytes)}` : "";
+    const more = (/** @type {string} */ label, /** @type {() => unknown} */ onclick) => h("button", { onclick }, label);
+    return [
+      h(
+        "span",
+        { class: "soft", role: "status" },
+        next
+          ? `${of}the first ${counted(buckets.length, "bucket")} by name`
+          : `${of}${counted(buckets.length, "bucket")}`,
+        tenant ? `, ${size(tenant.bytes)}${quota} used` : "",
+        buckets.some((one) => one.public === undefined) ? ". This peer cannot tell now which are public." : "",
+      ),
+      hits > most.value ? more("Show more", () => (most.value += SHOWN)) : "",
+      next ? more("Load the next buckets", () => load().catch(fail)) : "",
+    ];
+  };
+  const heads = [
+    head("Bucket"),
+    all ? head("Tenant", "wide") : "",
+    head("Objects", "wide number"),
+    head("Used", "number"),
+  ];
+  const table = [
+    h(
+      "table",
+      {},
+      h("thead", {}, h("tr", {}, ...heads)),
+      show(h("tbody", {}), () => found().slice(0, most.value).map(row)),
+    ),
+    show(h("p", { class: "bucket-foot" }), foot),
+  ];
+  const hint = all ? "Find by name, tenant or mark" : "Find by name or mark";
+  const oninput = (/** @type {Event} */ event) => (words.value = /** @type {HTMLInputElement} */ (event.target).value);
+  const make = () => newBucket().then((made) => made && go("~buckets", made.name), fail);
+  const empty = (/** @type {string} */ title, /** @type {import("../core/dom.js").Child[]} */ ...more) =>
+    h("div", { class: "empty" }, icon("drive"), h("h2", {}, title), ...more);
+  return h(
+    "div",
+    { class: "bucket-list" },
+    h(
+      "div",
+      { class: "bucket-bar" },
+      h("input", { type: "search", "aria-label": hint, placeholder: hint, oninput }),
+      all ? "" : h("button", { onclick: make }, icon("plus"), "New bucket"),
+    ),
+    show(h("div", {}), () => {
+      if (state.value) return state.value.buckets.length ? table : empty("No bucket yet");
+      if (!trouble.value) return waiting();
+      const again = h("button", { onclick: begin }, "Try again");
+      return empty("The buckets cannot be listed", h("p", { class: "soft" }, trouble.value), again);
+    }),
+  );
+}

@@ -1,0 +1,24 @@
+/** Keeps the drives up to date: other clients change their settings while the page is open. */
+
+import { ask, at, user } from "../link/api.js";
+import { driveOf, drives, loadDrives } from "./drives.js";
+
+const EVERY_MS = 60_000;
+
+/** Takes over a bucket's entry that was just read. @param {any} bucket */
+export function learnDrive(bucket) {
+  const [now, known] = [driveOf(bucket), drives.value?.find((one) => one.name === bucket.name)];
+  const facts = (/** @type {any} */ one) =>
+    JSON.stringify([one?.title, one?.versioning, one?.lock, one?.encrypted, one?.public]);
+  if (drives.value && facts(now) !== facts(known)) loadDrives(true).catch(() => {});
+  return now;
+}
+
+/** The drive as it is now, for a step that cannot be undone unless it keeps versions. If no peer can tell, it counts as
+ * one that may keep none.
+ * @param {string} name @returns {Promise<{versions: boolean, suspended: boolean}>} */
+export const freshDrive = (name) => ask(at(name)).then(learnDrive, () => ({ versions: false, suspended: true }));
+
+const look = () => void (user.value && drives.value && !document.hidden && loadDrives(true).catch(() => {}));
+addEventListener("focus", look);
+setInterval(look, EVERY_MS);
