@@ -25,6 +25,7 @@ export function allDrives(make) {
       "ul",
       {},
       row(to("~deleted"), "bin", "Deleted"),
+      row(to("~storage"), "pie", "Storage"),
       seesCluster() ? row(to("~control"), "atoll", "Control room") : "",
     ),
     h("button", { class: "bare", onclick: () => void signOut().catch(fail) }, icon("out"), "Sign out"),

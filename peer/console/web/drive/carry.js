@@ -1,6 +1,7 @@
 /** Moves, copies, deletes and restores many objects. A folder stands for all objects in it, and each is handled by
  * itself. So an operation can stop half way; repeating it does the rest. */
 
+import { random } from "../core/random.js";
 import { ask, at, Problem, query, request } from "../link/api.js";
 import { everything } from "./listing.js";
 
@@ -64,9 +65,12 @@ export async function carry(bucket, to_bucket, steps, way, tell, ended) {
 }
 
 /** Deletes objects, or versions of them, in one request. Returns what became of each. Throws the first error; others may
- * be deleted then. @param {string} bucket @param {{key: string, version?: string}[]} objects @returns {Promise<any[]>} */
-async function deleteTogether(bucket, objects) {
-  const { results } = await ask(at(bucket, "delete"), { method: "POST", json: { objects } });
+ * be deleted then. @param {string} bucket @param {{key: string, version?: string}[]} objects @param {string} [batch] A label for the markers, if the peer knows labels. @returns {Promise<any[]>} */
+async function deleteTogether(bucket, objects, batch) {
+  const send = (/** @type {object} */ json) => ask(at(bucket, "delete"), { method: "POST", json });
+  const { results } = await send({ objects, batch }).catch((error) =>
+    error.more?.unknown === "batch" ? send({ objects }) : Promise.reject(error)
+  );
   const wrong = results.find((/** @type {any} */ one) => one.error);
   if (wrong) throw new Error(wrong.error.message);
   return results;
@@ -81,9 +85,9 @@ export async function removeAll(bucket, items, tell, ended) {
   const files = items.filter((one) => !one.folder);
   const total = files.length === items.length ? files.length : 0;
   let done = 0;
-  const some = async (/** @type {{key: string}[]} */ objects) => {
+  const some = async (/** @type {{key: string}[]} */ objects, batch = "") => {
     ended.throwIfAborted();
-    for (const one of await deleteTogether(bucket, objects)) {
+    for (const one of await deleteTogether(bucket, objects, batch || undefined)) {
       if (one.marker && markers.length <= MARKERS_MOST) markers.push({ key: one.key, version: one.version });
     }
     done += objects.length;
@@ -93,8 +97,9 @@ export async function removeAll(bucket, items, tell, ended) {
     await some(files.slice(start, start + KEYS_MOST).map(({ key }) => ({ key })));
   }
   for (const { key } of items.filter((one) => one.folder)) {
+    const batch = `${key.split("/").length - 1}.${random(4)}`; // by this, Deleted shows it as one entry
     for await (const page of everything(bucket, key, ended)) {
-      if (page.length) await some(page.map(({ key }) => ({ key })));
+      if (page.length) await some(page.map(({ key }) => ({ key })), batch);
     }
   }
   return markers.length > MARKERS_MOST ? null : markers;

@@ -19,7 +19,18 @@ import { drives, KEPT_DAYS, loadDrives, make } from "./drives.js";
 import { narrow } from "./files.js";
 import { foundPage } from "./find.js";
 import { folderPage } from "./folder.js";
-import { account, allDrives, deleted, driveItems, links, place as put, recent, rest as others, tray } from "./later.js";
+import {
+  account,
+  allDrives,
+  deleted,
+  driveItems,
+  links,
+  place as put,
+  recent,
+  rest as others,
+  storage,
+  tray,
+} from "./later.js";
 import { learnUsage, usageBar } from "./usage.js";
 
 /** Pages other than folders. Their names in the address begin with `~`, which no bucket name contains. */
@@ -28,6 +39,7 @@ const PAGES = /** @type {const} */ ({
   "~recent": { name: "Recent", icon: "clock", make: () => recent() },
   "~links": { name: "Shared links", icon: "link", make: () => links() },
   "~deleted": { name: "Deleted", icon: "bin", make: () => deleted() },
+  "~storage": { name: "Storage", icon: "pie", make: () => storage() },
   "~you": { name: "You", icon: "person", make: () => account() },
 });
 
@@ -140,7 +152,7 @@ export function room() {
     },
   });
   const groups = () => [
-    { places: [page("~recent"), page("~links"), page("~deleted")] },
+    { places: [page("~recent"), page("~links"), page("~deleted"), page("~storage")] },
     {
       title: "Drives",
       places: (drives.value ?? []).map((one) => ({

@@ -10,6 +10,7 @@ import { derived, ended, signal, untracked } from "../core/signal.js";
 import { menu } from "../ui/menu.js";
 import { palette } from "../ui/palette.js";
 import { themeButton } from "../ui/shell.js";
+import { toStorage } from "../ui/to-storage.js";
 import { fail } from "../ui/toast.js";
 import { chosen, droppedFiles } from "../upload/pick.js";
 import { stored } from "../upload/queue.js";
@@ -129,7 +130,7 @@ function nothing(bucket, pick) {
     h("h2", {}, narrow.matches ? "Nothing here yet" : "Drop files here"),
     h("p", { class: "soft" }, narrow.matches ? "" : "Folders, too. Or paste, or choose them."),
     h("button", { class: "main", disabled: () => Boolean(why()), onclick: pick }, "Upload"),
-    h("p", { class: "wrong", hidden: () => !why() }, () => `${why()}. Delete something first.`),
+    h("p", { class: "wrong", hidden: () => !why() }, () => `${why()}. `, toStorage()),
   );
 }
 
@@ -202,7 +203,7 @@ export function folderPage(bucket, prefix) {
   /** @type {() => Item[]} */
   const more = () => [
     { name: "New folder", icon: "new_folder", run: make },
-    ...(whyFull(bucket) ? [] : [
+    ...(whyFull(bucket) ? [{ name: "Free up space", icon: /** @type {const} */ ("pie"), run: () => go("~storage") }] : [
       { name: "Upload files", icon: /** @type {const} */ ("upload"), run: pick(false) },
       { name: "Upload a folder", icon: /** @type {const} */ ("folder"), run: pick(true) },
     ]),

@@ -35,6 +35,8 @@ const organise = part(() => import("./organise.js"));
 const looks = part(() => import("./preview.js"));
 const grid = part(() => import("./grid.js"));
 const places = part(() => import("./places.js"));
+const bin = part(() => import("./deleted.js"));
+const space = part(() => import("./storage.js"));
 const you = part(() => import("../you/account.js"));
 const start = part(() => import("../upload/start.js"));
 const uploads = part(() => import("../upload/tray.js"));
@@ -93,6 +95,7 @@ export const tray = () => uploads.beside((its) => its.tray());
 /** @param {() => void} make */
 export const allDrives = (make) => all.view((its) => its.allDrives(make));
 export const recent = () => places.view((its) => its.recent());
-export const deleted = () => places.view((its) => its.deleted());
+export const deleted = () => bin.view((its) => its.deleted());
+export const storage = () => space.view((its) => its.storage());
 export const links = () => sharing.view((its) => its.links());
 export const account = () => you.view((its) => its.account());

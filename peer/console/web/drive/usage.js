@@ -1,13 +1,14 @@
 /** How much the drives hold, and how much they may hold. */
 
 import { h } from "../core/dom.js";
-import { size } from "../core/format.js";
+import { count, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
-import { to } from "../core/route.js";
 import { signal } from "../core/signal.js";
 import { ask } from "../link/api.js";
+import { toStorage } from "../ui/to-storage.js";
 
 /** @typedef {{name: string, bytes: number, objects: number, max_bytes: number | null, max_objects: number | null}} Line */
+/** `part`: how much of it is used, from 0 to 1 or more. @typedef {{of: string, part: number, told: string}} Quota */
 
 const NEARLY = 0.9;
 const REST_MS = 3_000;
@@ -16,50 +17,52 @@ const REST_MS = 3_000;
 export const usage = signal(null);
 let timer = 0;
 
+/** Updates `usage` now. After an error the last known usage stays. */
+export const askUsage = () => ask("/v1/usage").then((told) => void (usage.value = told), () => {});
+
 /** Updates `usage`: at once if it is not known yet, otherwise in 3 s. Calls in the meantime add no request. */
 export function learnUsage() {
-  if (timer) return;
-  const learn = () =>
-    ask("/v1/usage").then(
-      (told) => {
-        usage.value = told;
-      },
-      () => {}, // the last known usage stays
-    );
-  timer = setTimeout(() => {
+  timer ||= setTimeout(() => {
     timer = 0;
-    learn();
+    askUsage();
   }, usage.value ? REST_MS : 0);
 }
 
-const part = (/** @type {Line} */ one) => (one.max_bytes ? one.bytes / one.max_bytes : 0);
-const told = (/** @type {Line} */ one) => `${size(one.bytes)} of ${size(one.max_bytes ?? 0)} used`;
-
-/** The quota of bytes that is nearest to its limit: of the tenant, the user, or one drive. @param {string} [bucket] */
-function tightest(bucket) {
+/** The quotas of the tenant, the user and these drives, the fullest first.
+ * @param {...{name: string, title?: string}} drives @returns {Quota[]} */
+export function quotas(...drives) {
   const { tenants = [], users = [], buckets = [] } = usage.value ?? {};
-  const all = [...tenants, ...users, ...buckets.filter((one) => one.name === bucket)];
-  return all.filter((one) => one.max_bytes).sort((a, b) => part(b) - part(a))[0];
+  /** @param {string} of @param {Line[]} lines */
+  const limits = (of, lines) =>
+    lines.flatMap(({ bytes, max_bytes: most, objects, max_objects: many }) => [
+      ...(most ? [{ of, part: bytes / most, told: `${size(bytes)} of ${size(most)} used` }] : []),
+      ...(many ? [{ of, part: objects / many, told: `${count(objects)} of ${count(many)} objects used` }] : []),
+    ]);
+  return [
+    ...limits("Quota of all drives", tenants),
+    ...limits("Quota of what you store", users),
+    ...drives.flatMap(({ name, title }) => limits(`Quota of “${title}”`, buckets.filter((one) => one.name === name))),
+  ].sort((a, b) => b.part - a.part);
 }
 
-/** The usage in words if a quota of bytes leaves no room in a drive; otherwise "". Quotas of files are not checked.
- * @param {string} bucket */
-export function whyFull(bucket) {
-  const line = tightest(bucket);
-  return line && part(line) >= 1 ? told(line) : "";
-}
+/** The usage in words if a quota leaves no room in a drive; otherwise "". @param {string} name */
+export const whyFull = (name) => quotas({ name }).find((one) => one.part >= 1)?.told ?? "";
 
-/** The usage, for the rail. From 90 % on, it offers a list of the largest files. @param {string} bucket */
-export function usageBar(bucket) {
-  const line = tightest(bucket);
-  const [own] = usage.value?.tenants ?? [];
-  if (!line) return own ? h("span", { class: "usage" }, `${size(own.bytes)} used`) : "";
-  const near = part(line) >= NEARLY;
-  return h(
+/** A quota as a bar and in words. From 90 % on it warns, and adds `more`.
+ * @param {Quota} quota @param {import("../core/dom.js").Child} [more] */
+export const gauge = ({ part, told }, more) =>
+  h(
     "div",
-    { class: near ? "usage near" : "usage" },
-    h("div", { class: "meter" }, h("i", { style: { width: `${Math.min(100, 100 * part(line))}%` } })),
-    h("span", {}, near ? icon("warn") : "", told(line)),
-    near && bucket ? h("a", { href: to("~find", bucket, "", "size") }, "See the largest files") : "",
+    { class: part >= NEARLY ? "usage near" : "usage" },
+    h("div", { class: "meter" }, h("i", { style: { width: `${Math.min(100, 100 * part)}%` } })),
+    h("span", {}, part >= NEARLY && icon("warn"), told),
+    part >= NEARLY && more,
   );
+
+/** The usage, for the rail. @param {string} name The drive that is shown. */
+export function usageBar(name) {
+  const [fullest] = quotas({ name });
+  const [own] = usage.value?.tenants ?? [];
+  if (fullest) return gauge(fullest, toStorage());
+  return own ? h("span", { class: "usage" }, `${size(own.bytes)} used`) : "";
 }

@@ -4,6 +4,7 @@
 import { h } from "../core/dom.js";
 import { icon } from "../core/icons.js";
 import { signal, untracked } from "../core/signal.js";
+import { isFull, toStorage } from "./to-storage.js";
 
 /** @typedef {import("../core/dom.js").Child} Child */
 /** `does`: the label of the confirming button, which works only while `ready()`. `told`: the dialog only informs, so it
@@ -57,6 +58,7 @@ export function dialog(
           ),
           ...content,
           h("p", { class: "wrong", role: "alert", hidden: () => !wrong.value }, () => wrong.value),
+          h("p", { hidden: () => !isFull(wrong.value) }, toStorage()),
           h(
             "footer",
             {},

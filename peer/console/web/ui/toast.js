@@ -5,6 +5,7 @@
 import { h } from "../core/dom.js";
 import { icon } from "../core/icons.js";
 import { shortcut } from "../core/keys.js";
+import { isFull, toStorage } from "./to-storage.js";
 
 const STAYS_MS = 8_000;
 const BACKS_MOST = 20;
@@ -44,6 +45,7 @@ export function toast(text, { undo, error = false } = {}) {
       { class: error ? "toast error" : "toast", onpointerenter: () => clearTimeout(timer), onpointerleave: later },
       icon(error ? "warn" : "check"),
       h("p", {}, text),
+      error && isFull(text) && toStorage(),
       undo ? h("button", { onclick: back }, "Undo") : "",
       h("button", { class: "bare only-icon", "aria-label": "Close", onclick: close }, icon("close")),
     ),

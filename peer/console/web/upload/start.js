@@ -8,6 +8,7 @@ import { beside, clash } from "../drive/clash.js";
 import { ask, at, Problem, query } from "../link/api.js";
 import { forget } from "../link/kept.js";
 import { dialog } from "../ui/dialog.js";
+import { toStorage } from "../ui/to-storage.js";
 import { fail } from "../ui/toast.js";
 import { existing, isUnchanged, respelled } from "./names.js";
 import { again as read, chosen, handlesOf, renamed } from "./pick.js";
@@ -158,10 +159,10 @@ async function fit(wanted, room) {
     } of ${room.of} are left.`;
   const all = groups(wanted);
   const chosen = signal(fitting(all, room));
-  const remedy = "Delete something with its old versions, or ask an operator for more space.";
+  const remedy = h("p", { class: "soft" }, toStorage(), ", or ask an operator for more.");
   if (!chosen.value.size) {
     const title = all.length === 1 ? `“${all[0]?.name}” does not fit` : "None of these files fits";
-    await dialog(title, [h("p", {}, told), h("p", { class: "soft" }, remedy)], () => true, { told: true });
+    await dialog(title, [h("p", {}, told), remedy], () => true, { told: true });
     return [];
   }
   const sum = () => [...chosen.value].reduce((total, one) => total + one.bytes, 0);
@@ -193,7 +194,7 @@ async function fit(wanted, room) {
         { class: () => (fits() ? "soft" : "wrong"), role: "status" },
         () => few ? `${counted(number(), "file")} of ${count(room.files)}` : `${size(sum())} of ${size(room.bytes)}`,
       ),
-      h("p", { class: "soft" }, remedy),
+      remedy,
     ],
     () => true,
     { does: "Upload these", ready: () => chosen.value.size > 0 && fits() },

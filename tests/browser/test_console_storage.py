@@ -1,0 +1,319 @@
+"""Deleted and Storage in a real browser: what they show, what they free, and what they must leave."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+import pytest
+from playwright.sync_api import Browser, Page, Route
+
+from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.cluster_world import ClusterWorld
+from tests.support.console_steps import Owner, choose, upload
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
+KB = 1000
+DRIVE = "/v1/buckets/<drive>"
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with browsers() as one:
+        yield one
+
+
+class Keeper(Owner):
+    """A user with a page, who also changes the drive behind that page's back."""
+
+    def __init__(self, world: ClusterWorld, page: Page, name: str) -> None:
+        super().__init__(world, page, name)
+        self.page = page
+
+    def do(self, method: str, path: str, body: Any = None) -> Any:
+        sent = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
+        answer = self.call(method, DRIVE + path, sent)
+        assert answer.status < 300, answer
+        return answer.json if answer.body else None
+
+    def put(self, key: str, *sizes_kb: int) -> None:
+        for size_kb in sizes_kb or (1,):
+            self.do("PUT", f"/objects/{quote(key, safe='')}", bytes(size_kb * KB))
+
+    def delete(self, *keys: str) -> None:
+        self.do("POST", "/delete", {"objects": [{"key": key} for key in keys]})
+
+    def begin(self, key: str, size_kb: int) -> None:
+        path = f"/uploads/{quote(key, safe='')}"
+        self.do("PUT", f"{path}?upload={self.do('POST', path)['upload']}&part=1", bytes(size_kb * KB))
+
+    def keys(self) -> list[str]:
+        return [one["key"] for one in self.do("GET", "/objects")["objects"]]
+
+    def versions(self) -> list[tuple[str, int | None]]:
+        """Keys and sizes in KB; None for a marker."""
+        listed = self.do("GET", "/versions")["versions"]
+        return [(one["key"], None if one["marker"] else one["size"] // KB) for one in listed]
+
+    def counted(self, size_kb: int) -> None:
+        """Wait until the quota counts this much."""
+        used = lambda: self.call("GET", "/v1/usage").json["tenants"][0]["bytes"]  # noqa: E731
+        wait_until(lambda: used() == size_kb * KB, f"the quota counts {size_kb} KB")
+
+    def limit(self, **limits: int) -> None:
+        body = json.dumps({"limits": limits}).encode()
+        assert self.world.call("PATCH", f"/v1/tenants/{self.name}", body).status == 200
+
+    def go(self, place: str, seen: str) -> str:
+        self.page.goto(f"{self.world.api_url()}/#/{place}")
+        return until(self.page, seen, ".sheet")
+
+    def click(self, name: str) -> None:
+        self.page.get_by_role("button", name=name, exact=True).click()
+
+    def sure(self, told: str) -> None:
+        until(self.page, told, "dialog")
+        self.page.locator("dialog").get_by_role("button", name="Delete forever").click()
+
+
+@contextmanager
+def keeper(cluster: ClusterWorld, browser: Browser, name: str) -> Iterator[Keeper]:
+    with page_of(browser, cluster.api_url()) as page:
+        yield Keeper(cluster, page, name)
+
+
+def test_a_deleted_folder_comes_back_whole_and_deleted_files_make_room(
+    cluster: ClusterWorld, browser: Browser, tmp_path: Path
+) -> None:
+    """Goal: a folder is one entry, and returns without what was deleted in it a moment earlier. The warning about the
+    quota leads to Storage, whose sums are the quota's, and which frees each kind."""
+    film = tmp_path / "film.mp4"
+    film.write_bytes(bytes(315 * KB))
+    with keeper(cluster, browser, "tidy-ann") as ann:
+        page, docs = ann.page, ["Docs/Empty/", "Docs/Taxes/2025/final.txt", "Docs/letter.txt"]
+        ann.put(docs[0], 0)
+        ann.put(docs[1], 2, 3)
+        ann.put(docs[2], 5)
+        ann.put("Docs/earlier.txt", 7)
+        ann.put("film.mp4", 315)
+        ann.begin("Films/half.mp4", 40)
+        ann.limit(bytes=400 * KB)
+        page.reload()
+        choose(page, "Docs")
+        ann.delete("Docs/earlier.txt", "film.mp4")
+        page.keyboard.press("Delete")
+        until(page, "“Docs” deleted")
+        ann.go("~deleted", "4 files, 332 KB")
+        shown = [
+            (one[0], one[-3])
+            for row in page.locator(".gone > li").all()
+            if (one := row.inner_text().split("\n"))
+        ]
+        assert sorted(shown) == [("Docs", "10 KB"), ("earlier.txt", "7.0 KB"), ("film.mp4", "315 KB")]
+        ann.click("Restore: “Docs”")
+        until(page, "2 files, 322 KB")
+        assert ann.keys() == docs
+
+        ann.go(f"{ann.drive}/", "Docs")
+        upload(page, film)
+        page.locator("dialog").get_by_role("link", name="Free up space").click()
+        text = until(page, "Largest files", ".sheet")
+        assert "372 KB of 400 KB used" in text and "Quotas count" not in text
+        assert page.locator(".kinds b").all_inner_texts() == ["8.0 KB", "2.0 KB", "322 KB", "40 KB"]
+        ann.counted(372)
+        for button, told, left_kb in (
+            ("Empty Deleted", "2 files go, which frees 322 KB", 50),
+            ("Delete all old versions", "1 old version goes, which frees 2.0 KB", 48),
+            ("Delete all unfinished uploads", "1 upload goes, which frees 40 KB", 8),
+        ):
+            ann.click(button)
+            ann.sure(told)
+            ann.counted(left_kb)
+            until(page, f"{left_kb:.1f} KB" if left_kb < 10 else f"{left_kb} KB", ".summed")
+        until(page, "8.0 KB of 400 KB used", ".rail")
+        assert ann.versions() == list(zip(docs, (0, 3, 5), strict=True))
+
+
+def test_emptying_leaves_what_was_restored_stored_or_deleted_meanwhile(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    """Goal: only what the user saw goes, even if a file returns between the last listing and the request. The versions
+    that a moved file has left are not deleted files."""
+    with keeper(cluster, browser, "tidy-bob") as bob:
+        for key in ("anew", "gone", "later", "moved", "restored"):
+            bob.put(key, 1, 2)
+        bob.do("POST", "/move", {"key": "moved", "to_key": "new name", "rename": True})
+        bob.put("moved", 4)
+        bob.delete("anew", "gone", "moved", "restored")
+        bob.go("~deleted", "4 files, 13 KB")
+        bob.click("Empty")
+        bob.put("anew", 3)
+        bob.delete("later")
+
+        def restore_first(route: Route) -> None:
+            marker = bob.do("GET", "/versions?prefix=restored")["versions"][0]["version"]
+            bob.do("DELETE", f"/objects/restored?version={marker}")
+            route.continue_()
+
+        bob.page.route("**/delete", restore_first, times=1)
+        bob.sure("4 files go")
+        until(bob.page, "7.0 KB freed. What was restored meanwhile stays")
+        assert bob.versions() == [
+            ("anew", 3), ("anew", None), ("anew", 2), ("anew", 1), ("later", None), ("later", 2), ("later", 1),
+            ("moved", None), ("moved", 1), ("new name", 2), ("restored", 2), ("restored", 1),
+        ]  # fmt: skip
+
+
+@pytest.mark.full
+def test_locked_files_are_named_and_stay_deleted(cluster: ClusterWorld, browser: Browser) -> None:
+    with keeper(cluster, browser, "tidy-cy") as cy:
+        cy.put("Books/free", 2)
+        cy.do("PUT", "/lock", {"mode": "governance", "days": 1})
+        cy.put("Books/locked", 3)
+        cy.delete("Books/free", "Books/locked")
+        cy.go("~deleted", "2 files, 5.0 KB")
+        cy.click("Delete forever: “Books”")
+        cy.sure("2 files go")
+        until(cy.page, "Books/locked")
+        assert "retention" in until(cy.page, "2.0 KB freed", "dialog")
+        assert not violations(cy.page)
+        assert cy.versions() == [("Books/locked", None), ("Books/locked", 3)]
+
+
+@pytest.mark.full
+def test_a_file_stored_anew_under_the_null_version_stays(cluster: ClusterWorld, browser: Browser) -> None:
+    """Goal: while versioning is suspended, a marker and the file that replaces it have the same id."""
+    with keeper(cluster, browser, "tidy-di") as di:
+        di.put("a", 1)
+        di.do("PUT", "/versioning", {"versioning": "suspended"})
+        di.delete("a")
+        di.go("~deleted", "1 file, 1.0 KB")
+
+        def store_first(route: Route) -> None:
+            di.put("a", 2)
+            route.continue_()
+
+        di.page.route("**/delete", store_first, times=1)
+        di.click("Restore: “a”")
+        until(di.page, "Nothing was restored")
+        assert di.versions() == [("a", 2), ("a", 1)]
+
+
+@pytest.mark.full
+def test_a_large_folder_and_odd_names_are_restored_found_and_freed(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    """Goal: pages of a listing end within a key's versions, and names are no paths."""
+    odd = ["..", "100%/a//b", "ü" * 512, "evil\u202etxt.exe"]
+    with keeper(cluster, browser, "tidy-ed") as ed:
+        page = ed.page
+        ed.put("Many/0000", 1, 1)
+        for number in range(1, 1100):
+            ed.put(f"Many/{number:04}")
+        for key in odd:
+            ed.do("PUT", f"/objects/?key={quote(key)}", bytes(KB))
+        ed.do("POST", "/uploads/?key=..")
+        ed.delete(*odd)
+        page.reload()
+        choose(page, "Many")
+        page.keyboard.press("Delete")
+        until(page, "“Many” deleted")
+        ed.go("~deleted", "1,104 files")
+        assert page.locator(".gone > li").count() == 5
+        ed.click("Many")
+        until(page, "and 1,000 more")
+        assert not violations(page)
+        page.get_by_label("Search deleted files").fill("many 1099")
+        until(page, "1 file found")
+        ed.click("Restore: “1099”")
+        until(page, "0 files found")
+        page.get_by_label("Search deleted files").fill("")
+        until(page, "1,103 files")
+        ed.click("Delete forever: “..”")
+        ed.sure("1 file goes")
+        until(page, "1,102 files")
+        ed.click("Empty")
+        ed.sure("1,102 files go")
+        until(page, "no deleted files")
+        assert ed.versions() == [("Many/1099", 1)]
+        ed.go("~storage", "Unfinished uploads")
+        ed.click("Delete forever: the upload of “..”")
+        ed.sure("A program that is still sending will fail")
+        until(page, "0 uploads")
+
+
+@pytest.mark.full
+def test_phones_reach_storage_from_every_warning_and_look_into_folders(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    """Goal: also for a quota of objects, and for a write that only the peer refuses."""
+    with keeper(cluster, browser, "tidy-flo") as flo:
+        page = flo.page
+        flo.put("A/B/large", 20, 30)
+        flo.put("A/B/larger", 1, 40)
+        flo.put("top", 5)
+        flo.limit(objects=5)
+        wait_until(
+            lambda: cluster.json_of("/v1/tenants/tidy-flo")["limits"]["objects"] == 5, "the limit is known"
+        )
+        page.reload()
+        until(page, "5 of 5 objects used\nFree up space", ".rail")
+        choose(page, "top")
+        page.keyboard.press("Control+c")
+        until(page, "copied")
+        page.keyboard.press("Control+v")
+        until(page, "Free up space", ".toasts")
+        page.keyboard.press("Escape")
+        page.set_viewport_size({"width": 390, "height": 780})
+        flo.click("More of this folder")
+        page.get_by_role("menuitem", name="Free up space").click()
+        until(page, "Largest files")
+        flo.go("~drives", "Deleted")
+        page.locator(".sheet").get_by_role("link", name="Storage").click()
+        page.get_by_role("link", name="A", exact=True).click()
+        page.get_by_role("link", name="B", exact=True).click()
+        until(page, "91 KB", ".summed")
+        assert not violations(page)
+        flo.click("Delete forever: the old versions of “large”")
+        flo.sure("frees 20 KB")
+        until(page, "71 KB", ".summed")
+        flo.click("Delete: “larger”")
+        flo.click("Empty Deleted")
+        flo.sure("1 file goes, which frees 41 KB")
+        until(page, "30 KB", ".summed")
+        assert flo.versions() == [("A/B/large", 30), ("top", 5)]
+
+
+@pytest.mark.full
+def test_an_older_peer_deletes_a_folder_and_refuses_to_delete_forever(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    """Goal: a peer that cannot spare current files is not asked to remove versions without that."""
+
+    def older(route: Route) -> None:
+        if unknown := set(route.request.post_data_json or {}) - {"objects"}:
+            error = {"code": "InvalidArgument", "message": "unknown field", "unknown": unknown.pop()}
+            route.fulfill(status=400, json={"error": error})
+        else:
+            route.continue_()
+
+    with keeper(cluster, browser, "tidy-gil") as gil:
+        gil.put("Docs/a")
+        gil.put("Docs/x/b")
+        gil.page.route("**/delete", older)
+        gil.page.reload()
+        choose(gil.page, "Docs")
+        gil.page.keyboard.press("Delete")
+        until(gil.page, "“Docs” deleted")
+        gil.go("~deleted", "2 files")
+        gil.click("Empty")
+        gil.sure("2 files go")
+        until(gil.page, "too old")
+        gil.click("Restore: “Docs”")
+        until(gil.page, "is there again")
+        assert gil.keys() == ["Docs/a", "Docs/x/b"]
