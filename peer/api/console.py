@@ -34,6 +34,8 @@ from peer.http.urls import decode_name, decode_segment
 from peer.objects.names import check_key
 
 PAGES: Final = frozenset({"/", "/admin"})
+FAVICON: Final = "/favicon.ico"
+"""Browsers ask for it beside a file that is shown alone."""
 FOREVER: Final = "public, max-age=31536000, immutable"
 SIGNED: Final = "signed"
 """The parameter of an address that holds its signature."""
@@ -53,6 +55,8 @@ async def page(call: Call, path: str) -> web.StreamResponse:
             call, pages().front, page_headers(call.context.endpoints.origins) | {"Cache-Control": "no-cache"}
         )
     call.operation = "console"
+    if path == FAVICON:
+        return _sent(call, pages().icon, {"Cache-Control": "public, max-age=86400"})
     found = pages().assets.get(path)
     if found is None:
         raise NotFound("there is no such file; load the page again", code="NoSuchPath")
@@ -60,8 +64,8 @@ async def page(call: Call, path: str) -> web.StreamResponse:
 
 
 def is_page(path: str) -> bool:
-    """Whether a path is one of the console's PAGES or lies below ASSETS. The file need not exist."""
-    return path in PAGES or path.startswith(ASSETS)
+    """Whether a path is that of a file of the console. The file need not exist."""
+    return path in PAGES or path == FAVICON or path.startswith(ASSETS)
 
 
 def _sent(call: Call, file: File, headers: dict[str, str]) -> web.Response:

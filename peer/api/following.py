@@ -5,7 +5,8 @@ noted in each link (`Moving`). Whoever uses the link next looks where the files 
 
 GUEST-5  From its announcement on, a move or deletion never makes a link show another folder or file. The link opens its
     old name only while an object from before the announcement is there. Then it opens the new name, if objects have
-    arrived there from the old one, and nothing else was there before them. Otherwise it has ended.
+    arrived there from the old one, and nothing else was there before them. Otherwise it has ended, until its files are
+    restored to a name that nothing else has taken.
 GUEST-6  Where a link leads is decided by the heads of objects, read with the rights of the link's user. So nobody can
     aim a link at anything but the place to which its files went.
 """
@@ -88,9 +89,9 @@ class Follower:
 
     async def _outcome(self, moving: Moving, over: bool) -> Link | None:
         link = self.link
-        stays = await self._stays(moving)
         if moving.has_ended:
-            return link.revived() if stays else None
+            return link.revived() if await self._is_restored(moving) else None
+        stays = await self._stays(moving)
         if stays is None:
             return None
         if stays:
@@ -104,17 +105,25 @@ class Follower:
 
     async def _stays(self, moving: Moving) -> bool | None:
         """Whether an object from before the announcement has the old name; None if the user may not look."""
+        if await self._has_first(moving):
+            return True
+        link = self.link
+        found = await self._objects(link.bucket, link.bucket_id, link.key, version=link.version)
+        return None if found is None else any(head.modified_us <= moving.since_us for _, head in found)
+
+    async def _is_restored(self, moving: Moving) -> bool:
+        link = self.link
+        if not await self._has_first(moving):  # asked first, because a deleted folder is slow to list
+            return False
+        found = await self._objects(link.bucket, link.bucket_id, link.key, version=link.version)
+        return found is not None and all(head.modified_us <= moving.since_us for _, head in found)
+
+    async def _has_first(self, moving: Moving) -> bool:
         link = self.link
         found = await self._objects(
             link.bucket, link.bucket_id, moving.first, alone=True, version=link.version
         )
-        if found and found[0][1].modified_us <= moving.since_us:
-            return True
-        if (
-            link.is_prefix and not moving.has_ended
-        ):  # a deleted folder is slow to list, and is asked for often
-            found = await self._objects(link.bucket, link.bucket_id, link.key)
-        return None if found is None else any(head.modified_us <= moving.since_us for _, head in found)
+        return any(head.modified_us <= moving.since_us for _, head in found or ())
 
     async def _arrived(self, moving: Moving) -> bool:
         """Whether the first that was stored at the new name came from the old one (GUEST-6)."""

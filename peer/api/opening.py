@@ -14,7 +14,7 @@ import contextlib
 from collections.abc import Awaitable
 from functools import partial
 from typing import Annotated, Final, NamedTuple, TypeAlias
-from urllib.parse import parse_qs
+from urllib.parse import parse_qs, quote, unquote
 
 from aiohttp import web
 from msgspec import Meta
@@ -23,44 +23,52 @@ from peer.access.actions import Action
 from peer.access.facts import Does
 from peer.access.gate import Forbidden, Permit
 from peer.accounts.links import PasswordNeeded, no_link, used_up
-from peer.accounts.records import Grant, Link
+from peer.accounts.records import ROOT_USER, Grant, Link
 from peer.api.archives import Selection, send_archive
 from peer.api.arguments import read_body
 from peer.api.console import over_tls
 from peer.api.context import Call
 from peer.api.declare import JSON, Answer, Raw, Reply, route
-from peer.api.following import settled
+from peer.api.following import SKEW_S, settled
 from peer.api.headers import CONTENT, OF_GET, OF_HEAD, RANGE, RANGES, VALIDATORS
 from peer.api.objects import BYTES, Listing, listing_of, permitted_page, text_of
 from peer.api.previews import NO_PREVIEW, PreviewSize, answer_preview
+from peer.base.filetimes import changed_us
 from peer.base.shapes import about
+from peer.base.times import SECOND_US
 from peer.console.headers import SECRET, STORED, link_headers
 from peer.console.linkpage import (
     TEXT,
     Entry,
     File,
     Folder,
+    Place,
+    Sender,
     ended_page,
     file_page,
     folder_page,
+    in_order,
     kind_of,
     password_page,
+    place_of,
     style_hash,
 )
-from peer.console.previews.kinds import Size
+from peer.console.previews.kinds import Size, type_of
 from peer.console.previews.service import no_preview
 from peer.errors import AtollError, Denied, NotFound, Unavailable
 from peer.http.dispositions import disposition, names_in
 from peer.http.headers import UNTRUSTED, object_headers
 from peer.http.sending import answer_object
 from peer.objects import listing
-from peer.objects.heads import Found
+from peer.objects.heads import Found, Head
 from peer.objects.pages import MAX_LIMIT
 
 HIDDEN = ("Expires",)
 """Headers of an object that are left out, because they say how long caches may keep it."""
 TEXT_BYTES: Final = 64 * 1024
 """How much of a text the page shows."""
+SORTED_MOST: Final = 5000
+"""The names of one page of a folder, which are sorted together."""
 FORM_BYTES: Final = 4096
 WHY: Final = {
     "NoSuchLink": (
@@ -108,6 +116,10 @@ Below: TypeAlias = Annotated[
 Opened: TypeAlias = web.StreamResponse | Reply[Listing]
 
 
+class _Outdated(Unavailable):
+    """The link in this peer's cache was outdated."""
+
+
 class _Wanted(NamedTuple):
     """The query of `open_link`."""
 
@@ -133,9 +145,10 @@ async def open_link(
     """What a share link opens.
 
     Below a shared prefix, a key names an object, or with a slash at its end the list of a folder."""
-    return await _open(
-        call, token, key, _Wanted(after, limit, delimiter.encode(), download, show, zip_, preview)
-    )
+    wanted = _Wanted(after, limit, delimiter.encode(), download, show, zip_, preview)
+    with contextlib.suppress(_Outdated):
+        return await _open(call, token, key, wanted)
+    return await _open(call, token, key, wanted)
 
 
 async def unlock_link(call: Call, token: Token, key: Below = b"") -> web.StreamResponse:
@@ -262,20 +275,25 @@ async def _object(
     Sending the content counts as a download of the link. If the link has a limit, only a Range request that continues a
     download is exempt (GUEST-3). Without a limit, all Range requests and previews are.
     """
-    call.only("download", "show", "preview")
+    call.only("download", "show", "preview", *(["after"] if link.is_prefix else []))
     _check(link, key)
     permit, shows = await call.need(Action.GetObject, link.bucket, key, version), wanted.show
     inline = call.method == "GET" or wanted.preview is not None
     found = await permit.objects.find(link.bucket, key, inline=inline, version=version)
-    await _same_bucket(permit, link)
+    await _still_shared(call, permit, link, found.head)
     if wanted.preview is not None:
         if link.most:
             raise no_preview("its link has a limit of downloads")
         return await answer_preview(call, permit, found, wanted.preview)
     if _is_person(call) and not shows and not wanted.download:
-        return await _file(permit, link, key, found)
+        return await _file(call, permit, link, found, wanted.after)
     headers = _headers(found, key)
-    if shows and kind_of(found.head.content_type) not in (TEXT, ""):
+    shown = type_of(text_of(key), found.head.content_type)
+    if shows and kind_of(shown) not in (TEXT, ""):
+        if not kind_of(found.head.content_type):
+            headers["Content-Type"] = shown
+        if found.head.key_number:
+            headers["Cache-Control"] = "no-store"  # PREVIEW-2
         headers["Content-Disposition"] = headers["Content-Disposition"].replace("attachment", "inline", 1)
         headers |= STORED
 
@@ -292,29 +310,35 @@ async def _object(
     return await answer_object(call, found, headers, count)
 
 
-async def _file(permit: Permit, link: Link, key: bytes, found: Found) -> web.StreamResponse:
-    """Return the page of an object. If downloads are limited, it has no preview, because a preview would count as a
-    download. Raises NotFound (410) if none is left."""
-    head, left = found.head, _left(link)
-    previews = left is None
-    is_text = previews and kind_of(head.content_type) == TEXT
-    return _page(
-        file_page(
-            File(
-                _name(found, key), head.size, head.modified_us, head.content_type,
-                await _beginning(permit, found) if is_text else "", previews, left, link.is_prefix,
-            )
-        )
+async def _file(call: Call, permit: Permit, link: Link, found: Found, after: bytes) -> web.StreamResponse:
+    """Return the page of an object. `after`: where the page of its folder begins that lists it."""
+    head, sender, name = found.head, _sender(call, link), _name(found, found.key)
+    is_text = sender.left is None and kind_of(head.content_type) == TEXT
+    file = File(
+        name, head.size, changed_us(head.metadata, head.stored_us), type_of(text_of(found.key), head.content_type),
+        await _beginning(permit, found) if is_text else "",
+        await _place(call, link, found.key, after) if link.is_prefix else None,
     )  # fmt: skip
+    return _page(file_page(file, sender))
 
 
-def _left(link: Link) -> int | None:
-    """How many downloads are left; None: any number. Raises NotFound (410) if there are none."""
-    if not link.most:
-        return None
-    if link.used >= link.most:
+async def _place(call: Call, link: Link, key: bytes, after: bytes) -> Place:
+    folder, name = key[: key.rfind(b"/") + 1], key.rpartition(b"/")[2]
+    last = unquote(call.request.raw_path.partition("?")[0].rpartition("/")[2])
+    here = "./" + quote(last[: last.rfind("/") + 1], safe="")  # slashes of the address may be encoded
+    try:
+        entries, _ = await _entries(call, link, max(folder, link.key, key=len), after, b"/", SORTED_MOST)
+    except Forbidden:
+        return Place()
+    return place_of(text_of(name), Folder("", here, entries, False, text_of(after)))
+
+
+def _sender(call: Call, link: Link) -> Sender:
+    """Raises NotFound (410) if no download is left."""
+    if link.most and link.used >= link.most:
         raise used_up()
-    return link.most - link.used
+    name = "" if link.user == ROOT_USER else call.principal.name
+    return Sender(name, link.until_us, link.most - link.used if link.most else None)
 
 
 async def _beginning(permit: Permit, found: Found) -> str:
@@ -336,11 +360,14 @@ def _check(link: Link, key: bytes) -> None:
         raise NotFound("this link has no such object", code="NoSuchKey")
 
 
-async def _same_bucket(permit: Permit, link: Link) -> None:
-    """Raise NotFound if the link's bucket was deleted and another one created under its name. Call it after a read in
-    the bucket, because that read refreshes a stale cached record of the bucket."""
+async def _still_shared(call: Call, permit: Permit, link: Link, read: Head | None = None) -> None:
+    """Refuse what has just been read if another bucket has the name by now, or if the cached link was outdated by a
+    rename (GUEST-5). The read has refreshed the bucket's record. An old object was there before any such rename."""
     if (await permit.objects.buckets.find(link.bucket)).id != link.bucket_id:
         raise no_link()
+    is_old = read is not None and read.modified_us < call.context.replica.env.wall_us() - SKEW_S * SECOND_US
+    if not is_old and await call.context.accounts.links.has_moved(link):
+        raise _Outdated("what this link opens is being moved; try again")
 
 
 def _hidden(error: NotFound) -> NotFound:
@@ -385,20 +412,43 @@ async def _list(call: Call, link: Link, prefix: bytes, wanted: _Wanted) -> Opene
     title = folder.rstrip(b"/").rpartition(b"/")[2].decode("utf-8", "replace") or "Shared files"
     if wanted.zip:
         return await _whole(call, link, prefix, title)
-    after = wanted.after and folder + wanted.after
-    permit, whole = await permitted_page(call, link.bucket, prefix, wanted.delimiter, after, wanted.limit)
-    await _same_bucket(permit, link)
-    page = _within(whole, len(folder))
     if not _is_person(call):
+        page = await _listed(call, link, prefix, wanted.after, wanted.delimiter, wanted.limit)
         return Reply(listing_of(page), headers=SECRET)
+    most = wanted.limit if "limit" in call.query else SORTED_MOST
+    entries, goes_on = await _entries(call, link, prefix, wanted.after, wanted.delimiter, most)
     last = call.request.raw_path.partition("?")[0].rpartition("/")[2]
     here = f"./{last}" if not last or last.upper().endswith("%2F") else f"./{last}/"
-    entries = [Entry(text_of(name)) for name in page.prefixes]
-    entries += [
-        Entry(text_of(name), head.size, head.modified_us, head.content_type) for name, head in page.objects
-    ]
-    goes_on = None if page.next is None else text_of(page.next)
-    return _page(folder_page(Folder(title, here, entries, folder == _folder(link), goes_on, _left(link))))
+    shown = Folder(title, here, entries, folder == _folder(link), text_of(wanted.after), goes_on)
+    return _page(folder_page(shown, _sender(call, link)))
+
+
+async def _listed(
+    call: Call, link: Link, prefix: bytes, after: bytes, delimiter: bytes, limit: int
+) -> listing.Listing:
+    """A page of what is below a prefix. Its names, and `after`, are those within the prefix's folder."""
+    folder = prefix[: prefix.rfind(b"/") + 1]
+    permit, whole = await permitted_page(
+        call, link.bucket, prefix, delimiter, after and folder + after, limit
+    )
+    await _still_shared(call, permit, link)
+    return _within(whole, len(folder))
+
+
+async def _entries(
+    call: Call, link: Link, prefix: bytes, after: bytes, delimiter: bytes, most: int
+) -> tuple[list[Entry], str | None]:
+    """Up to `most` files and folders in the order for people, and the name after which more follow."""
+    entries: list[Entry] = []
+    while True:
+        limit = min(most - len(entries), MAX_LIMIT)
+        page = await _listed(call, link, prefix, after, delimiter, limit)
+        entries += [Entry(text_of(name)) for name in page.prefixes]
+        entries += [Entry(text_of(name), head.size, head.content_type) for name, head in page.objects]
+        is_slow = len(page.prefixes) + len(page.objects) < limit - 1  # its time went into deleted keys
+        if page.next is None or len(entries) >= most or is_slow:
+            return in_order(entries), None if page.next is None else text_of(page.next)
+        after = page.next
 
 
 def _within(page: listing.Listing, behind: int) -> listing.Listing:
@@ -418,7 +468,7 @@ async def _whole(call: Call, link: Link, prefix: bytes, title: str) -> web.Strea
     permit = await call.need(Action.ListBucket, link.bucket, does=Does(prefix=prefix))
 
     async def count() -> None:
-        await _same_bucket(permit, link)
+        await _still_shared(call, permit, link)
         await links.count(link, network, b"zip\0" + prefix, continued=False)
 
     return await send_archive(call, Selection(link.bucket, prefix), f"{title}.zip", count)

@@ -193,6 +193,7 @@ async def list_shares(
         known = await _bucket(call, bucket)
         found = await _settled(call, await links.into(known, user, fresh=False))
         found = [one for one in found if one.link.bucket_id == known.id and _is_shown(one, known)]
+        found = [one for one in found if one.link.user == user or await _may_see(call, one.link)]
     found.sort(key=lambda one: one.link.created_us, reverse=True)
     return Shares([_share(call, one.link, _other(call, one)) for one in found])
 
@@ -236,8 +237,10 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
     source = await _bucket(call, body.bucket)
     target = await _bucket(call, body.to_bucket or body.bucket)
     steps = {step.key.encode(): step for step in body.steps}
+    for key in steps:
+        call.context.gate.check(call.principal, Action.DeleteObject, source.name, key)
     links = call.context.accounts.links
-    found = await _settled(call, await links.into(source, _sender(call), fresh=body.stage != "end"))
+    found = await _settled(call, await links.into(source, _sender(call), fresh=True))
     found = [
         one for one in found if one.link.bucket_id == source.id and not one.link.lost_files and _step(steps, one.link)
     ]  # fmt: skip
@@ -278,8 +281,8 @@ def _step(steps: dict[bytes, Step], link: Link) -> Step | None:
 async def _bucket(call: Call, name: str) -> Bucket:
     """A bucket of the sender's own tenant, also for operators."""
     permit = await call.need(Action.DescribeBucket, name)
-    await call.context.gate.find(call.principal, name)
-    return await permit.objects.buckets.find(name, fresh=True)
+    await call.context.gate.find(call.principal, name, fresh=True)
+    return await permit.objects.buckets.find(name)
 
 
 async def _each(work: Callable[[Follower], Awaitable[T]], followers: Sequence[Follower]) -> list[T]:
@@ -306,6 +309,13 @@ async def _settled(call: Call, links: Sequence[Link]) -> list[Follower]:
 def _is_shown(follower: Follower, bucket: Bucket) -> bool:
     """False if the link opens nothing, because its user is disabled or in another tenant."""
     return follower.user is not None and follower.user.caller.tenant == bucket.tenant
+
+
+async def _may_see(call: Call, link: Link) -> bool:
+    """Whether the bucket's policy lets the sender list the name of what the link opens."""
+    does = Does(prefix=link.key[: link.key.rfind(b"/") + 1], delimiter=b"/")
+    offer = call.context.gate.offer(call.principal, Action.ListBucket, link.bucket, b"", None, call, does)
+    return await offer is not None
 
 
 def _other(call: Call, follower: Follower) -> str | None:

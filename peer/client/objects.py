@@ -226,6 +226,23 @@ class ObjectOperations:
         return revoke(f"/v1/shares/{quote(name, safe='')}", f"revoke the link {name}")
 
     @Operation
+    def announce_moves(
+        self, bucket: str, steps: Mapping[str, str | None], stage: str, *, to_bucket: str | None = None
+    ) -> Call[Sequence[Mapping[str, Any]]]:
+        """Let the share links of all users follow objects that you `move` with `rename`.
+
+        `steps`: up to 1,000 keys, or folders with a final slash, each with its new name, or None if you delete it.
+        `stage`: "begin" before the first object goes, "end" after the last, or "plan" to change nothing. Returns the
+        links concerned, as POST /v1/shares/moves does.
+        """
+        listed = [{"key": key, "to": to} for key, to in steps.items()]
+        asked = {"bucket": bucket, "to_bucket": to_bucket, "steps": listed, "stage": stage}
+        what = f"move the links into {bucket}"
+        return send(
+            "POST", "/v1/shares/moves", what, asked, lambda answer: answer["shares"], Repeat.SAME_RESULT
+        )
+
+    @Operation
     def uploads(self, bucket: str, prefix: str = "") -> Steps[Sequence[UploadInfo]]:
         """The unfinished uploads in parts to keys that begin with `prefix`. Sorted by key, then the oldest first."""
         found: list[UploadInfo] = []

@@ -56,8 +56,8 @@ def link_headers(style_hash: str) -> dict[str, str]:
     Browsers must revalidate the page, because the link may be revoked. They must not send its secret address to other
     origins."""
     policy = (
-        f"default-src 'none'; style-src 'sha256-{style_hash}'; img-src 'self'; media-src 'self'; frame-src 'self';"
-        " form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+        f"default-src 'none'; style-src 'sha256-{style_hash}'; img-src 'self' data:; media-src 'self';"
+        " frame-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
     )
     # With `no-referrer`, a browser would also hide the origin of the form with the password (`by_https`).
     own = {"Referrer-Policy": "same-origin", "Content-Type": "text/html; charset=utf-8"}

@@ -10,7 +10,8 @@ from __future__ import annotations
 import base64
 import hashlib
 import re
-from collections.abc import Sequence
+import unicodedata
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 from functools import cache
 from html import escape
@@ -19,6 +20,7 @@ from typing import Final, NamedTuple
 from urllib.parse import quote
 
 from peer.console.bidi import visible
+from peer.console.previews.kinds import kind_for, type_of
 
 STYLES: Final = ("tokens", "base", "link")
 PICTURE, FILM, SOUND, PAGE, TEXT = "picture", "film", "sound", "page", "text"
@@ -36,21 +38,41 @@ READABLE: Final = frozenset(
     )
 )
 UNITS: Final = ("B", "KB", "MB", "GB", "TB", "PB")
+WHOLE_BYTES: Final = 500_000
+"""A larger picture is shown by its preview."""
+LAST_S: Final = 253_402_300_799
+"""The end of the year 9999."""
+_DIGITS: Final = re.compile(r"([0-9]{1,100})")
+
+
+class Sender(NamedTuple):
+    """Who made a link ("" for the root key), when it ends (0: never), and its downloads that are left (None: any)."""
+
+    name: str = ""
+    until_us: int = 0
+    left: int | None = None
+
+
+class Place(NamedTuple):
+    """Where a file stands among those of its folder, from 1 on. The others are addresses; "" where there is none."""
+
+    number: int = 0
+    total: int = 0
+    before: str = ""
+    after: str = ""
+    folder: str = "./"
 
 
 class File(NamedTuple):
-    """A shared file. `text`: its beginning, which the page shows unless it is "". `previews`: whether the page may load
-    the file for a preview, which would count as a download if these are limited. `left`: the downloads that are left;
-    None: no limit. `in_folder`: whether the folder around it is shared, too."""
+    """A shared file. `text`: its beginning, which the page shows unless it is "". `place`: None unless its folder is
+    shared, too."""
 
     name: str
     size: int
-    modified_us: int
+    changed_us: int
     content_type: str
     text: str = ""
-    previews: bool = True
-    left: int | None = None
-    in_folder: bool = False
+    place: Place | None = None
 
 
 class Entry(NamedTuple):
@@ -58,21 +80,50 @@ class Entry(NamedTuple):
 
     name: str
     size: int = 0
-    modified_us: int = 0
     content_type: str = ""
+
+    @property
+    def is_folder(self) -> bool:
+        return self.name.endswith("/")
 
 
 class Folder(NamedTuple):
     """A shared folder. `here`: its address, to which names are added. `is_top`: whether the link shares no folder above
-    it. `next`: the name after which the next page of entries begins. `left`: the downloads that are left; None: no
-    limit."""
+    it. A large one has several pages: this one begins after the name `after`, the next one after `next`."""
 
     name: str
     here: str
     entries: Sequence[Entry]
     is_top: bool
+    after: str = ""
     next: str | None = None
-    left: int | None = None
+
+
+def in_order(entries: Iterable[Entry]) -> list[Entry]:
+    """Folders first, then as people count: `a9` before `a10`, whatever the capitals and accents."""
+
+    def key(one: Entry) -> tuple[bool, list[str | int], str]:
+        plain = one.name.removesuffix("/").casefold()
+        if not plain.isascii():
+            plain = "".join(c for c in unicodedata.normalize("NFKD", plain) if not unicodedata.combining(c))
+        parts = _DIGITS.split(plain)
+        return not one.is_folder, [int(part) if at % 2 else part for at, part in enumerate(parts)], one.name
+
+    return sorted(entries, key=key)
+
+
+def place_of(name: str, folder: Folder) -> Place:
+    """The place of a file in this page of its folder."""
+    names = [one.name for one in folder.entries if not one.is_folder]
+    back = f"./{_after(folder.after)}"
+    if name not in names:
+        return Place(folder=back)
+    at = names.index(name)
+
+    def address(to: int) -> str:
+        return folder.here + address_of(names[to]) + _after(folder.after) if 0 <= to < len(names) else ""
+
+    return Place(at + 1, len(names), address(at - 1), address(at + 1), back)
 
 
 def kind_of(content_type: str) -> str:
@@ -89,35 +140,39 @@ def kind_of(content_type: str) -> str:
     return TEXT if plain.startswith("text/") or plain in READABLE else ""
 
 
-def file_page(file: File) -> str:
-    """The HTML page of a shared file, with a preview or an icon (`_preview`), and a download button."""
-    facts = " · ".join((size_text(file.size), f"changed on {_day(file.modified_us)}"))
-    up = f'<a class="up" href="./">{icon("back")}All files</a>' if file.in_folder else ""
+def file_page(file: File, sender: Sender) -> str:
+    """The HTML page of a shared file. If downloads are limited it has no preview, which would count as one."""
+    facts = " · ".join((size_text(file.size), f"changed on {_day(file.changed_us)}"))
+    look = _preview(file, loads=sender.left is None)
     return _page(
         file.name,
-        f'{up}<div class="look">{_preview(file)}</div>'
-        f'<section class="facts"><h1>{_named(file.name)}</h1><p class="soft">{facts}</p>{_left(file.left)}'
+        f'{_steps(file.place) if file.place else ""}<div class="look">{look}</div>'
+        f'<section class="facts"><h1>{_named(file.name)}</h1><p class="soft">{facts}</p>{_terms(sender)}'
         f'<form><button class="main" name="download" value="true">{icon("download")}Download</button></form></section>',
         "file",
     )
 
 
-def folder_page(folder: Folder) -> str:
-    """The HTML page that lists `folder.entries`, with a link to the next page if there is one. If there are entries, it
-    has a button that downloads the folder as a zip file."""
-    rows = [] if folder.is_top else [f'<li><a href="../">{icon("back")}<span>Up</span></a></li>']
-    rows += [_row(folder.here, one) for one in folder.entries]
-    if folder.next is not None:
-        rows.append(
-            f'<li><a href="?after={quote(folder.next, safe="")}">{icon("more")}<span>More</span></a></li>'
-        )
-    whole = (
+def folder_page(folder: Folder, sender: Sender) -> str:
+    """The HTML page of a shared folder. Its files are a grid if at least half of them have a thumbnail."""
+    files = [one for one in folder.entries if not one.is_folder]
+    pictures = 0 if sender.left is not None else sum(_has_thumbnail(one) for one in files)
+    tiled = files if 2 * pictures >= len(files) else []
+    rows = "".join(_row(folder, one) for one in folder.entries if one.is_folder or not tiled)
+    tiles = "".join(_tile(folder, one) for one in tiled)
+    parts = [
+        "" if folder.is_top else f'<a class="up" href="../">{icon("back")}Up</a>',
+        f'<section class="facts"><h1>{_named(folder.name)}</h1>{_terms(sender)}',
         f'<form><button class="main" name="zip" value="true">{icon("download")}Download all</button></form>'
-    )
-    listed = f"<ul>{''.join(rows)}</ul>" if rows else ""
-    empty = "" if folder.entries else '<p class="soft empty">Nothing is in this folder.</p>'
-    facts = f"<h1>{_named(folder.name)}</h1>{_left(folder.left)}{whole if folder.entries else ''}"
-    return _page(folder.name, f'<section class="facts">{facts}</section>{listed}{empty}', "folder")
+        if folder.entries
+        else "",
+        "</section>",
+        rows and f'<ul class="rows">{rows}</ul>',
+        tiles and f'<ul class="tiles">{tiles}</ul>',
+        "" if folder.entries else '<p class="soft empty">Nothing is in this folder.</p>',
+        f'<a class="button more" href="{_after(folder.next)}">More files</a>' if folder.next else "",
+    ]
+    return _page(folder.name, "".join(parts), "folder")
 
 
 def password_page(wrong: bool) -> str:
@@ -182,13 +237,31 @@ def _named(name: str) -> str:
     return escape(visible(name))
 
 
-def _preview(file: File) -> str:
-    """The HTML that shows a file: its `text`, if it has any. Else a picture, player or PDF frame, if the file has such a
-    type, is not empty and allows `previews`. Else an icon."""
-    kind, name = kind_of(file.content_type), _named(file.name)
+def _steps(place: Place) -> str:
+    """The links from a file to its folder and its neighbours."""
+
+    def step(address: str, relation: str, name: str) -> str:
+        if not address:
+            return f'<span class="button {relation}">{icon("back")}</span>'
+        marked = f'class="button {relation}" rel="{relation}" aria-label="{name}"'
+        return f'<a {marked} href="{escape(address)}">{icon("back")}</a>'
+
+    steps = f'<span class="soft">{place.number:,} of {place.total:,}</span>'
+    steps += step(place.before, "prev", "Previous") + step(place.after, "next", "Next")
+    up = f'<a class="up" href="{place.folder}">{icon("back")}All files</a>'
+    return f'<nav aria-label="Files of the folder">{up}{steps if place.total > 1 else ""}</nav>'
+
+
+def _preview(file: File, *, loads: bool) -> str:
+    """The HTML that shows a file: its `text`; else, if the page `loads` it, a picture, player or PDF; else an icon."""
+    shown, name = type_of(file.name, file.content_type), _named(file.name)
+    kind = kind_of(shown)
     if file.text:
         return f'<pre tabindex="0">{escape(file.text)}</pre>'
-    if kind not in (TEXT, "") and file.previews and file.size:
+    is_heavy = kind != PICTURE or (file.size > WHOLE_BYTES and shown != "image/gif")
+    if loads and is_heavy and _has_thumbnail(file):
+        return f'<img src="?preview=large" alt="{name}">'
+    if kind not in (TEXT, "") and loads and file.size:
         address = "?show=true"
         if kind == PICTURE:
             return f'<img src="{address}" alt="{name}">'
@@ -199,14 +272,32 @@ def _preview(file: File) -> str:
     return icon(ICONS.get(kind, "file"))
 
 
-def _row(here: str, one: Entry) -> str:
-    """The HTML list item that links to one file or folder. `here`: the address of the folder that is listed."""
-    is_folder = one.name.endswith("/")
-    sign = "folder" if is_folder else ICONS.get(kind_of(one.content_type), "file")
-    told = "" if is_folder else f"<small>{size_text(one.size)}</small>"
-    address = escape(here + address_of(one.name))
+def _has_thumbnail(one: Entry | File) -> bool:
+    kind = kind_for(one.name, one.content_type, "small")
+    return kind is not None and 0 < one.size <= kind.most_bytes
+
+
+def _sign(one: Entry) -> str:
+    return icon(
+        "folder" if one.is_folder else ICONS.get(kind_of(type_of(one.name, one.content_type)), "file")
+    )
+
+
+def _row(folder: Folder, one: Entry) -> str:
+    told = "" if one.is_folder else f"<small>{size_text(one.size)}</small>"
+    address = escape(folder.here + address_of(one.name)) + ("" if one.is_folder else _after(folder.after))
     name = _named(one.name.removesuffix("/"))
-    return f'<li><a href="{address}">{icon(sign)}<span>{name}</span>{told}</a></li>'
+    return f'<li><a href="{address}">{_sign(one)}<span>{name}</span>{told}</a></li>'
+
+
+def _tile(folder: Folder, one: Entry) -> str:
+    address, name = escape(folder.here + address_of(one.name)), _named(one.name)
+    look = f'<img loading="lazy" src="{address}?preview=small" alt="">' if _has_thumbnail(one) else _sign(one)
+    return f'<li><a href="{address}{_after(folder.after)}" title="{name}"><i>{look}</i><span>{name}</span></a></li>'
+
+
+def _after(name: str) -> str:
+    return name and f"?after={quote(name, safe='')}"
 
 
 def address_of(name: str) -> str:
@@ -217,17 +308,27 @@ def address_of(name: str) -> str:
     return quote(whole, safe="") + slash
 
 
-def _left(left: int | None) -> str:
-    """The line that says how many downloads are left; "" without a limit."""
-    if left is None:
-        return ""
-    return f'<p class="soft">{"One download is" if left == 1 else f"{left:,} downloads are"} left.</p>'
+def _terms(sender: Sender) -> str:
+    """The line that says who shares, and for how long."""
+    terms = [f"Shared by <bdi>{_named(sender.name)}</bdi>." if sender.name else ""]
+    if sender.until_us:
+        terms.append(f"The link works until {_day(sender.until_us, ', %H:%M UTC')}.")
+    if sender.left is not None:
+        terms.append(f"{'One download is' if sender.left == 1 else f'{sender.left:,} downloads are'} left.")
+    return f'<p class="soft">{" ".join(terms).strip()}</p>' if any(terms) else ""
 
 
-def _day(at_us: int) -> str:
-    """A `<time>` element that shows the date in UTC of `at_us`, in µs since 1970."""
-    then = datetime.fromtimestamp(at_us / 1_000_000, UTC)
-    return f'<time datetime="{then:%Y-%m-%dT%H:%MZ}">{then.day} {then:%B %Y}</time>'
+def _day(at_us: int, hour: str = "") -> str:
+    """A `<time>` element that shows the date in UTC of `at_us`, and its time in the format `hour`."""
+    then = datetime.fromtimestamp(min(at_us // 1_000_000, LAST_S), UTC)
+    return f'<time datetime="{then:%Y-%m-%dT%H:%MZ}">{then.day} {then:%B %Y{hour}}</time>'
+
+
+@cache
+def _favicon() -> str:
+    """As a `data:` address, because a proxy may pass on nothing but the links."""
+    drawn = resources.files("peer.console").joinpath("web/style/atoll.svg").read_bytes()
+    return f"data:image/svg+xml;base64,{base64.b64encode(drawn).decode()}"
 
 
 def _page(title: str, content: str, kind: str) -> str:
@@ -235,6 +336,6 @@ def _page(title: str, content: str, kind: str) -> str:
     return (
         f'<!doctype html><html lang="en"><head><meta charset="utf-8"><title>{_named(title)}</title>'
         '<meta name="viewport" content="width=device-width, initial-scale=1">'
-        f"<style>{style()}</style></head>"
+        f'<link rel="icon" href="{_favicon()}"><style>{style()}</style></head>'
         f'<body class="link-page {kind}"><header>{icon("atoll")}Atoll</header><main>{content}</main></body></html>'
     )

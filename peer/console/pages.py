@@ -51,6 +51,10 @@ class Pages(NamedTuple):
     front: File
     assets: dict[str, File]
 
+    @property
+    def icon(self) -> File:
+        return next(file for path, file in self.assets.items() if path.endswith("/style/atoll.svg"))
+
 
 @cache
 def pages() -> Pages:

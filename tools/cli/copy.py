@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
@@ -23,6 +23,7 @@ from tools.cli.places import Below, below, is_path
 from tools.cli.progress import Steps, has_terminal
 from tools.cli.rules import Case, excludes
 from tools.cli.session import connect, explain_folder, need_key, note, split_target
+from tools.cli.share import links_following
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,7 +123,7 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
     Without --if-none-match, an object at the target is replaced. Old versions, ACLs and locks are not moved.
 
     In a bucket with versions the source stays as an old version, and counts twice. With --rename it is removed, as in
-    the page; a locked object is refused then.
+    the page; a locked object is refused then. Share links follow; those that cannot are named, and end.
     """
 
     def move(client: Client, pair: Pair) -> Moved:
@@ -138,10 +139,12 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
             )
         return moved
 
-    return _run("moved", names, recursive, jobs, move)
+    return _run("moved", names, recursive, jobs, move, with_links=rename)
 
 
-def _run(verb: str, names: tuple[str, ...], recursive: bool, jobs: int, work: Work) -> int:
+def _run(
+    verb: str, names: tuple[str, ...], recursive: bool, jobs: int, work: Work, *, with_links: bool = False
+) -> int:
     """Call `work` for each object to copy or move, `jobs` at a time, and return the exit code. `names`: the sources, then
     the target. `verb`: "copied" or "moved", for messages. Raises UsageError if the names cannot be used, NotFound if the
     target's bucket is missing or nothing is below the source's prefix. If a single object is named without `recursive`, its
@@ -153,18 +156,22 @@ def _run(verb: str, names: tuple[str, ...], recursive: bool, jobs: int, work: Wo
             raise click.UsageError(
                 f"{name} is a path on this machine: `atoll put` stores files, `atoll get` fetches objects"
             )
-    with terminable(), connect() as client:
+    with terminable(), connect() as client, ExitStack() as stack:
         pairs: Iterator[Pair]
         if recursive:
             source, target = below(names[0]), below(names[1])
             total = _count(client, source, target)
             pairs = _in_tree(client, source, target)
+            named = [Pair((source.bucket, source.prefix), (target.bucket, target.prefix))]
         else:
             singles = list(_singles(names))
             total, pairs = len(singles), iter(singles)
-            if total == 1:
-                with explain_folder(client, *singles[0].source):
-                    return _single(verb, names[0], lambda: work(client, singles[0]))
+            named = [one for one in singles if not one.source[1].endswith("/")]
+        if with_links:
+            stack.enter_context(links_following(client, [(one.source, one.target) for one in named]))
+        if total == 1 and not recursive:
+            with explain_folder(client, *singles[0].source):
+                return _single(verb, names[0], lambda: work(client, singles[0]))
         client.bucket(split_target(names[-1])[0])  # report a missing bucket once, not for each object
         with Steps(verb, total) as steps:
             return copy_each(

@@ -2,21 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from datetime import timedelta
-from typing import Any
+from functools import partial
+from typing import Any, Final
 
 import click
 
 from peer.client.model import ShareInfo, parse_time
 from peer.client.sync import Client
-from peer.errors import NotFound
+from peer.errors import AtollError, Conflict, NotFound
 from tools.cli.candidates import objects
 from tools.cli.common_options import DAY_S, LIFETIME, connects, current, lists
 from tools.cli.describing import of_version
 from tools.cli.output import Column, clean, emit, emit_one, time_text, write
 from tools.cli.rules import Case, excludes, needs, overrides
 from tools.cli.session import connect, note, read_secret, split_target
+
+STEPS_MOST: Final = 200
+OBSTACLES: Final = {
+    "version": "it opens one version only",
+    "empty": "it opens nothing that could take it along",
+    "merged": "it would show other objects, too",
+    "unreadable": "its user may not read the new place",
+}
+Name = tuple[str, str]
+"""A bucket, and a key or folder."""
 
 
 class ShareGroup(click.Group):
@@ -154,6 +166,49 @@ def revoke(links: tuple[str, ...]) -> None:
         for link in links:
             client.revoke_share(link)
             note(clean(f"revoked {link}"))
+
+
+@contextmanager
+def links_following(client: Client, renames: Sequence[tuple[Name, Name]]) -> Iterator[None]:
+    """Let share links follow the renames that are made within the block. Those that cannot are named first."""
+    grouped: dict[tuple[str, str], list[tuple[str, str]]] = {}
+    for (bucket, key), (to_bucket, to) in renames:
+        grouped.setdefault((bucket, to_bucket), []).append((key, to))
+    begun = []
+    try:
+        for (bucket, to_bucket), steps in grouped.items():
+            for at in range(0, len(steps), STEPS_MOST):
+                announce = partial(
+                    client.announce_moves, bucket, dict(steps[at : at + STEPS_MOST]), to_bucket=to_bucket
+                )
+                links = _begin(announce)
+                begun += [announce] if links else []
+                for link in (one for one in links if one["obstacle"]):
+                    whose = f"the link of {link['user']}" if link["user"] else "your link"
+                    why = OBSTACLES.get(link["obstacle"], link["obstacle"])
+                    note(clean(f"{whose} to {bucket}/{link['key']} cannot follow, and ends: {why}"))
+        yield
+    except AtollError:
+        _end(begun)
+        raise
+    _end(begun)
+
+
+def _begin(announce: Callable[[str], Sequence[Mapping[str, Any]]]) -> Sequence[Mapping[str, Any]]:
+    try:
+        return announce("begin")
+    except AtollError as error:
+        if error.status != 405:  # earlier peers take the path for that of a link
+            raise
+        raise Conflict(
+            "the peer runs a version without `rename`; upgrade all peers, or move without --rename"
+        ) from None
+
+
+def _end(begun: Sequence[Callable[[str], object]]) -> None:
+    with suppress(AtollError):  # then each link is settled when it is next opened
+        for announce in begun:
+            announce("end")
 
 
 def _what(made: ShareInfo) -> str:

@@ -123,10 +123,10 @@ TABLE: dict[str, tuple[Try, ...]] = {
     "DELETE /v1/keys/{key}": (Try(OWN, path="/v1/keys/<access>"),),
     "PUT /v1/keys/{key}": (Try(OPERATORS, body={"user": "<user>", "secret_key": "stolen words"}, path="/v1/keys/<access>"),),
     "POST /v1/applied": (Try(OPERATORS, body={"file": "", "entries": {}}),),
-    "GET /v1/shares": (Try(OWN), Try(OWN, "?bucket=<bucket>")),
+    "GET /v1/shares": (Try(OWN), contents("?bucket=<bucket>")),
     "PATCH /v1/shares/{share}": (Try(OWN, body={"expires": None}, path="/v1/shares/<link>"),),
     "POST /v1/shares/moves": (
-        Try(OWN, body={"bucket": "<bucket>", "stage": "begin", "steps": [{"key": "known"}]}),
+        contents(body={"bucket": "<bucket>", "stage": "begin", "steps": [{"key": "known"}]}),
     ),
     "POST /v1/shares": (
         Try(OWN, body={"bucket": "<bucket>", "key": "known"}),

@@ -97,7 +97,7 @@ def test_a_link_to_a_prefix_lists_and_serves_only_the_objects_below_it(
         page = opened(cluster, pages[0], Accept="text/html,*/*")
         assert page.headers["content-type"].startswith("text/html") and b"<b>" not in page.body
         assert "default-src 'none'" in page.headers["content-security-policy"]
-        for address in re.findall(r'href="([^"]+)"', page.body.decode()):
+        for address in re.findall(r'<a [^>]*href="([^"]+)"', page.body.decode()):
             whole = urljoin(pages[0], address)
             if whole.endswith("/") and address != "../":
                 pages.append(whole)

@@ -63,3 +63,19 @@ def test_python_clients_create_list_and_revoke_links(cluster: ClusterWorld, buck
             assert [one for one in await client.shares() if one.bucket == bucket] == [other]
 
     asyncio.run(scenario())
+
+
+def test_links_follow_mv_with_rename_and_one_that_cannot_is_named(
+    cluster: ClusterWorld, bucket: str, atoll: Atoll
+) -> None:
+    for key in ("a.txt", "dir/b.txt", "dir/sub/c.txt", "new/sub/private.txt"):
+        cluster.call("PUT", f"/v1/buckets/{bucket}/objects/{key}", key.encode())
+    file, below, merged = (
+        urlsplit(atoll("share", f"{bucket}/{key}").lines[0]).path
+        for key in ("a.txt", "dir/b.txt", "dir/sub/")
+    )
+    assert atoll("mv", "--rename", f"{bucket}/a.txt", f"{bucket}/z.txt").code == 0
+    moved = atoll("mv", "--rename", "-r", f"{bucket}/dir", f"{bucket}/new")
+    assert moved.code == 0 and f"your link to {bucket}/dir/sub/ cannot follow" in moved.err
+    answers = [cluster.call("GET", path, authorised=False) for path in (file, below, merged)]
+    assert (answers[0].body, answers[1].body, answers[2].status) == (b"a.txt", b"dir/b.txt", 410)

@@ -337,11 +337,12 @@ def test_a_given_key_is_found_again_and_undoes_no_later_change(s: Stage) -> None
     assert s.lose("note_applied", s.name, {s.name: "1"}) == [s.name]
 
 
-@writes("share", "revoke_share")
+@writes("share", "announce_moves", "revoke_share")
 def test_links_are_made_once_and_revoked_for_sure(s: Stage) -> None:
     box = s.bucket()
     assert s.lose("share", box, prefix="mine/") is UNKNOWN
     (link,) = (one for one in s.other.shares() if one.bucket == box)
+    assert [one["id"] for one in s.lose("announce_moves", box, {"mine/": "ours/"}, "plan")] == [link.id]
     assert s.lose("revoke_share", link.id, then=lambda: s.other.share(box, prefix="theirs/")) is None
     (link,) = (one for one in s.other.shares() if one.bucket == box)
     assert link.prefix == "theirs/"

@@ -101,11 +101,8 @@ async function agreed(title, lines, more, does) {
 /** Asks whether to move, if a link cannot follow, or others will see more or less than before.
  * @param {string} bucket @param {string} to_bucket @param {Step[]} steps */
 export async function beforeMove(bucket, to_bucket, steps) {
-  const [links, crossed] = await Promise.all([
-    announce(bucket, to_bucket, steps, "plan"),
-    crossings(bucket, to_bucket, steps),
-  ]);
-  const ending = endings(bucket, links);
+  const ending = endings(bucket, await announce(bucket, to_bucket, steps, "plan"));
+  const crossed = await crossings(bucket, to_bucket, steps); // second: the plan makes the peer look for new links
   if (!ending.length && !crossed.length) return true;
   const title = ending.length ? `${counted(ending.length, "link")} cannot follow` : "This changes who can see it";
   const more = ending.length ? "Moving the files back does not bring a link back." : "";
