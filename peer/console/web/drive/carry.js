@@ -14,8 +14,8 @@ const AT_ONCE = 6;
 const KEYS_MOST = 1000;
 const MARKERS_MOST = 50_000;
 
-/** Runs `work` on all items, six at a time. Rejects at the first error, and begins no further item; those that have
- * begun go on.
+/** Runs `work` on all items, six at a time. After an error no further item begins, and it is thrown when those that
+ * have begun have ended.
  * @template T @param {T[]} items @param {(item: T) => Promise<unknown>} work */
 export async function each(items, work) {
   const left = [...items];
@@ -27,41 +27,64 @@ export async function each(items, work) {
       });
     }
   };
-  await Promise.all(Array.from({ length: AT_ONCE }, lane));
+  const ends = await Promise.allSettled(Array.from({ length: AT_ONCE }, lane));
+  for (const end of ends) if (end.status === "rejected") throw end.reason;
 }
 
-/** Whether a name is taken by a file or, if it ends with a slash, by a folder. @param {string} bucket @param {string} key */
-export async function isTaken(bucket, key) {
-  const { objects } = await ask(at(bucket, "objects") + query({ prefix: key, limit: 1 }));
-  return key.endsWith("/") ? objects.length > 0 : objects[0]?.key === key;
+/** The object with this key or, if it ends with a slash, the first one in the folder; undefined if there is none.
+ * @param {string} bucket @param {string} key */
+async function listed(bucket, key) {
+  const [first] = (await ask(at(bucket, "objects") + query({ prefix: key, limit: 1 }))).objects;
+  return key.endsWith("/") || first?.key === key ? first : undefined;
+}
+
+/** Whether a name is taken by a file or a folder. @param {string} bucket @param {string} key */
+export const isTaken = async (bucket, key) => Boolean(await listed(bucket, key));
+
+/** The objects that the steps stand for, in pages, each with its new key. `modified` is missing for single files.
+ * @param {string} bucket @param {Step[]} steps @param {AbortSignal} ended
+ * @returns {AsyncGenerator<(Omit<Step, "folder"> & {modified?: string})[]>} */
+export async function* sources(bucket, steps, ended) {
+  yield steps.filter((one) => !one.folder);
+  for (const { key: from, to, replace } of steps.filter((one) => one.folder)) {
+    for await (const page of everything(bucket, from, ended)) {
+      yield page.map(({ key, modified }) => ({ key, to: to + key.slice(from.length), replace, modified }));
+    }
+  }
 }
 
 /** Moves or copies files and folders one object at a time. Throws if a name is taken and must not be replaced. Repeating
- * it after an error does the rest.
+ * it after an error does the rest. Returns the objects that are still under their old name, because they were stored
+ * meanwhile or after `until`; none that was stored after `until` is replaced either.
  * @param {string} bucket @param {string} to_bucket @param {Step[]} steps @param {"move" | "copy"} way @param {Tell} tell @param {AbortSignal} ended */
-export async function carry(bucket, to_bucket, steps, way, tell, ended) {
-  const files = steps.filter((one) => !one.folder);
-  const total = files.length === steps.length ? files.length : 0;
+export async function carry(bucket, to_bucket, steps, way, tell, ended, until = Infinity) {
+  const total = steps.some((one) => one.folder) ? 0 : steps.length;
+  const stayed = { count: 0, first: "" };
   let done = 0;
-  const one = async (/** @type {Omit<Step, "folder">} */ { key, to, replace }) => {
-    ended.throwIfAborted();
-    const headers = /** @type {Record<string, string>} */ (replace ? {} : { "if-none-match": "*" });
+  const newer = async (/** @type {string} */ where, /** @type {string} */ key, modified = "") =>
+    until < Infinity && Date.parse(modified || (await listed(where, key))?.modified) > until;
+  /** Whether the object has left. @param {Omit<Step, "folder"> & {modified?: string}} step */
+  const one = async ({ key, to, replace, modified }) => {
+    if (await newer(bucket, key, modified)) return false;
+    const replaces = replace && !(await newer(to_bucket, to));
+    const headers = /** @type {Record<string, string>} */ (replaces ? {} : { "if-none-match": "*" });
+    const json = { key, to_bucket, to_key: to, rename: way === "move" || undefined };
     try {
-      await ask(at(bucket, way), { method: "POST", json: { key, to_bucket, to_key: to }, headers });
+      return (await ask(at(bucket, way), { method: "POST", json, headers })).removed !== false;
     } catch (error) {
       if (error instanceof Problem && error.status === 412) throw new Error(`“${to}” exists already.`);
-      const gone = error instanceof Problem && error.code === "NoSuchKey";
-      if (!(way === "move" && gone)) throw error; // otherwise it has moved already
+      if (way === "move" && error instanceof Problem && error.code === "NoSuchKey") return true; // it has moved already
+      throw error;
     }
-    done += 1;
-    tell(done, total);
   };
-  await each(files, one);
-  for (const step of steps.filter((one) => one.folder)) {
-    for await (const page of everything(bucket, step.key, ended)) {
-      await each(page, ({ key }) => one({ key, to: step.to + key.slice(step.key.length), replace: step.replace }));
-    }
+  for await (const page of sources(bucket, steps, ended)) {
+    await each(page, async (step) => {
+      ended.throwIfAborted();
+      if (!(await one(step))) [stayed.count, stayed.first] = [stayed.count + 1, stayed.first || step.key];
+      tell(done += 1, total);
+    });
   }
+  return stayed;
 }
 
 /** Deletes objects, or versions of them, in one request. Returns what became of each. Throws the first error; others may

@@ -27,3 +27,18 @@ Deno.test("a drive is deleted with all its unfinished uploads", async () => {
     globalThis.fetch = real;
   }
 });
+
+Deno.test("a move names the objects whose source has stayed", async () => {
+  const { fetch: real } = globalThis;
+  Object.defineProperty(globalThis, "location", { value: new URL(PEER), configurable: true });
+  const { carry } = await import("./carry.js");
+  globalThis.fetch = (_, { body } = {}) =>
+    Promise.resolve(Response.json({ removed: JSON.parse(String(body)).key !== "b" }));
+  try {
+    const steps = ["a", "b", "c"].map((key) => ({ key, to: `new/${key}`, folder: false }));
+    const stayed = await carry("box", "box", steps, "move", () => {}, new AbortController().signal);
+    if (stayed.count !== 1 || stayed.first !== "b") throw new Error(JSON.stringify(stayed));
+  } finally {
+    globalThis.fetch = real;
+  }
+});

@@ -5,6 +5,7 @@ import { icon } from "../core/icons.js";
 import { signal, untracked } from "../core/signal.js";
 import { drives } from "./drives.js";
 import { folderPages } from "./listing.js";
+import { byName } from "./names.js";
 
 /** @typedef {import("./carried.js").Target} Target */
 /** `inside`: the folders in it; null until they are read.
@@ -28,18 +29,16 @@ async function unfold(one) {
   one.open.value = true;
   if (one.inside.value) return;
   const read = folderPages(one.bucket, one.prefix);
-  /** @type {Node[]} */
+  /** @type {import("./names.js").Entry[]} */
   const found = [];
   let after = "";
   for (let pages = 0; pages < PAGES_MOST && found.length < FOLDERS_MOST; pages += 1) {
     const page = await read(after, new AbortController().signal);
-    for (const entry of page.entries) {
-      if (entry.folder) found.push(node(one.bucket, entry.key, entry.name, one.level + 1));
-    }
+    found.push(...page.entries.filter((entry) => entry.folder));
     after = page.next;
     if (!after) break;
   }
-  one.inside.value = found;
+  one.inside.value = found.sort(byName).map(({ key, name }) => node(one.bucket, key, name, one.level + 1));
 }
 
 /** `chosen`: at first the folder that is proposed, then the one that the user chooses.

@@ -26,7 +26,7 @@ export function choose(title, more, ways, first) {
       ways[value],
     );
   const all = /** @type {W[]} */ (Object.keys(ways));
-  return dialog(title, [more, ...all.map(choice)], () => way.value, { does: "Go on" });
+  return dialog(title, [more, ...all.map(choice)], () => way.value, { does: "Continue" });
 }
 
 /** Asks whether to replace existing files, keep both, or skip them; undefined if the dialog was closed.

@@ -10,7 +10,7 @@ import { kindOf } from "./kinds.js";
 const language = new Intl.Collator(undefined, { numeric: true, sensitivity: "base" });
 
 /** Sorts `a9` before `a10`, and capitals beside small letters. @param {Entry} a @param {Entry} b */
-function byName(a, b) {
+export function byName(a, b) {
   return language.compare(a.name, b.name) || (a.name < b.name ? -1 : a.name > b.name ? 1 : 0);
 }
 

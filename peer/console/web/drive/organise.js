@@ -14,12 +14,15 @@ import { changed } from "./changes.js";
 import { folderTree } from "./choose-folder.js";
 import { clash } from "./clash.js";
 import { drives } from "./drives.js";
+import { beforeDelete, beforeMove, follow } from "./following.js";
+import { checkLocks, reversed, run } from "./moves.js";
 import { checked, folderAround, folderOf } from "./names.js";
 import { stays } from "./retention.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
 /** @typedef {import("./carried.js").Carried} Carried */
 /** @typedef {import("./carried.js").Target} Target */
+/** An entry, and what it becomes. @typedef {{from: Entry, next: Entry, replace?: boolean}} Pair */
 /** The folder that is shown. `changed` reads it again.
  * @typedef {{bucket: string, prefix: string, versions: boolean, changed: () => void}} Here */
 
@@ -76,17 +79,30 @@ export async function rename(here, entry) {
     { does: "Rename" },
   );
   if (!to || to.key === entry.key) return;
-  const go = async (/** @type {Entry} */ from, /** @type {Entry} */ next) => {
-    const steps = [{ key: from.key, to: next.key, folder: from.folder }];
-    const work = progress(
-      `Renaming “${from.name}”`,
-      (tell, ended) => carry(here.bucket, here.bucket, steps, "move", tell, ended),
-    );
-    changed(here.bucket, { gone: [from.key], come: [next] }, work);
-    await work;
+  await move(here.bucket, here.bucket, [{ from: entry, next: to }], `“${entry.name}” is now called “${to.name}”`);
+}
+
+/** @param {Pair[]} pairs */
+const stepsOf = (pairs) =>
+  pairs.map(({ from, next, replace }) => ({ key: from.key, to: next.key, folder: from.folder, replace }));
+
+/** Moves entries, unless one is locked or the user does not want what that does to links.
+ * @param {string} bucket @param {string} to_bucket @param {Pair[]} pairs @param {string} done Said at the end. */
+async function move(bucket, to_bucket, pairs, done) {
+  const [left, made] = [pairs.map((one) => one.from), pairs.map((one) => one.next)];
+  const there = { what: told(left), bucket, to_bucket, steps: stepsOf(pairs) };
+  await checkLocks(there);
+  if (!(await beforeMove(bucket, to_bucket, there.steps))) return;
+  /** @param {import("./moves.js").Move} one @param {Entry[]} gone @param {Entry[]} come @param {string} [title] */
+  const go = (one, gone, come, title) => {
+    const work = run(one, title);
+    changed(one.bucket, { gone: gone.map(({ key }) => key) }, work);
+    changed(one.to_bucket, { come }, work);
+    return work;
   };
-  await go(entry, to);
-  toast(`“${entry.name}” is now called “${to.name}”`, { undo: () => go(to, entry).catch(fail) });
+  if (!(await go(there, left, made))) return;
+  const back = reversed(there);
+  toast(done, { undo: back ? () => go(back, made, left, `Undoing: ${there.what}`).catch(fail) : undefined });
 }
 
 /** Asks for a folder, and moves or copies entries into it.
@@ -147,7 +163,7 @@ async function free(to, entry) {
 export async function place(carried, to) {
   const { way, bucket, entries } = carried;
   check(carried, to);
-  /** @type {{from: Entry, next: Entry, replace?: boolean}[]} */
+  /** @type {Pair[]} */
   let steps = entries.map((from) => ({ from, next: renamed(from, to.prefix, from.name) }));
   const there = new Set();
   await progress("Looking for names that exist", async (tell, ended) => {
@@ -171,28 +187,20 @@ export async function place(carried, to) {
   }
   if (!steps.length) return;
   const named = told(steps.map((one) => one.from));
-  const work = progress(`${way === "move" ? "Moving" : "Copying"} ${named}`, (tell, ended) => {
-    const all = steps.map(({ from, next, replace }) => ({ key: from.key, to: next.key, folder: from.folder, replace }));
-    return carry(bucket, to.bucket, all, way, tell, ended);
-  });
-  const [left, made] = [steps.map((one) => one.from), steps.map((one) => one.next)];
-  const keys = (/** @type {Entry[]} */ all) => all.map((one) => one.key);
-  if (way === "move") changed(bucket, { gone: keys(left) }, work);
+  if (way === "move") return await move(bucket, to.bucket, steps, `${named} moved`);
+  const made = steps.map((one) => one.next);
+  const work = progress(
+    `Copying ${named}`,
+    (tell, ended) => carry(bucket, to.bucket, stepsOf(steps), way, tell, ended),
+  );
   changed(to.bucket, { come: made }, work);
   await work;
-  const undo = async () => {
-    const back = progress(`Undoing: ${named}`, (tell, ended) => {
-      if (way === "copy") return removeAll(to.bucket, made, tell, ended);
-      const again = steps.map(({ from, next }) => ({ key: next.key, to: from.key, folder: from.folder }));
-      return carry(to.bucket, bucket, again, "move", tell, ended);
-    });
-    changed(to.bucket, { gone: keys(made) }, back);
-    if (way === "move") changed(bucket, { come: left }, back);
-    await back;
+  const undo = () => {
+    const back = progress(`Undoing: ${named}`, (tell, ended) => removeAll(to.bucket, made, tell, ended));
+    changed(to.bucket, { gone: made.map((one) => one.key) }, back);
+    return back.catch(fail);
   };
-  toast(`${named} ${way === "move" ? "moved" : "copied"}`, {
-    undo: steps.some((one) => one.replace) ? undefined : () => undo().catch(fail),
-  });
+  toast(`${named} copied`, { undo: steps.some((one) => one.replace) ? undefined : undo });
 }
 
 /** Deletes entries. Asks first only if the drive keeps no old versions, because then the page cannot undo it.
@@ -204,13 +212,17 @@ export async function remove(here, entries) {
     const folders = number ? ` Everything in the ${number === 1 ? "folder" : "folders"} is deleted, too.` : "";
     const never = drives.value?.find((one) => one.name === here.bucket)?.suspended === false;
     const [title, text] = never
-      ? [`Delete ${what} for ever?`, "This drive keeps no old versions, so this cannot be undone."]
-      : [`Delete ${what}?`, "Whatever was stored while this drive kept no old versions is gone for ever."];
+      ? [`Delete ${what} forever?`, "This drive keeps no old versions, so this cannot be undone."]
+      : [`Delete ${what}?`, "Whatever was stored while this drive kept no old versions is gone forever."];
     const sure = await dialog(title, [h("p", {}, text + folders)], () => true, { does: "Delete", danger: true });
     if (!sure) return;
   }
+  if (!(await beforeDelete(here.bucket, entries))) return;
   const keys = entries.map((one) => one.key);
-  const work = progress(`Deleting ${what}`, (tell, ended) => removeAll(here.bucket, entries, tell, ended));
+  const work = progress(
+    `Deleting ${what}`,
+    (tell, ended) => follow(here.bucket, null, entries, () => removeAll(here.bucket, entries, tell, ended)),
+  );
   changed(here.bucket, { gone: keys }, work);
   const markers = await work;
   if (!here.versions) toast(`${what} deleted`);
@@ -221,7 +233,7 @@ export async function remove(here, entries) {
 /** Removes delete markers, so that the files that they hide exist again.
  * @param {Here} here @param {import("./carry.js").Marker[]} markers @param {Entry[]} [entries] Restored entries, which the list shows at once. */
 export async function restore(here, markers, entries = []) {
-  const work = progress("Bringing back what was deleted", (tell) => removeMarkers(here.bucket, markers, tell));
+  const work = progress("Restoring", (tell) => removeMarkers(here.bucket, markers, tell));
   changed(here.bucket, { come: entries }, work);
   await work;
   here.changed();

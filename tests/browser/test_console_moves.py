@@ -1,0 +1,163 @@
+"""Renames and moves in the page, with real peers."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from urllib.parse import quote
+
+import pytest
+from playwright.sync_api import Browser, Page, Route
+
+from tests.support.browser import CHROMIUM, MISSING, browsers, load_rest, page_of, until, violations
+from tests.support.cluster_world import ClusterWorld
+from tests.support.console_steps import Owner, choose
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
+OBJECTS = "/v1/buckets/<drive>/objects"
+PHOTOS = [f"IMG_{number:02}.txt" for number in range(20)]
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with browsers() as one:
+        yield one
+
+
+def store(owner: Owner, page: Page, *keys: str, body: bytes = b"x") -> None:
+    for key in keys:
+        assert owner.call("PUT", f"{OBJECTS}/{quote(key)}", body).status == 200
+    page.reload()
+    until(page, keys[0].partition("/")[0], "virtual-list")
+    load_rest(page)
+
+
+def listed(owner: Owner) -> dict[str, dict]:
+    return {one["key"]: one for one in owner.call("GET", OBJECTS).json["objects"]}
+
+
+def rename(page: Page, old: str, new: str) -> None:
+    choose(page, old)
+    page.keyboard.press("F2")
+    page.get_by_label("Name", exact=True).fill(new)
+    page.keyboard.press("Enter")
+
+
+def cut_off(page: Page, after: int) -> None:
+    """Let so many requests of a move reach the peers, and no more."""
+    passed: list[Route] = []
+
+    def decide(route: Route) -> None:
+        passed.append(route)
+        route.continue_() if len(passed) <= after else route.abort()
+
+    page.route("**/move", decide)
+
+
+def test_a_renamed_folder_keeps_times_versions_and_its_link_in_a_full_drive(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "moves-ann")
+        store(owner, page, "Photos/return.txt", body=b"first")
+        store(owner, page, "Photos/return.txt", "Photos/2025/big.bin", body=bytes(100_000))
+        share = json.dumps({"bucket": owner.drive, "prefix": "Photos/"}).encode()
+        link = "/s/" + owner.call("POST", "/v1/shares", share).json["url"].partition("/s/")[2]
+        limit = json.dumps({"limits": {"bytes": 200_005}}).encode()
+        assert cluster.call("PATCH", f"/v1/buckets/{owner.drive}", limit).status == 200
+        wait_until(lambda: owner.call("PUT", f"{OBJECTS}/more", b"x").status == 403, "the drive is full")
+        before = listed(owner)
+
+        for old, new in (("Photos", "Pictures"), ("Pictures", "Albums")):
+            rename(page, old, new)
+            until(page, f"is now called “{new}”", ".toasts")
+        after = listed(owner)
+        for name in ("return.txt", "2025/big.bin"):
+            assert after[f"Albums/{name}"]["changed"] == before[f"Photos/{name}"]["modified"]
+        versions = owner.call("GET", "/v1/buckets/<drive>/versions").json["versions"]
+        assert sum(one["size"] for one in versions) == 200_005
+        assert cluster.call("GET", f"{link}/return.txt", authorised=False).body == bytes(100_000)
+        assert cluster.call("PATCH", f"/v1/buckets/{owner.drive}", b'{"limits": {"bytes": 0}}').status == 200
+        wait_until(
+            lambda: owner.call("PUT", f"{OBJECTS}/Photos/private", b"x").status == 200, "there is room"
+        )
+        assert cluster.call("GET", f"{link}/private", authorised=False).status == 404
+
+        page.evaluate(f"location.hash = '#/{owner.drive}/Albums/'")
+        choose(page, "return.txt")
+        until(page, "as Photos/return.txt", "aside")
+        assert not violations(page)
+        page.get_by_role("button", name="This version").click()
+        page.get_by_role("menuitem", name="Restore").click()
+        until(page, "is restored", ".toasts")
+        assert owner.call("GET", f"{OBJECTS}/Albums/return.txt").body == b"first"
+        page.get_by_role("link", name="Deleted").click()
+        until(page, "no deleted files", "main")
+
+
+def test_an_interrupted_move_is_finished_at_the_next_visit_and_leaves_newer_files(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "moves-bob")
+        store(owner, page, *(f"Photos/{name}" for name in PHOTOS))
+        cut_off(page, after=7)
+        rename(page, "Photos", "Albums")
+        until(page, "continues as soon as it can", ".toasts")
+        page.goto("about:blank")
+        page.unroute("**/move")
+        assert {key.partition("/")[0] for key in listed(owner)} == {"Photos", "Albums"}
+        assert owner.call("PUT", f"{OBJECTS}/Photos/new.txt", b"x").status == 200
+        page.goto(cluster.api_url())
+        until(page, "“Photos/new.txt” was stored", ".toasts")
+        assert list(listed(owner)) == [*(f"Albums/{name}" for name in PHOTOS), "Photos/new.txt"]
+        assert not [name for name in page.evaluate("Object.keys(localStorage)") if "mov" in name]
+
+
+@pytest.mark.full
+def test_a_move_goes_on_by_itself_after_an_outage_and_can_be_taken_back_if_it_is_refused_half_way(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "moves-cid")
+        store(owner, page, *(f"Photos/{name}" for name in PHOTOS))
+        cut_off(page, after=7)
+        rename(page, "Photos", "Albums")
+        until(page, "continues as soon as it can", ".toasts")
+        page.unroute("**/move")
+        until(page, "The interrupted move of “Photos” is finished", ".toasts")
+        assert list(listed(owner)) == [f"Albums/{name}" for name in PHOTOS]
+
+        deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject"}
+        policy = {"Statement": [deny | {"Resource": f"arn:aws:s3:::{owner.drive}/Albums/{PHOTOS[-1]}"}]}
+        setting = json.dumps({"policy": json.dumps(policy)}).encode()
+        assert owner.call("PUT", "/v1/buckets/<drive>/policy", setting).status == 200
+        rename(page, "Albums", "Films")
+        until(page, "Only a part of “Albums” has moved", "body")
+        assert not violations(page)
+        page.get_by_role("button", name="Continue").click()
+        until(page, "moved back", ".toasts")
+        assert list(listed(owner)) == [f"Albums/{name}" for name in PHOTOS]
+
+
+def test_a_folder_with_a_locked_file_is_not_moved_and_the_tree_is_in_natural_order(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "moves-dan")
+        store(owner, page, "Tax 1/a.txt", "Tax 10/a.txt", "Tax 2/a.txt")
+        assert (
+            owner.call("PUT", "/v1/buckets/<drive>/lock", b'{"mode": "GOVERNANCE", "days": 1}').status == 200
+        )
+        store(owner, page, "Tax 2/z.txt")
+        before = listed(owner)
+        choose(page, "Tax 2")
+        page.keyboard.press("Control+k")
+        page.keyboard.type("move")
+        page.keyboard.press("Enter")
+        assert until(page, "Tax 10", ".tree").split("\n")[1:] == ["Tax 1", "Tax 2", "Tax 10"]
+        page.locator(".tree").get_by_text("Tax 10").click()
+        page.get_by_role("button", name="Move", exact=True).click()
+        until(page, "“Tax 2/z.txt” is locked until", ".toasts")
+        assert listed(owner) == before
