@@ -132,6 +132,7 @@ def fill(world: ClusterWorld, mark: str = "", *, small: bool = False) -> Content
         content.put("family", ALBUM + name, b"x")
     content.put("photos", FOLDER + "blurred.jpg", b"blurred")
     content.call("DELETE", _path(content, "blurred.jpg"), None, USER)
+    _leave_untidy(content, 100 if small else 6 * MB)
     shared = {"bucket": content.drives["photos"]}
     for name, what in {
         "file": {"key": f"{FOLDER}hamnoy-sunrise-01.jpg"},
@@ -156,6 +157,17 @@ def _papers(content: Content) -> None:
         "Content-Type": "text/csv",
     }
     content.call("PUT", f"{path}/objects/costs.csv", papers.COSTS.encode("cp1252"), USER, **described)
+
+
+def _leave_untidy(content: Content, size: int) -> None:
+    """Leave a deleted folder and an unfinished upload."""
+    path = f"/v1/buckets/{content.drives['family']}"
+    keys = ["Taxes/2025/Letter from the tax office about the second correction.pdf", "Taxes/receipts.zip"]
+    for key in keys:
+        content.put("family", key, bytes(size))
+    content.call("POST", f"{path}/delete", {"objects": [{"key": key} for key in keys], "batch": "1.0"}, USER)
+    upload = content.call("POST", f"{path}/uploads/wedding.mp4", b"", USER).json["upload"]
+    content.call("PUT", f"{path}/uploads/wedding.mp4?upload={upload}&part=1", bytes(size), USER)
 
 
 def _path(content: Content, name: str) -> str:
