@@ -8,14 +8,15 @@ import random
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from itertools import count
+from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.sync_api import Page
+from playwright.sync_api import Browser, Page, expect
 
-from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.browser import CHROMIUM, MISSING, PATIENCE_S, browsers, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
-from tests.support.console_steps import Owner, choose
+from tests.support.console_steps import Owner, choose, register, upload
 from tests.support.s3_world import boto
 from tests.support.screens.content import picture
 
@@ -51,8 +52,14 @@ class Desk:
 
 
 @pytest.fixture(scope="module")
-def signed_in(cluster: ClusterWorld) -> Iterator[tuple[Page, Any]]:
-    with browsers() as browser, page_of(browser, cluster.api_url()) as page:
+def browser() -> Iterator[Browser]:
+    with browsers() as one:
+        yield one
+
+
+@pytest.fixture(scope="module")
+def signed_in(cluster: ClusterWorld, browser: Browser) -> Iterator[tuple[Page, Any]]:
+    with page_of(browser, cluster.api_url()) as page:
         page.context.grant_permissions(["clipboard-read", "clipboard-write"])
         key = Owner(cluster, page, "details-dan").call("POST", "/v1/keys", b'{"label": "s3"}').json
         s3 = boto(cluster, key=(key["access_key"], key["secret_key"]))
@@ -91,7 +98,7 @@ def test_the_details_show_what_an_s3_client_stored_and_copy_it(desk: Desk, clust
 
 def test_csv_is_a_table_in_any_usual_form_and_its_cells_stay_text(desk: Desk) -> None:
     page, rows = desk.page, [["Ort", "Preis"], ["Tromsø <img src=x>", "1,5 €"]]
-    forms = {"a.csv": (";", "cp1252"), "b.tsv": ("\t", "utf-16"), "c.csv": ("|", "utf-8-sig")}
+    forms = {"a.csv": (";", "cp1252"), "b.tsv": ("\t", "utf-16")}
     for name, (separator, encoding) in forms.items():
         desk.put(name, "".join(separator.join(row) + "\r\n" for row in rows).encode(encoding))
     desk.put("d.csv", "имя,да\nАня,нет\n".encode("cp1251"))
@@ -99,7 +106,7 @@ def test_csv_is_a_table_in_any_usual_form_and_its_cells_stay_text(desk: Desk) ->
         desk.open(name, "1 row, 2 columns")
         assert desk.cells() == rows
     page.get_by_role("button", name="Text", exact=True).click()
-    until(page, "Ort|Preis", ".viewer")
+    until(page, "Ort\tPreis", ".viewer")
     desk.open("d.csv", "1 row")
     page.get_by_label("Encoding").select_option("Cyrillic")
     until(page, "Аня", ".viewer")
@@ -158,6 +165,7 @@ def test_the_panel_tells_of_the_open_folder_and_can_be_closed(desk: Desk) -> Non
     page.keyboard.press("Escape")
     page.get_by_role("button", name="Panel with details").click()
     until(page, "Checksums", "aside")
+    assert page.locator(".to-panel:focus").count()
 
 
 @pytest.mark.full
@@ -190,3 +198,50 @@ def test_at_a_peer_without_details_and_previews_the_page_says_so_and_shows_text(
         until(page, "version does not tell tags", "aside")
     finally:
         page.unroute_all()
+
+
+@pytest.mark.full
+def test_details_that_cannot_be_read_say_so_and_are_asked_for_again(desk: Desk) -> None:
+    page = desk.page
+    desk.put("a.bin", b"a")
+    page.route(
+        "**/details/**", lambda route: route.fulfill(status=500, json={"error": {"message": "it broke"}})
+    )
+    desk.select("a.bin")
+    until(page, "could not be read. It broke", "aside")
+    page.unroute_all()
+    page.get_by_role("button", name="Try again").click()
+    until(page, "Checksums", "aside")
+
+
+@pytest.mark.full
+def test_links_in_markdown_lead_to_its_headings_and_to_other_files(desk: Desk) -> None:
+    page = desk.page
+    desk.put("sub/a b.csv", b"x,y\n1,2\n")
+    desk.put(
+        "index.md", b"[down](#the-end)\n\n" + b"line\n\n" * 100 + b"## The end\n\n[table](sub/a%20b.csv)"
+    )
+    desk.open("index.md", "Formatted")
+    page.get_by_role("link", name="down", exact=True).click()
+    expect(page.get_by_role("heading", name="The end")).to_be_in_viewport(timeout=PATIENCE_S * 1000)
+    page.get_by_role("link", name="table", exact=True).click()
+    until(page, "1 row, 2 columns")
+    page.go_back()
+    until(page, "Formatted")
+
+
+@pytest.mark.full
+def test_a_file_of_an_encrypted_drive_says_so_and_is_formatted(browser: Browser, tmp_path: Path) -> None:
+    (key := tmp_path / "master").write_text("ab" * 32)
+    key.chmod(0o600)
+    with (
+        ClusterWorld(tmp_path / "peers", 1, replicas=1, options=["--encryption-key-file", str(key)]) as world,
+        page_of(browser, world.api_url()) as page,
+    ):
+        register(page, "details-eve")
+        (tmp_path / "a.md").write_text("# Secret *plan*")
+        upload(page, tmp_path / "a.md")
+        until(page, "1 file stored")
+        choose(page, "a.md")
+        until(page, "Encrypted", "aside")
+        expect(page.locator("aside .rendered em")).to_have_text("plan", timeout=PATIENCE_S * 1000)

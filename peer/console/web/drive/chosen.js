@@ -22,14 +22,21 @@ const closed = signal(localStorage.getItem(CLOSED) === "true");
 export const hasPanel = () => is_wide.value && !closed.value;
 
 /** Closes and opens the details. This browser keeps the choice. */
-export const panelButton = () =>
-  h("button", {
+export function panelButton() {
+  const toggle = () => {
+    closed.value = !closed.value;
+    localStorage.setItem(CLOSED, String(closed.value));
+    queueMicrotask(() => button.focus()); // the bar around it may have been built again
+  };
+  const button = h("button", {
     class: "bare only-icon to-panel",
     "aria-label": "Panel with details",
     title: () => (closed.value ? "Show details" : "Hide details"),
     "aria-pressed": () => String(!closed.value),
-    onclick: () => localStorage.setItem(CLOSED, String(closed.value = !closed.value)),
+    onclick: toggle,
   }, icon("panel"));
+  return button;
+}
 
 /** This bar takes the place of the folder's path. @param {number} number @param {Act[]} acts @param {() => void} clear */
 export function chosenBar(number, acts, clear) {

@@ -19,7 +19,7 @@ const TEXT_BYTES = 2 ** 20;
 /** Laying out many more would freeze the page. */
 const LINES_MOST = 20_000;
 const FEW_BYTES = 2 ** 14;
-const GLIMPSE = { rows: 8, columns: 8, markdown_bytes: 2 ** 17 };
+const GLIMPSE = { rows: 14, columns: 8, markdown_bytes: 2 ** 17 };
 const UNPACKS_MS = 60_000;
 const ENCODINGS = {
   "windows-1252": "Western",
@@ -110,16 +110,16 @@ function lines(whole, cut) {
   );
 }
 
-/** Lets keys and fingers scroll a box. While it is too wide, they do not also turn the viewer to the next file.
+/** Lets keys scroll a box. While it is too wide, they do not also turn the viewer to the next file.
  * @param {HTMLElement} box @param {string} name */
 function scrolled(box, name) {
   Object.assign(box, { tabIndex: 0, role: "region", ariaLabel: name });
-  const keep = (/** @type {Event} */ event) => {
-    if (event instanceof KeyboardEvent && !/^Arrow(Left|Right)$/.test(event.key)) return;
+  const keep = (/** @type {KeyboardEvent} */ event) => {
+    if (!/^Arrow(Left|Right)$/.test(event.key)) return;
     const inner = /** @type {Element} */ (event.target).closest(".rendered :is(pre, .across)");
     if ([box, inner].some((one) => one && one.scrollWidth > one.clientWidth)) event.stopPropagation();
   };
-  for (const kind of ["keydown", "touchend"]) box.addEventListener(kind, keep);
+  box.addEventListener("keydown", keep);
   return box;
 }
 

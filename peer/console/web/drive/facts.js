@@ -89,20 +89,23 @@ function checksums({ checksums, etag }) {
 function lock({ retention, legal_hold }) {
   const until = retention ? Date.parse(retention.until) : 0;
   const runs = until > Date.now();
-  const who = retention?.mode === "compliance" ? "Nobody can end it earlier" : "A special right can end it earlier";
-  const line = (/** @type {string} */ state, /** @type {string} */ words) =>
-    h("p", {}, h("strong", {}, state), " ", h("small", {}, words));
   if (!runs && !legal_hold) return retention && h("p", { class: "soft" }, `Its lock ended on ${exactly(until)}.`);
+  const early = retention?.mode === "compliance" ? "nobody can" : "a special right can";
+  const words = [
+    "It cannot be renamed, moved or deleted forever.",
+    runs ? `In ${retention?.mode} mode, ${early} end the lock earlier.` : "",
+    legal_hold ? "The hold lasts until it is lifted." : "",
+  ];
   return h(
     "div",
     { class: "locked" },
     icon("lock"),
     h(
-      "div",
+      "p",
       {},
-      runs && line(`Locked until ${exactly(until)}`, `${who} (${retention?.mode} mode).`),
-      legal_hold && line("Legal hold", "It lasts until somebody lifts it."),
-      h("small", {}, "No renaming, moving or deleting forever."),
+      runs && h("strong", {}, `Locked until ${exactly(until)}`),
+      legal_hold && h("strong", {}, "Legal hold"),
+      h("small", {}, words.join(" ")),
     ),
   );
 }
