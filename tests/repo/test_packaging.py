@@ -27,6 +27,7 @@ from tests.support.cluster_tools import MIB, content
 from tests.support.cluster_world import ClusterWorld
 from tests.support.documents import every_option, parse
 from tests.support.machine_world import Machine, MachineWorld
+from tests.support.photos import photo
 from tests.support.ports import free_base
 from tests.support.sd_notify import Listener
 from tests.support.unit_sandbox import USER
@@ -329,9 +330,9 @@ def test_a_peer_works_as_the_unit_confines_it(tmp_path: Path, cluster: ClusterWo
 
 
 def test_a_machine_works_as_the_unit_confines_it(tmp_path: Path, cluster: ClusterWorld) -> None:
-    """Goal: with the unit's restrictions a machine finds itself by name, founds, tells systemd, stores objects, and exports
-    all metrics. It serves while a disk is missing, and takes that disk at a reload. By the note in the unit's state
-    directory, it founds no second cluster on disks that look empty."""
+    """Goal: with the unit's restrictions a machine finds itself by name, founds, tells systemd, stores objects, makes
+    previews, and exports all metrics. It serves while a disk is missing, and takes that disk at a reload. By the note in
+    the unit's state directory, it founds no second cluster on disks that look empty."""
     root = tmp_path / "root"
     disks = [root / "mnt" / f"disk{number}" for number in (1, 2)]
     disks[0].parent.mkdir(parents=True)
@@ -370,6 +371,8 @@ def test_a_machine_works_as_the_unit_confines_it(tmp_path: Path, cluster: Cluste
         assert machine.call("PUT", "/v1/buckets/confined", b'{"shards": 4}').status == 201
         stored = {f"/v1/buckets/confined/objects/{size}": content(size, size) for size in (3 * MIB, 900)}
         assert {machine.call("PUT", path, body).status for path, body in stored.items()} == {200}
+        assert machine.call("PUT", "/v1/buckets/confined/objects/a.jpg", photo(40, 30)).status == 200
+        assert machine.call("GET", "/v1/buckets/confined/objects/a.jpg?preview=small").status == 200
         free = metric_names(cluster)
         wait_until(lambda: metric_names(machine) >= free, "a confined machine tells every metric")
         assert machine.stop() == 0

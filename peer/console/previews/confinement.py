@@ -12,14 +12,6 @@ from peer.console.previews.kinds import PREVIEW_BYTES
 
 MEMORY_BYTES: Final = 768 << 20
 CPU_S: Final = 10
-_LIMITS: Final = {
-    resource.RLIMIT_AS: MEMORY_BYTES,
-    resource.RLIMIT_CPU: CPU_S,
-    resource.RLIMIT_FSIZE: PREVIEW_BYTES,
-    resource.RLIMIT_CORE: 0,
-    resource.RLIMIT_NOFILE: 0,
-    resource.RLIMIT_NPROC: 0,
-}
 _PROCESSORS: Final = {"x86_64": (0, 0xC000003E), "aarch64": (1, 0xC00000B7)}
 """The column in _CALLS, and the kernel's AUDIT_ARCH."""
 _CALLS: Final = {
@@ -45,7 +37,15 @@ _ALLOW, _EPERM = 0x7FFF0000, 0x00050001
 
 def confine() -> None:
     """Limit this process for good. On other processors, or without seccomp, only the resource limits hold."""
-    for limit, wanted in _LIMITS.items():
+    limits = {
+        resource.RLIMIT_AS: MEMORY_BYTES,
+        resource.RLIMIT_CPU: CPU_S,
+        resource.RLIMIT_FSIZE: PREVIEW_BYTES,
+        resource.RLIMIT_CORE: 0,
+        resource.RLIMIT_NOFILE: 0,
+        resource.RLIMIT_NPROC: 0,
+    }
+    for limit, wanted in limits.items():
         hard = resource.getrlimit(limit)[1]
         most = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
         resource.setrlimit(limit, (most, most))

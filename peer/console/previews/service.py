@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import socket
 import sys
 from collections import OrderedDict
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Hashable
@@ -83,6 +84,45 @@ class _Line:
     front: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(CHILDREN))
 
 
+class _Child(NamedTuple):
+    process: asyncio.subprocess.Process
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+
+    @staticmethod
+    async def start() -> _Child:
+        """Start a new interpreter, which has nothing of the peer's memory and environment."""
+        paths = [str(Path(__file__).parents[3]), *(path for path in sys.path if os.path.isabs(path))]
+        ours, its = socket.socketpair()
+        with its:
+            reader, writer = await asyncio.open_unix_connection(sock=ours)
+            try:
+                process = await asyncio.create_subprocess_exec(
+                    sys.executable, "-ISB" if sys.dont_write_bytecode else "-IS", "-c", _START, *paths,
+                    stdin=its.fileno(), stdout=its.fileno(), cwd="/", start_new_session=True,
+                    env={name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ},
+                )  # fmt: skip
+            except BaseException:
+                writer.close()
+                raise
+        return _Child(process, reader, writer)
+
+    async def ask(self, source: Source, kind: Kind, size: Size) -> tuple[int, bytes]:
+        """Return the outcome and the preview."""
+        await self._send(REQUEST.pack(KINDS.index(kind), SIZES.index(size), source.gzipped, source.length))
+        async with contextlib.aclosing(source.read()) as pieces:
+            async for piece in pieces:
+                await self._send(bytes(piece.data))
+        outcome, length = ANSWER.unpack(await self.reader.readexactly(ANSWER.size))
+        return outcome, await self.reader.readexactly(length)
+
+    async def _send(self, data: bytes) -> None:
+        if self.writer.is_closing():  # uvloop would raise RuntimeError
+            raise BrokenPipeError
+        self.writer.write(data)
+        await self.writer.drain()
+
+
 class Previews:
     """Makes and caches previews. It judges no rights."""
 
@@ -91,7 +131,8 @@ class Previews:
         self._cached_bytes = 0
         self._lines: dict[Hashable, _Line] = {}
         self._turns = asyncio.Semaphore(CHILDREN)
-        self._idle: list[asyncio.subprocess.Process] = []
+        self._idle: list[_Child] = []
+        self._ending: set[asyncio.Task[int]] = set()
         self._timers: list[asyncio.TimerHandle] = []
 
     async def get(self, source: Source, kind: Kind, size: Size) -> Preview:
@@ -117,9 +158,8 @@ class Previews:
         """End the children. Call it when no request is left."""
         for timer in self._timers:
             timer.cancel()
-        children = list(self._idle)
         self._end_children()
-        await asyncio.gather(*(child.wait() for child in children))
+        await asyncio.gather(*self._ending)
 
     @contextlib.asynccontextmanager
     async def _turn(self, tenant: Hashable) -> AsyncIterator[None]:
@@ -147,7 +187,7 @@ class Previews:
         try:
             async with asyncio.timeout(WORK_S):
                 child = await self._child()
-                made = await _ask(child, source, kind, size)
+                made = await child.ask(source, kind, size)
             if made[0] != STOPPED:
                 self._idle.append(child)
                 child = None
@@ -158,18 +198,22 @@ class Previews:
             ) from error
         finally:
             if child is not None:
-                _end(child)
+                self._end(child)
 
-    async def _child(self) -> asyncio.subprocess.Process:
+    async def _child(self) -> _Child:
         while self._idle:
-            if (child := self._idle.pop()).returncode is None:
+            if (child := self._idle.pop()).process.returncode is None:
                 return child
-        paths = [str(Path(__file__).parents[3]), *(path for path in sys.path if os.path.isabs(path))]
-        return await asyncio.create_subprocess_exec(
-            sys.executable, "-ISB", "-c", _START, *paths, stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
-            env={name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}, cwd="/",
-            start_new_session=True,
-        )  # fmt: skip
+            self._end(child)
+        return await _Child.start()
+
+    def _end(self, child: _Child) -> None:
+        """Its worker dies with it."""
+        child.writer.transport.abort()
+        with contextlib.suppress(ProcessLookupError):
+            child.process.kill()
+        self._ending.add(ending := asyncio.create_task(child.process.wait()))
+        ending.add_done_callback(self._ending.discard)
 
     def _cached(self, key: Hashable) -> tuple[int, bytes] | None:
         if key in self._cache:
@@ -192,30 +236,8 @@ class Previews:
 
     def _end_children(self) -> None:
         while self._idle:
-            _end(self._idle.pop())
+            self._end(self._idle.pop())
 
     def _empty_cache(self) -> None:
         self._cache.clear()
         self._cached_bytes = 0
-
-
-async def _ask(
-    child: asyncio.subprocess.Process, source: Source, kind: Kind, size: Size
-) -> tuple[int, bytes]:
-    """Return the outcome and the preview."""
-    assert child.stdin is not None and child.stdout is not None
-    child.stdin.write(REQUEST.pack(KINDS.index(kind), SIZES.index(size), source.gzipped, source.length))
-    async with contextlib.aclosing(source.read()) as pieces:
-        async for piece in pieces:
-            if child.stdin.is_closing():
-                raise BrokenPipeError
-            child.stdin.write(bytes(piece.data))
-            await child.stdin.drain()
-    outcome, length = ANSWER.unpack(await child.stdout.readexactly(ANSWER.size))
-    return outcome, await child.stdout.readexactly(length)
-
-
-def _end(child: asyncio.subprocess.Process) -> None:
-    """Its worker dies with it."""
-    with contextlib.suppress(ProcessLookupError):
-        child.kill()

@@ -81,6 +81,9 @@ def test_files_without_a_preview_are_refused_with_the_reason(cluster: ClusterWor
         put(cluster, bucket, name, content)
         answer = preview(cluster, bucket, name)
         assert (answer.status, answer.code) == (415, "NoPreview") and why in answer.message, name
+    packed = gzip.compress(bmp + bytes(64 << 20), 1)
+    put(cluster, bucket, "packed.bmp", packed, Content_Encoding="gzip")
+    assert "too large" in preview(cluster, bucket, "packed.bmp").message
     put(cluster, bucket, "good.jpg", photo())
     assert preview(cluster, bucket, "good.jpg").status == 200
 

@@ -12,6 +12,7 @@ from peer.client import Client
 from peer.objects.masters import fingerprint_of
 from tests.support.cluster_world import ClusterWorld
 from tests.support.kill_loads import wait_same
+from tests.support.photos import photo
 from tests.support.s3_world import boto
 from tests.support.waiting import wait_until
 from tools.cli.exits import PARTLY
@@ -115,6 +116,11 @@ def test_disks_hold_no_plaintext_of_an_encrypted_bucket_nor_its_key_after_deleti
         for key, content in OBJECTS.items():
             assert world.call("GET", PATH.format("closed", key), peer=1).body == content
         check_s3(world)
+        assert world.call("PUT", PATH.format("closed", "a.jpg"), photo(40, 30)).status == 200
+        small = world.call("GET", PATH.format("closed", "a.jpg?preview=small"))
+        assert (small.status, small.headers["cache-control"]) == (200, "no-store")
+        assert not held(world, small.body[-64:]), "a preview on a disk"
+        client.delete("closed", "a.jpg")
         assert not held(world, SECRET), "plain bytes on a disk"
 
         refused = world.call("GET", PATH.format("closed", "chunks"), peer=2)
