@@ -74,7 +74,7 @@ def test_a_renamed_folder_keeps_times_versions_and_its_link_in_a_full_drive(
             until(page, f"is now called “{new}”", ".toasts")
         after = listed(owner)
         for name in ("return.txt", "2025/big.bin"):
-            assert after[f"Albums/{name}"]["changed"] == before[f"Photos/{name}"]["modified"]
+            assert after[f"Albums/{name}"]["stored"] == before[f"Photos/{name}"]["modified"]
         versions = owner.call("GET", "/v1/buckets/<drive>/versions").json["versions"]
         assert sum(one["size"] for one in versions) == 200_005
         assert cluster.call("GET", f"{link}/return.txt", authorised=False).body == bytes(100_000)
@@ -148,7 +148,7 @@ def test_a_folder_with_a_locked_file_is_not_moved_and_the_tree_is_in_natural_ord
         owner = Owner(cluster, page, "moves-dan")
         store(owner, page, "Tax 1/a.txt", "Tax 10/a.txt", "Tax 2/a.txt")
         assert (
-            owner.call("PUT", "/v1/buckets/<drive>/lock", b'{"mode": "GOVERNANCE", "days": 1}').status == 200
+            owner.call("PUT", "/v1/buckets/<drive>/lock", b'{"mode": "governance", "days": 1}').status == 200
         )
         store(owner, page, "Tax 2/z.txt")
         before = listed(owner)
