@@ -16,6 +16,7 @@ from tests.support.console_steps import PASSWORD, Owner, enter, upload
 from tests.support.first_view import first_view
 from tests.support.ports import free_base
 from tests.support.screens.__main__ import dev_cluster, kill
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 PATIENCE_MS = PATIENCE_S * 1000
@@ -23,6 +24,10 @@ LISTING = re.compile(r"/objects\?")
 SPILLS = """selector => [...document.querySelectorAll(selector)]
   .filter(one => one.scrollWidth > one.clientWidth + 1).map(one => one.innerText)"""
 """The texts of those elements whose content is wider than they are."""
+NEWCOMERS = """async () => {
+  const { src } = document.querySelector("script[type=module]");
+  return (await import(new URL("link/members.js", src))).newcomers.value.some(one => one.alive);
+}"""
 BROKEN_PORTS = """() => [...document.querySelectorAll(".copyable code")].filter(code => {
   const last = [...code.childNodes].findLast(one => one.nodeType === Node.TEXT_NODE);
   const port = new Range();
@@ -152,8 +157,8 @@ def test_the_control_room_follows_peers_that_join_leave_and_die(browser: Browser
         operator(world, page, "op")
         page.get_by_role("link", name="Break something").click()
         until(page, "people go on working")
-        with page.expect_response(lambda one: one.url.endswith("/v1/console") and "peer-6" in one.text()):
-            page.get_by_role("button", name="Add a peer").click()
+        page.get_by_role("button", name="Add a peer").click()
+        wait_until(lambda: page.evaluate(NEWCOMERS), "the page knows of the new peer", PATIENCE_S)
         expect(page.locator(".toast")).to_have_count(0, timeout=PATIENCE_MS)
         until(page, "can use 4 other peers")
         page.get_by_role("link", name="Overview").click()
@@ -161,7 +166,7 @@ def test_the_control_room_follows_peers_that_join_leave_and_die(browser: Browser
         until(page, "All is well")
         page.get_by_role("link", name="Break something").click()
         until(page, "peer-4", ".victims")
-        removal = world.atoll("node", "remove", "peer-4", "--yes")
+        removal = world.atoll("node", "remove", "peer-4", "--confirm", "peer-4")
         assert removal.returncode == 0, removal.stderr
         expect(page.locator(".victims")).not_to_contain_text("peer-4", timeout=PATIENCE_MS)
         expect(page.get_by_role("button", name="Bring all back")).to_be_disabled()
@@ -173,3 +178,32 @@ def test_the_control_room_follows_peers_that_join_leave_and_die(browser: Browser
         page.get_by_role("link", name="Overview").click()
         expect(page.locator(".ring .label.dead")).to_have_text(["5", "6"], timeout=PATIENCE_MS)
         assert "peer-4 removed from the ring" in (tmp_path / "dev.log").read_text()
+
+
+@pytest.mark.full
+def test_a_new_peer_costs_nobody_their_work_and_is_offered_if_no_other_answers(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    """Goal: the page does not load itself again while a dialog is open. Here peer-3 is new, because the first list of
+    the members lacks it."""
+
+    def without_third(route: Route) -> None:
+        told = route.fetch().json()
+        route.fulfill(json=told | {"members": [one for one in told["members"] if one["name"] != "peer-3"]})
+
+    with page_of(browser, "about:blank") as page:
+        page.route("**/v1/console", without_third, times=1)
+        page.goto(cluster.api_url())
+        ann = Owner(cluster, page, "frame-ben")
+        assert page.evaluate(NEWCOMERS)
+        page.get_by_role("button", name="New drive").click()
+        with page.expect_request_finished(lambda one: one.url.endswith("/health")):
+            page.evaluate("location.hash = '#/~you'")
+        until(page, "Access keys")
+        page.get_by_role("button", name="Cancel").click()
+        assert page.evaluate(NEWCOMERS), "it is still the same page"
+        for index in (0, 1):
+            page.route(f"{cluster.api_url(index)}/**", lambda route: route.abort())
+        page.evaluate("drive => location.hash = `#/${drive}/other/`", ann.drive)
+        link = page.get_by_role("link", name="Open this page at peer-3.")
+        assert link.get_attribute("href") == f"{cluster.api_url(2)}/#/{ann.drive}/other/"

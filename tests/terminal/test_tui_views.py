@@ -54,6 +54,8 @@ DEAD_4 = {1: {4: "dead"}, 2: {4: "dead"}, 3: {4: "dead"}, 4: None, 5: {4: "dead"
     [
         ({}, True, "all 5 peers agree: 5 alive"),
         (DEAD_4, True, "all 4 peers that report agree: 4 alive, 1 dead (peer-4)"),
+        ({n: {4: "left"} for n in (1, 2, 3, 5)} | {4: None}, True, "4 alive, 1 stopped (peer-4)"),
+        ({3: {1: "left"}}, False, "peer-3 considers peer-1 stopped, the other 3 alive"),
         ({2: None}, True, "no answer from peer-2, but most do not consider it gone yet"),
         ({3: {1: "dead"}}, False, "peer-3 considers peer-1 dead, the other 3 alive; peer-1 considers peer-3 alive: a"),
         ({3: {1: "dead"}, 1: {3: "dead"}}, False, "peer-3 and peer-1 consider each other gone, the others do not: is"),
