@@ -109,9 +109,12 @@ def test_a_message_does_not_cover_the_uploads(drive: Page, tmp_path: Path) -> No
           (await import(new URL("ui/toast.js", src))).fail("A long message. ".repeat(9));
         }"""
     )
-    for place in ("", "#/~recent"):
-        if place:
-            drive.evaluate("place => location.hash = place", place)
+    for place in ("folder", "without panel", "recent"):
+        drive.set_viewport_size({"width": 1280, "height": 800})
+        if place == "without panel":
+            drive.get_by_role("button", name="Panel with details").click()
+        elif place == "recent":
+            drive.evaluate("location.hash = '#/~recent'")
             drive.get_by_role("heading", name="Recent").wait_for()
         for width in (1280, 1100, 900, 390):
             drive.set_viewport_size({"width": width, "height": 800})

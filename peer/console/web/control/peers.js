@@ -268,8 +268,8 @@ function allPeers() {
  * @param {(run: (peer: Peer) => Promise<unknown>) => () => void} on */
 function keys(on) {
   const ends = [
-    shortcut("x", "Remove it", on(remove)),
-    shortcut("u", "Take it back", on(undrain)),
+    shortcut("x", "Remove what is pointed at", on(remove)),
+    shortcut("u", "Take back what is pointed at", on(undrain)),
     shortcut("d", "Drain the peer or machine that is pointed at", on(drain)),
   ];
   ended(() => {

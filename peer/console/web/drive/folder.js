@@ -167,7 +167,7 @@ function about(reading, { bucket, prefix, name }, deleted) {
   };
   const held = () => {
     const line = usage.value?.buckets.find((one) => one.name === bucket);
-    return line ? `${size(line.bytes)} in ${count(line.objects)} objects` : "…";
+    return line ? `${size(line.bytes)} in ${count(line.objects)} objects` : usage.value ? "not counted yet" : "…";
   };
   const fact = (/** @type {string} */ term, /** @type {import("../core/dom.js").Child} */ value) =>
     h("div", {}, h("dt", {}, term), h("dd", {}, value));

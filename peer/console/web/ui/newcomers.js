@@ -7,7 +7,7 @@ import { HERE, home, newcomers } from "../link/members.js";
 
 const KNOCK_MS = 1_000;
 /** What a reload would take from the screen. */
-const IN_USE = "dialog[open], :popover-open, .toast, .sign-in, .tray:not([hidden])";
+const IN_USE = "dialog[open], :popover-open, .toast, .sign-in, .upload.failed";
 
 /** Whether the user has filled in a field since the address changed. */
 let edited = false;
