@@ -12,7 +12,7 @@ import click
 
 from peer.client.model import Moved, Stored, name_of
 from peer.client.sync import Client
-from peer.errors import AtollError, Conflict, NotFound, UnknownArgument
+from peer.errors import Conflict, NotFound, UnknownArgument
 from tools.cli.candidates import objects
 from tools.cli.common_options import connects, lists
 from tools.cli.describing import of_version, pairs_in
@@ -23,7 +23,7 @@ from tools.cli.places import Below, below, is_path
 from tools.cli.progress import Steps, has_terminal
 from tools.cli.rules import Case, excludes
 from tools.cli.session import connect, explain_folder, need_key, note, split_target
-from tools.cli.share import links_following
+from tools.cli.share import cannot_rename, links_following
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,8 +131,7 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
         try:
             moved = client.move(*pair.source, *pair.target, if_none_match=if_none_match, rename=rename)
         except UnknownArgument:
-            why = "this peer is of an earlier version, which cannot rename; upgrade all peers, or leave out --rename"
-            raise AtollError(why, code="NotImplemented", status=501) from None
+            raise cannot_rename() from None
         if not moved.removed:
             raise Conflict(
                 "it was replaced while it was copied, so it exists in both places now; move it again"

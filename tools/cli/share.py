@@ -200,13 +200,17 @@ def _begin(announce: Callable[[str], Sequence[Mapping[str, Any]]]) -> Sequence[M
     except AtollError as error:
         if error.status != 405:  # earlier peers take the path for that of a link
             raise
-        raise Conflict(
-            "the peer runs a version without `rename`; upgrade all peers, or move without --rename"
-        ) from None
+        raise cannot_rename() from None
+
+
+def cannot_rename() -> Conflict:
+    """The error for a peer that does not know `--rename`."""
+    return Conflict("the peer runs a version without `rename`; upgrade all peers, or move without --rename")
 
 
 def _end(begun: Sequence[Callable[[str], object]]) -> None:
-    with suppress(AtollError):  # then each link is settled when it is next opened
+    # A command that gives up has closed its client. Then each link is settled when it is next opened.
+    with suppress(AtollError, RuntimeError):
         for announce in begun:
             announce("end")
 

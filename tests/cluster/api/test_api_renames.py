@@ -15,6 +15,7 @@ from tests.support.cluster_world import ClusterWorld
 from tests.support.earlier import BEFORE_RENAMES, earlier_code, replace_code
 from tests.support.openapi_check import check
 from tests.support.waiting import wait_until
+from tools.cli.share import links_following
 
 
 def rename(world: ClusterWorld, bucket: str, key: str, to_key: str, peer: int = 0, **more: Any) -> Any:
@@ -95,6 +96,16 @@ def test_the_command_renames_a_folder_which_is_not_restored_as_deleted(
         assert [one.key for one in client.list(bucket)] == ["d/gone", "e/a"]
 
 
+def test_a_command_that_gives_up_with_links_under_way_ends_without_a_traceback(
+    cluster: ClusterWorld, bucket: str
+) -> None:
+    with cluster.client() as client:
+        client.put(bucket, "a", b"1")
+        client.share(bucket, "a")
+        with links_following(client, [((bucket, "a"), (bucket, "b"))]):
+            client.close()
+
+
 @pytest.mark.full
 def test_peers_of_an_earlier_version_keep_renamed_files_and_refuse_to_rename(tmp_path: Path) -> None:
     """Goal: also with a dead peer. Their copies do not pass for renamed files, and the disks can be audited and exported."""
@@ -105,7 +116,9 @@ def test_peers_of_an_earlier_version_keep_renamed_files_and_refuse_to_rename(tmp
         world.call("PUT", f"{home}/objects/a", body)
         replace_code(world, 0, None)
         refused = world.atoll("mv", "--rename", "box/a", "box/b", peer=1)
-        assert refused.returncode and "earlier version" in refused.stderr and len(versions(world, "box")) == 1
+        assert (
+            refused.returncode and "upgrade all peers" in refused.stderr and len(versions(world, "box")) == 1
+        )
         assert rename(world, "box", "a", "b").json["removed"]
         assert world.call("GET", f"{home}/objects/b", peer=1).body == body
         listed = world.call("GET", f"{home}/versions", peer=2).json["versions"]
