@@ -12,7 +12,7 @@ from urllib.parse import quote
 import pytest
 from playwright.sync_api import Browser, Page, Route
 
-from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.browser import CHROMIUM, MISSING, browsers, drop, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import Owner, choose, upload
 from tests.support.waiting import wait_until
@@ -249,7 +249,7 @@ def test_a_large_folder_and_odd_names_are_restored_found_and_freed(
 
 @pytest.mark.full
 def test_phones_reach_storage_from_every_warning_and_look_into_folders(
-    cluster: ClusterWorld, browser: Browser
+    cluster: ClusterWorld, browser: Browser, tmp_path: Path
 ) -> None:
     """Goal: also for a quota of objects, and for a write that only the peer refuses."""
     with keeper(cluster, browser, "tidy-flo") as flo:
@@ -269,6 +269,10 @@ def test_phones_reach_storage_from_every_warning_and_look_into_folders(
         page.keyboard.press("Control+v")
         until(page, "Free up space", ".toasts")
         page.keyboard.press("Escape")
+        (tmp_path / "new").write_text("new")
+        page.route("**/v1/usage", lambda route: route.fulfill(status=500), times=1)
+        drop(page, tmp_path / "new")
+        until(page, "Free up space", ".tray")
         page.set_viewport_size({"width": 390, "height": 780})
         flo.click("More of this folder")
         page.get_by_role("menuitem", name="Free up space").click()
@@ -317,3 +321,21 @@ def test_an_older_peer_deletes_a_folder_and_refuses_to_delete_forever(
         gil.click("Restore: “Docs”")
         until(gil.page, "is there again")
         assert gil.keys() == ["Docs/a", "Docs/x/b"]
+
+
+@pytest.mark.full
+def test_a_deletion_in_a_full_drive_without_versions_lifts_the_warning(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with keeper(cluster, browser, "tidy-hal") as hal:
+        assert hal.call("PUT", "/v1/buckets/tidy-plain", b'{"shards": 1}').status == 201
+        hal.drive = "tidy-plain"
+        hal.put("a", 10)
+        hal.limit(bytes=10 * KB)
+        hal.page.reload()
+        hal.go("tidy-plain/", "10 KB")
+        until(hal.page, "Free up space", ".rail")
+        choose(hal.page, "10 KB")
+        hal.page.keyboard.press("Delete")
+        hal.sure("cannot be undone")
+        until(hal.page, "0 B of 10 KB used", ".rail")

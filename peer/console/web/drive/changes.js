@@ -1,6 +1,7 @@
 /** Tells all open lists what changes in a drive: through a dialog, a drop, or an undo after the page was left. */
 
 import { ended } from "../core/signal.js";
+import { learnUsage } from "./usage.js";
 
 /** @typedef {import("./reading.js").Change} Change */
 /** @typedef {(bucket: string, change: Change, work: Promise<unknown>) => void} List */
@@ -15,8 +16,9 @@ export function follow(list) {
 }
 
 /** Announces a change and the work that makes it. Lists show the change at once, and read the names again when the work
- * has ended.
+ * has ended; so does the usage.
  * @param {string} bucket @param {Change} change @param {Promise<unknown>} [work] */
 export function changed(bucket, change, work = Promise.resolve()) {
   for (const list of lists) list(bucket, change, work);
+  work.then(learnUsage, learnUsage);
 }

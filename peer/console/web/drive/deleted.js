@@ -12,7 +12,7 @@ import { changed } from "./changes.js";
 import { Deletions, holds, isFolder } from "./deletions.js";
 import { drives } from "./drives.js";
 import { kindOf } from "./kinds.js";
-import { folderAround } from "./names.js";
+import { folderAround, plain } from "./names.js";
 import { Pasts } from "./pasts.js";
 import { empty, forever, frees, pastsOf, removing } from "./purge.js";
 import { act, line, once, settled } from "./sized.js";
@@ -26,8 +26,6 @@ import { nameOf, survey, where } from "./survey.js";
 
 const SHOWN = 200;
 const TYPED_MS = 300;
-
-const plain = (/** @type {string} */ text) => text.normalize("NFC").toLowerCase();
 
 /** @param {string} words @returns {import("./survey.js").Reader<Found>} */
 function reader(words) {

@@ -17,6 +17,7 @@
  * @property {{length: number}} near How much of its first key is also the beginning of a key that exists.
  */
 
+const OF_FOLDER = /^\d+\./;
 const GAP_MS = 3_000;
 const SOME_MOST = 100;
 const KEPT_MOST = 1_000;
@@ -33,7 +34,7 @@ const above = (key, depth) => key.split("/").slice(0, -1).slice(0, depth).map((n
 
 /** Whether it is shown as a folder, and not as some files of one. @param {Deletion} one */
 export const isFolder = (one) =>
-  one.single ? one.key.endsWith("/") : Boolean(one.batch) || one.near.length < one.key.length;
+  one.single ? one.key.endsWith("/") : OF_FOLDER.test(one.batch) || one.near.length < one.key.length;
 
 /** Whether a key is still deleted by this deletion. @param {Deletion} one @param {Past} past */
 export const holds = (one, past) =>
@@ -109,7 +110,7 @@ export class Deletions {
   /** @param {Deletion} one */
   #begin(one) {
     one.near.length = shared(one.key, this.#alive);
-    const folder = this.#top && /^\d+\./.test(one.batch) ? above(one.key, parseInt(one.batch)) : "";
+    const folder = this.#top && OF_FOLDER.test(one.batch) ? above(one.key, parseInt(one.batch)) : "";
     this.#behind.push(one);
     this.#open.push(folder ? { ...one, key: folder, single: false, some: one.files ? [one] : [] } : one);
     if (this.#closed.length + this.#open.length <= 2 * KEPT_MOST) return;

@@ -148,7 +148,7 @@ const section = (title, lines) =>
 /** Deletes as the list of a folder does. @param {Drive} drive @param {import("./names.js").Entry} entry @param {View} view */
 function deleting({ name, versions }, entry, { busy }) {
   const here = { bucket: name, prefix: folderAround(entry.key), versions, changed: () => {} };
-  return act("bin", "Delete", `“${entry.name}”`, () => remove(here, [entry]), () => entry.folder && busy());
+  return act("bin", "Delete", `“${entry.name}”`, () => remove(here, [entry]).then(busy), () => entry.folder && busy());
 }
 
 /** The largest folders, or drives. @param {View} view */
@@ -161,7 +161,7 @@ function folders(view) {
     return line(
       one.key ? "folder" : "drive",
       h("a", { class: "name", href, title: name }, name),
-      [bar((kind) => one[kind], shown[0]?.bytes ?? 0)],
+      [bar((kind) => one[kind], Math.max(rest, shown[0]?.bytes ?? 0))],
       one.bytes,
       one.key && one.files ? deleting(one.drive, folderOf(one.key, folderAround(one.key)), view) : "",
     );
@@ -272,7 +272,12 @@ export function storage() {
     return untracked(() => [
       ...kinds(view),
       h("p", { class: "soft", hidden: () => !note() }, note),
-      h("div", { class: "largest" }, folders(view), files(view), versions(view), uploads(view)),
+      h(
+        "div",
+        { class: "largest" },
+        h("div", {}, folders(view), versions(view), uploads(view)),
+        h("div", {}, files(view)),
+      ),
     ]);
   };
   const quota = (/** @type {import("./usage.js").Quota} */ one) => h("li", {}, h("h2", {}, one.of), gauge(one));
