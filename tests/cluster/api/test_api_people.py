@@ -22,6 +22,12 @@ def api(cluster: ClusterWorld) -> Api:
     return Api(cluster)
 
 
+def _users(api: Api, query: str = "") -> list[Any]:
+    """The users of a list, without what they have stored."""
+    listed = api.call("GET", "/v1/users", query=query).json["users"]
+    return [{name: value for name, value in one.items() if name != "used"} for one in listed]
+
+
 def test_a_user_can_be_created_changed_and_deleted_through_any_peer(api: Api) -> None:
     """Goal: a user created through one peer exists on all. A change affects only the fields that it names, and an invalid
     one affects none. Deleting the user deletes its own tenant and frees the name."""
@@ -31,8 +37,8 @@ def test_a_user_can_be_created_changed_and_deleted_through_any_peer(api: Api) ->
     assert (made["role"], made["state"], made["tenant"], made["password"]) == ("user", "active", name, True)
     for known in (name, name.upper(), email.upper()):
         assert api.call("GET", USER, one=known).json == made
-    assert made in api.call("GET", "/v1/users").json["users"]
-    assert api.call("GET", "/v1/users", query=f"?tenant={quote(name)}").json["users"] == [made]
+    assert made in _users(api)
+    assert _users(api, f"?tenant={quote(name)}") == [made]
     for again, code in (
         ({"name": name.upper()}, "NameTaken"),
         ({"name": "x" + secrets.token_hex(4), "email": email}, "EmailTaken"),
@@ -71,7 +77,7 @@ def test_people_are_found_by_a_part_of_their_name(api: Api) -> None:
             assert len(page[field]) <= 2
             found, after = found + page[field], page["next"]
         assert [one["name"] for one in found[:4]] == sorted(names, key=str.lower) and len(found) == wanted
-    everybody = api.call("GET", "/v1/users", query="?search=").json["users"]
+    everybody = _users(api, "?search=")
     order = [one["name"].lower() for one in everybody]
     assert order == sorted(order) and names[0] in order
     assert api.call("GET", "/v1/tenants", query="?search=oper").json["tenants"][0]["name"] == "operators"

@@ -26,6 +26,7 @@ export function allDrives(make) {
       {},
       row(to("~deleted"), "bin", "Deleted"),
       row(to("~storage"), "pie", "Storage"),
+      row(to("~buckets"), "settings", "Buckets"),
       seesCluster() ? row(to("~control"), "atoll", "Control room") : "",
     ),
     h("button", { class: "bare", onclick: () => void signOut().catch(fail) }, icon("out"), "Sign out"),

@@ -4,7 +4,7 @@ import { h } from "../core/dom.js";
 import { count } from "../core/format.js";
 import { signal } from "../core/signal.js";
 import { dialog } from "../ui/dialog.js";
-import { drives } from "./drives.js";
+import { freshDrive } from "./fresh.js";
 
 /** @typedef {"replace" | "both" | "skip"} Way */
 
@@ -31,9 +31,9 @@ export function choose(title, more, ways, first) {
 
 /** Asks whether to replace existing files, keep both, or skip them; undefined if the dialog was closed.
  * @param {string[]} there The names that exist. @param {number} total How many names there are in all. @param {string} bucket Where they exist. @param {import("../core/dom.js").Child} [more] @param {Way} [first] @returns {Promise<Way | undefined>} */
-export function clash(there, total, bucket, more = "", first = "replace") {
-  const drive = drives.value?.find((one) => one.name === bucket);
-  const old = drive?.versions ? "stay as versions" : drive && !drive.suspended ? "are gone" : "may be gone";
+export async function clash(there, total, bucket, more = "", first = "replace") {
+  const drive = await freshDrive(bucket);
+  const old = drive.versions ? "stay as versions" : drive.suspended ? "may be gone" : "are gone";
   const title = there.length === 1
     ? `“${there[0]}” exists here`
     : `${count(there.length)} of ${count(total)} names exist here`;

@@ -33,6 +33,7 @@ export async function askAndRemove({ name, title }) {
 
 /** @param {Drive} drive @returns {import("../ui/menu.js").Item[]} */
 export const driveItems = (drive) => [
+  { name: "Settings", icon: "settings", run: () => go("~buckets", drive.name) },
   { name: "Rename the drive", icon: "edit", run: () => void renameDrive(drive).catch(fail) },
   { name: "Delete the drive", icon: "bin", danger: true, run: () => void askAndRemove(drive).catch(fail) },
 ];

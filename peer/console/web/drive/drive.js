@@ -4,7 +4,7 @@ import { addCommands } from "../core/commands.js";
 import { h } from "../core/dom.js";
 import { icon } from "../core/icons.js";
 import { go, place, to } from "../core/route.js";
-import { signal, untracked } from "../core/signal.js";
+import { effect, signal, untracked } from "../core/signal.js";
 import { seesCluster, signOut, user } from "../link/api.js";
 import { lost, stranded } from "../link/members.js";
 import { dialog, field } from "../ui/dialog.js";
@@ -22,6 +22,7 @@ import { folderPage } from "./folder.js";
 import {
   account,
   allDrives,
+  buckets,
   deleted,
   driveItems,
   links,
@@ -40,6 +41,7 @@ const PAGES = /** @type {const} */ ({
   "~links": { name: "Shared links", icon: "link", make: () => links() },
   "~deleted": { name: "Deleted", icon: "bin", make: () => deleted() },
   "~storage": { name: "Storage", icon: "pie", make: () => storage() },
+  "~buckets": { name: "Buckets", icon: "settings", make: () => buckets(place.value[1] ?? "") },
   "~you": { name: "You", icon: "person", make: () => account() },
 });
 
@@ -82,17 +84,31 @@ addCommands(() => {
   ];
 });
 
+/** The drives as the page that is shown was built with them. A folder is not built anew for a change of another drive,
+ * and Buckets follows changes by itself. */
+const builtWith = signal(drives.value);
+effect(() => {
+  const now = drives.value;
+  untracked(() => {
+    const [[first], before] = [place.value, builtWith.value];
+    const its = (/** @type {typeof now} */ all) => JSON.stringify(all?.find((one) => one.name === first) ?? all);
+    if (!before || (first !== "~buckets" && its(now) !== its(before))) builtWith.value = now;
+  });
+});
+
 function sheet() {
   const [first = "", ...rest] = place.value;
-  const known = drives.value;
+  const known = builtWith.value && untracked(() => drives.value);
   if (first === "~control") return ""; // the control room is shown instead
   if (!known) return untracked(() => waiting());
   if (first === "~find") return untracked(() => foundPage(rest[0] ?? "", rest[1] ?? "", rest[2] ?? ""));
   if (first in PAGES) {
     const page = PAGES[/** @type {keyof typeof PAGES} */ (first)];
+    const bar = () =>
+      h("header", { class: "bar" }, h("div", { class: "crumbs" }, h("h1", {}, page.name)), themeButton());
     return untracked(() =>
       [
-        h("header", { class: "bar" }, h("div", { class: "crumbs" }, h("h1", {}, page.name)), themeButton()),
+        first === "~buckets" ? "" : bar(),
         page.make(),
         h("aside", { class: "lone" }, tray()),
       ].flat()
@@ -152,7 +168,7 @@ export function room() {
     },
   });
   const groups = () => [
-    { places: [page("~recent"), page("~links"), page("~deleted"), page("~storage")] },
+    { places: [page("~recent"), page("~links"), page("~deleted"), page("~storage"), page("~buckets")] },
     {
       title: "Drives",
       places: (drives.value ?? []).map((one) => ({

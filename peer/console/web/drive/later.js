@@ -37,6 +37,7 @@ const grid = part(() => import("./grid.js"));
 const places = part(() => import("./places.js"));
 const bin = part(() => import("./deleted.js"));
 const space = part(() => import("./storage.js"));
+const settings = part(() => import("../buckets/own.js"));
 const you = part(() => import("../you/account.js"));
 const start = part(() => import("../upload/start.js"));
 const uploads = part(() => import("../upload/tray.js"));
@@ -97,5 +98,7 @@ export const allDrives = (make) => all.view((its) => its.allDrives(make));
 export const recent = () => places.view((its) => its.recent());
 export const deleted = () => bin.view((its) => its.deleted());
 export const storage = () => space.view((its) => its.storage());
+/** @param {string} name */
+export const buckets = (name) => settings.view((its) => its.bucketsPage(name));
 export const links = () => sharing.view((its) => its.links());
 export const account = () => you.view((its) => its.account());

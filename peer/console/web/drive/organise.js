@@ -15,6 +15,7 @@ import { folderTree } from "./choose-folder.js";
 import { clash } from "./clash.js";
 import { drives } from "./drives.js";
 import { beforeDelete, beforeMove, follow } from "./following.js";
+import { freshDrive } from "./fresh.js";
 import { checkLocks, reversed, run } from "./moves.js";
 import { checked, folderAround, folderOf } from "./names.js";
 import { stays } from "./retention.js";
@@ -207,10 +208,11 @@ export async function place(carried, to) {
  * @param {Here} here @param {Entry[]} entries */
 export async function remove(here, entries) {
   const what = told(entries);
-  if (!here.versions) {
+  const drive = await freshDrive(here.bucket);
+  if (!drive.versions) {
     const number = entries.filter((one) => one.folder).length;
     const folders = number ? ` Everything in the ${number === 1 ? "folder" : "folders"} is deleted, too.` : "";
-    const never = drives.value?.find((one) => one.name === here.bucket)?.suspended === false;
+    const never = !drive.suspended;
     const [title, text] = never
       ? [`Delete ${what} forever?`, "This drive keeps no old versions, so this cannot be undone."]
       : [`Delete ${what}?`, "Whatever was stored while this drive kept no old versions is gone forever."];
@@ -225,7 +227,7 @@ export async function remove(here, entries) {
   );
   changed(here.bucket, { gone: keys }, work);
   const markers = await work;
-  if (!here.versions) toast(`${what} deleted`);
+  if (!drive.versions) toast(`${what} deleted`);
   else if (!markers) toast(`${what} deleted. Everything stays in Deleted ${await stays(here.bucket)}.`);
   else toast(`${what} deleted`, { undo: () => restore(here, markers, entries).catch(fail) });
 }
