@@ -11,8 +11,8 @@ from typing import Final
 from msgspec import Struct
 
 from peer.access.policy import ACTIONS, DENY, EVERYBODY, LISTINGS, Statement
-from peer.access.rules import CANNED, RESTRICT, blocks, obeys_acls, policy_in
-from peer.objects.heads import ACL
+from peer.access.rules import CANNED, RESTRICT, acl_of, blocks, obeys_acls, policy_in
+from peer.objects.heads import ACL, Head
 
 READS: Final = frozenset(("s3:getobject", "s3:getobjectversion"))
 WRITES: Final = frozenset(one for one in ACTIONS if one.startswith(("s3:put", "s3:delete", "s3:abort")))
@@ -50,6 +50,14 @@ def public_of(rights: Mapping[str, str], bucket: str) -> Public | None:
         lists="READ" in by_acl or any(_names(one, LISTINGS) and _on(one, bucket) for one in opening),
         writes="WRITE" in by_acl or any(_names(one, WRITES) for one in opening),
     )
+
+
+def is_public_object(rights: Mapping[str, str], bucket: str, head: Head) -> bool:
+    """Whether the object's own ACL lets others read it."""
+    if not CANNED[acl_of(head)] or not obeys_acls(rights):
+        return False
+    policy = policy_in(rights, bucket)
+    return not (policy is not None and policy.is_public and RESTRICT in blocks(rights))
 
 
 def _names(statement: Statement, actions: frozenset[str]) -> frozenset[str]:

@@ -11,6 +11,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from peer.access.actions import Action
 from peer.access.facts import PLAIN, Does
 from peer.access.gate import Permit
+from peer.access.public import is_public_object
 from peer.api.context import Call
 from peer.api.declare import JSON, OPERATION, Answer, Header, Raw, Reply, route
 from peer.api.headers import (
@@ -101,6 +102,8 @@ class Object(Struct, gc=False):
     """The entries of x-atoll-meta-*, if they were asked for. Empty if the bucket's policy denies reading the object."""
     cut: str | UnsetType = UNSET
     """As x-atoll-cut."""
+    public: bool | UnsetType = UNSET
+    """Only if its own ACL lets others read it through the S3 port. The bucket's `public` tells what a policy opens."""
 
 
 class Listing(Struct):
@@ -215,6 +218,8 @@ async def list_objects(
     for entry, (key, head) in zip(told.objects, page.objects, strict=True):
         if head.more and CUT.name in head.more:
             entry.cut = str(head.more[CUT.name])
+        if head.more and is_public_object(permit.rights, bucket, head):
+            entry.public = await permit.allows(Action.GetObjectAcl, key, head) or UNSET
         if metadata:
             readable = permit.allows_all or await permit.allows(Action.GetObject, key, head)
             entry.metadata = split(head.metadata)[1] if readable else {}
