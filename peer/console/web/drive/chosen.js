@@ -74,10 +74,12 @@ export function chosenDetails(selection, one, none) {
   effect(() => {
     const all = hasPanel() ? selection.all : [];
     clearTimeout(timer);
-    timer = setTimeout(() => {
+    const follow = () => {
       const same = all.length === seen.value.length && all.every((entry, at) => alike(entry, seen.value[at]));
       if (!same) seen.value = all;
-    }, SEEN_MS);
+    };
+    if (untracked(() => seen.value.length)) timer = setTimeout(follow, SEEN_MS);
+    else untracked(follow); // the folder's own buttons must not stay beside a selected file
   });
   ended(() => clearTimeout(timer));
   return () => {
