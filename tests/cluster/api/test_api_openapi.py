@@ -164,6 +164,7 @@ def calls(bucket: str) -> list[tuple[str, str, str, bytes | None, dict[str, str]
         ("PUT", tags, "large", b'{"tags": {"colour": "red"}}', {}, 200),
         ("PUT", tags, "large", b'{"tags": {"": "red"}}', {}, 400),
         ("GET", tags, "large", None, {}, 200),
+        ("GET", "/v1/buckets/{bucket}/details/{key}", "large", None, {}, 200),
         ("HEAD", item, "large?version=null", None, {}, 200),
         ("DELETE", tags, "large", None, {}, 204),
         ("GET", tags, "none", None, {}, 404),
