@@ -337,5 +337,5 @@ def test_a_deletion_in_a_full_drive_without_versions_lifts_the_warning(
         until(hal.page, "Free up space", ".rail")
         choose(hal.page, "10 KB")
         hal.page.keyboard.press("Delete")
-        hal.sure("cannot be undone")
+        hal.page.locator("dialog").get_by_role("button", name="Delete").click()
         until(hal.page, "0 B of 10 KB used", ".rail")

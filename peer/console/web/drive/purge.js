@@ -190,7 +190,7 @@ export async function forever(what, told, work) {
  * @param {Map<import("./drives.js").Drive, number>} until @param {string} prefix @param {number} files @param {number} bytes */
 export const empty = (until, prefix, files, bytes) =>
   forever(
-    prefix ? "this folder's deleted files" : "all deleted files",
+    prefix ? "this folder's deleted files" : "everything in Deleted",
     frees(files, "file", bytes),
     async (removal) => {
       for (const [{ name }, time] of until) await removal.deleted({ bucket: name, prefix }, (past) => past.at <= time);
