@@ -30,6 +30,8 @@ const DID = /** @type {Record<string, string>} */ ({
   "key.change": "changed the access key",
   "key.revoke": "revoked the access key",
   "share.create": "shared",
+  "share.change": "changed the link",
+  "share.move": "moved or deleted the shared",
   "share.revoke": "stopped sharing",
   "bucket.change": "changed the drive",
   "bucket.encrypt": "encrypted the drive",

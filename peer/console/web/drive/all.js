@@ -7,6 +7,7 @@ import { to } from "../core/route.js";
 import { seesCluster, signOut } from "../link/api.js";
 import { fail } from "../ui/toast.js";
 import { drives } from "./drives.js";
+import { marks } from "./marks.js";
 import { usage, usageBar } from "./usage.js";
 
 /** @param {() => void} make Asks for a new drive. */
@@ -15,11 +16,21 @@ export function allDrives(make) {
     const line = usage.value?.buckets.find((one) => one.name === name);
     return line ? size(line.bytes) : "";
   };
-  /** @param {string} href @param {import("../core/icons.js").IconName} drawn @param {string} name @param {() => string} [more] */
-  const row = (href, drawn, name, more = () => "") =>
-    h("li", {}, h("a", { href }, icon(drawn), h("span", { class: "name" }, name), h("span", { class: "soft" }, more)));
+  /** @param {string} href @param {import("../core/icons.js").IconName} drawn @param {string} name @param {() => string} [more] @param {import("../core/dom.js").Child} [marked] */
+  const row = (href, drawn, name, more = () => "", marked = "") =>
+    h(
+      "li",
+      {},
+      h("a", { href }, icon(drawn), h("span", { class: "name" }, name), marked, h("span", { class: "soft" }, more)),
+    );
   return show(h("section", { class: "all-drives" }), () => [
-    h("ul", {}, ...(drives.value ?? []).map((one) => row(to(one.name, ""), "drive", one.title, () => held(one.name)))),
+    h(
+      "ul",
+      {},
+      ...(drives.value ?? []).map((one) =>
+        row(to(one.name, ""), "drive", one.title, () => held(one.name), marks(one.name, ""))
+      ),
+    ),
     h("button", { class: "bare", onclick: make }, icon("plus"), "New drive"),
     h(
       "ul",

@@ -5,6 +5,7 @@ import { icon } from "../core/icons.js";
 import { signal, untracked } from "../core/signal.js";
 import { drives } from "./drives.js";
 import { folderPages } from "./listing.js";
+import { marks } from "./marks.js";
 import { byName } from "./names.js";
 
 /** @typedef {import("./carried.js").Target} Target */
@@ -102,6 +103,7 @@ export function folderTree(chosen, fail) {
       ),
       icon(one.level === 1 ? "drive" : "folder"),
       h("span", { class: "name" }, one.name),
+      marks(one.bucket, one.prefix),
     );
   const tree = show(
     h("ul", {

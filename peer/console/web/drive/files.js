@@ -7,7 +7,7 @@ import { effect, ended, untracked } from "../core/signal.js";
 import { visible } from "../core/visible.js";
 import "../ui/virtual-list.js";
 import { cut, drag, dropTarget } from "./carried.js";
-import { thumbnail } from "./later.js";
+import { marks, thumbnail } from "./later.js";
 import { tiled } from "./layout.js";
 import { weights } from "./weights.js";
 
@@ -114,6 +114,7 @@ export function fileList(selection, { bucket, open, press, menu, ground, place, 
         "span",
         { class: "name", role: "gridcell", title: entry.name.length > 40 ? entry.name : null },
         h("span", {}, entry.name || "(no name)"),
+        marks(bucket, entry.key),
         where ? h("small", {}, where(entry)) : "",
       ),
       h("span", { class: "modified", role: "gridcell" }, entry.folder ? "" : when(entry.modified)),

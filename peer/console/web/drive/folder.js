@@ -21,7 +21,7 @@ import { drives } from "./drives.js";
 import { narrow } from "./files.js";
 import { searchField } from "./find.js";
 import { typeOf } from "./kinds.js";
-import { aboutFolder, driveItems, newFolder, place, upload } from "./later.js";
+import { aboutFolder, driveItems, marks, newFolder, place, upload } from "./later.js";
 import { layoutButton } from "./layout.js";
 import { openFolder } from "./listing.js";
 import { entryOf, folderAround, folderOf } from "./names.js";
@@ -116,6 +116,7 @@ function path({ bucket, prefix, title, name }) {
         h("a", { href: href(one.prefix), ...dropTarget({ bucket, prefix: one.prefix }, put) }, one.name)
       ),
       h("h1", {}, name),
+      marks(bucket, prefix),
     ),
   ];
 }

@@ -42,6 +42,7 @@ const you = part(() => import("../you/account.js"));
 const start = part(() => import("../upload/start.js"));
 const uploads = part(() => import("../upload/tray.js"));
 const sharing = part(() => import("./share.js"));
+const marking = part(() => import("./marks.js"));
 const facts = part(() => import("./details.js"));
 const saving = part(() => import("./download.js"));
 const all = part(() => import("./all.js"));
@@ -91,6 +92,8 @@ export const driveItems = (drive) => whole.run((its) => its.driveItems(drive)).c
 export const details = (...given) => facts.view((its) => its.details(...given));
 /** @param {Parameters<typeof import("./details.js").aboutFolder>} given */
 export const aboutFolder = (...given) => facts.beside((its) => its.aboutFolder(...given));
+/** @param {string} bucket @param {string} key */
+export const marks = (bucket, key) => marking.beside((its) => its.marks(bucket, key));
 export const tray = () => uploads.beside((its) => its.tray());
 
 /** @param {() => void} make */

@@ -3,23 +3,37 @@
 import { publicPart } from "../buckets/public.js";
 import { h, show } from "../core/dom.js";
 import { icon } from "../core/icons.js";
+import { drives } from "./drives.js";
+import { folderAround } from "./names.js";
 import { opens, targetOf } from "./reach.js";
 import { driveOf, linksInto } from "./shared.js";
 
-/** @param {string} kind @param {import("../core/icons.js").IconName} sign @param {string} word @param {string} title */
-const mark = (kind, sign, word, title) => h("span", { class: kind, title }, icon(sign), h("span", {}, word));
+/** With more drives, the links into one are not asked for until it is opened. */
+const DRIVES_MOST = 12;
 
-/** `key`: "" for the whole drive. With `own`, a link to a folder above does not count: for lists below that folder's mark.
- * @param {string} bucket @param {string} key @param {{own?: boolean}} [how] */
-export function marks(bucket, key, { own = false } = {}) {
+/** @param {"shared" | "public"} kind @param {boolean} own @param {string} word @param {string} title */
+const mark = (kind, own, word, title) =>
+  h(
+    "span",
+    { class: own ? kind : `${kind} inherited`, title },
+    icon(kind === "shared" ? "link" : "globe"),
+    h("span", {}, word),
+  );
+
+/** `key`: "" for the whole drive. A mark that comes from a folder above is `inherited`; lists show only its icon.
+ * @param {string} bucket @param {string} key */
+export function marks(bucket, key) {
   return show(h("span", { class: "access" }), () => {
-    const links = linksInto(bucket).filter((link) => targetOf(link) === key || (!own && opens(link, key)));
-    const open = publicPart(driveOf(bucket)?.public, key);
-    const direct = links.some((link) => targetOf(link) === key);
+    const asks = Boolean(key) || (drives.value?.length ?? 0) <= DRIVES_MOST;
+    const links = linksInto(bucket, asks).filter((link) => targetOf(link) === key || opens(link, key));
+    const own = links.some((link) => targetOf(link) === key);
+    const rules = driveOf(bucket)?.public;
+    const open = publicPart(rules, key);
+    const is_top = !key || publicPart(rules, folderAround(key)) !== "all";
     return [
-      links.length ? mark("shared", "link", "Shared", direct ? "Shared by a link" : "In a shared folder") : "",
-      open === "all" ? mark("public", "globe", "Public", "Anyone can read this") : "",
-      open === "some" ? mark("public", "globe", "Partly public", "Anyone can use some of this") : "",
+      links.length ? mark("shared", own, "Shared", own ? "Shared by a link" : "In a shared folder") : "",
+      open === "all" && mark("public", is_top, "Public", "Anyone can read this"),
+      open === "some" && mark("public", true, "Partly public", "Anyone can use some of this"),
     ];
   });
 }

@@ -6,6 +6,7 @@ import { icon } from "../core/icons.js";
 import { untracked } from "../core/signal.js";
 import { drives } from "./drives.js";
 import { entryOf, everything } from "./listing.js";
+import { marks } from "./marks.js";
 import { folderAround } from "./names.js";
 import { viewer } from "./preview.js";
 import { survey, where } from "./survey.js";
@@ -23,7 +24,7 @@ function row(one, _, all) {
     "li",
     {},
     icon(one.kind),
-    h("button", { class: "bare name", onclick: open }, one.name),
+    h("button", { class: "bare name", onclick: open }, h("span", {}, one.name), marks(one.drive.name, one.key)),
     where(one.drive, folderAround(one.key)),
     h("span", { class: "limits", title: exactly(stored(one)) }, when(stored(one))),
     h("span", { class: "acts" }, size(one.size)),

@@ -1,12 +1,14 @@
 /** The links of all users into each drive, as far as the page has asked for them. */
 
-import { signal } from "../core/signal.js";
-import { ask, Problem, query } from "../link/api.js";
+import { signal, untracked } from "../core/signal.js";
+import { ask, Problem, query, user } from "../link/api.js";
+import { follow } from "./changes.js";
 import { drives } from "./drives.js";
 import { whyEnded } from "./reach.js";
 
 /** @typedef {import("./reach.js").Link} Link */
-/** @typedef {{links: import("../core/signal.js").Signal<Link[]>, asked_ms: number, turn: number}} Known */
+/** `sleeps`: a link has ended with its files, and wakes if they are restored.
+ * @typedef {{links: import("../core/signal.js").Signal<Link[]>, asked_ms: number, turn: number, sleeps: boolean}} Known */
 
 const FRESH_MS = 30_000;
 /** @type {Map<string, Known>} */
@@ -19,8 +21,9 @@ export const nameAt = (bucket, key) => key.replace(/\/$/, "").split("/").at(-1) 
 
 /** @param {string} bucket */
 function of(bucket) {
-  const its = known.get(bucket) ?? { links: signal(/** @type {Link[]} */ ([])), asked_ms: 0, turn: 0 };
-  known.set(bucket, its);
+  const whose = `${untracked(() => user.value)?.name}/${bucket}`;
+  const its = known.get(whose) ?? { links: signal(/** @type {Link[]} */ ([])), asked_ms: 0, turn: 0, sleeps: false };
+  known.set(whose, its);
   return its;
 }
 
@@ -35,14 +38,19 @@ export async function reload(bucket) {
     throw error;
   });
   const links = shares.filter((one) => one.bucket === bucket && !whyEnded(one));
+  its.sleeps = shares.some((one) => one.files_gone);
   if (turn === its.turn && JSON.stringify(links) !== JSON.stringify(its.links.value)) its.links.value = links;
   return links;
 }
 
-/** The working links into a drive, as a signal's value. They are read if they are not fresh. @param {string} bucket */
-export function linksInto(bucket) {
+/** The working links into a drive, as a signal's value. If `asks`, they are read unless they are fresh.
+ * @param {string} bucket */
+export function linksInto(bucket, asks = true) {
   const its = of(bucket);
-  if (Date.now() - its.asked_ms > FRESH_MS) queueMicrotask(() => void reload(bucket).catch(() => {}));
-  its.asked_ms = Math.max(its.asked_ms, Date.now() - FRESH_MS + 1000); // many rows ask at once
+  if (asks && Date.now() - its.asked_ms > FRESH_MS) untracked(() => reload(bucket)).catch(() => {});
   return its.links.value;
 }
+
+follow((bucket, _, work) => {
+  if (of(bucket).sleeps) work.then(() => reload(bucket)).catch(() => {});
+});

@@ -5,7 +5,7 @@ import { icon } from "../core/icons.js";
 
 /** @typedef {import("../core/icons.js").IconName} IconName */
 /** @typedef {import("../core/dom.js").Child} Child */
-/** `more`: further properties of its link. @typedef {{name: string, href: string, icon: IconName, here?: boolean, alarm?: string, more?: Record<string, unknown>}} Place */
+/** `more`: further properties of its link. @typedef {{name: string, href: string, icon: IconName, here?: boolean, alarm?: string, beside?: Child, more?: Record<string, unknown>}} Place */
 /** @typedef {{title?: string, places: Place[], more?: Child}} Group */
 /** `line`: shown above the tabs on phones, which do not show `foot`.
  * @typedef {{groups: () => Group[], tabs: () => Place[], foot: () => Child[], sheet: () => Child | Child[], home: string, line?: () => Child}} Parts */
@@ -42,7 +42,7 @@ function place(to) {
     { href: to.href, "aria-current": to.here && "page", ...to.more },
     icon(to.icon),
     h("span", {}, to.name),
-    alarm || "",
+    alarm || to.beside,
   );
 }
 

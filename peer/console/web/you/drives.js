@@ -5,6 +5,7 @@ import { counted, size } from "../core/format.js";
 import { to } from "../core/route.js";
 import { signal } from "../core/signal.js";
 import { drives, loadDrives } from "../drive/drives.js";
+import { marks } from "../drive/marks.js";
 import { ask, at } from "../link/api.js";
 import { dialog, field } from "../ui/dialog.js";
 import { fail, toast } from "../ui/toast.js";
@@ -43,7 +44,7 @@ export function ownDrives() {
       h(
         "th",
         { scope: "row" },
-        h("a", { href: to(one.name, "") }, one.title),
+        h("span", { class: "marked" }, h("a", { href: to(one.name, "") }, one.title), marks(one.name, "")),
         h("small", { class: "soft" }, one.versions ? "keeps old versions" : "keeps no old versions"),
       ),
       h("td", { class: "wide" }, h("code", {}, one.name)),

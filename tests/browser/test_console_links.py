@@ -1,0 +1,186 @@
+"""Share links in the page, with real peers: marks, changes, what a move or deletion asks first, and the guests' pages."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any
+from urllib.parse import quote, urlsplit
+
+import pytest
+from playwright.sync_api import Browser, Page
+
+from tests.support.browser import CHROMIUM, MISSING, browsers, load_rest, page_of, until, violations
+from tests.support.cluster_world import ClusterWorld
+from tests.support.console_steps import Owner
+from tests.support.photos import photo
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
+NEW_LINK = "/v1/shares"
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with browsers() as one:
+        yield one
+
+
+def put(owner: Owner, *keys: str, body: bytes = b"x") -> None:
+    for key in keys:
+        assert owner.call("PUT", f"/v1/buckets/<drive>/objects/{quote(key)}", body).status == 200
+
+
+def share(owner: Owner, prefix: str) -> str:
+    made = owner.call("POST", NEW_LINK, json.dumps({"bucket": owner.drive, "prefix": prefix}).encode())
+    return str(urlsplit(made.json["url"]).path)
+
+
+def links(owner: Owner) -> Any:
+    return owner.call("GET", NEW_LINK).json["shares"]
+
+
+def show(page: Page, words: str) -> None:
+    page.reload()
+    until(page, words, "virtual-list")
+    load_rest(page)
+
+
+def row(page: Page, name: str) -> Any:
+    return page.locator(".row", has=page.get_by_text(name, exact=True))
+
+
+def press(page: Page, name: str) -> None:
+    page.locator("dialog").last.get_by_role("button", name=name, exact=True).click()
+
+
+def test_a_link_gets_any_last_day_and_another_password_and_guests_walk_through_its_pictures(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "links-ann")
+        put(owner, *(f"Photos/IMG_{number}.jpg" for number in (1, 2, 10)), body=photo(40, 30, seed=1))
+        show(page, "Photos")
+        row(page, "Photos").click()
+        page.get_by_role("button", name="Share").first.click()
+        page.get_by_label("Until…").check()
+        page.get_by_label("Last day").fill("2090-02-03")
+        press(page, "Make a link")
+        press(page, "Done")
+        until(page, "Shared", "virtual-list")
+        (made,) = links(owner)
+        last = page.evaluate("at => new Date(at).toLocaleString('sv')", made["expires"])
+        assert last == "2090-02-03 23:59:59"
+
+        page.locator("aside").get_by_role("button", name="Change", exact=True).click()
+        page.get_by_label("Password").fill("second thought")
+        assert not violations(page)
+        press(page, "Save")
+        until(page, "with a password", ".toasts")
+        assert links(owner) == [made | {"password": True}]
+        page.get_by_role("link", name="Shared").first.click()
+        page.get_by_role("button", name="Change").click()
+        page.get_by_label("Remove").check()
+        page.get_by_label("Last day").fill("2091-06-15")
+        press(page, "Save")
+        until(page, "2091", ".listing")
+        assert not links(owner)[0]["password"]
+
+        page.goto(made["url"])
+        assert "Shared by links-ann. The link works until 1" in until(page, "June 2091")
+        assert page.locator(".tiles span").all_inner_texts() == ["IMG_1.jpg", "IMG_2.jpg", "IMG_10.jpg"]
+        wait_until(lambda: page.locator(".tiles img").last.evaluate("one => one.naturalWidth"), "a thumbnail")
+        page.get_by_role("link", name="IMG_1.jpg").click()
+        page.get_by_role("link", name="Next").click()
+        until(page, "2 of 3")
+        assert page.inner_text("h1") == "IMG_2.jpg" and not violations(page)
+
+
+@pytest.mark.full
+def test_moves_and_deletions_say_first_what_becomes_of_links(cluster: ClusterWorld, browser: Browser) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "links-bob")
+        put(owner, "Trip/a.txt", "Archive/Trip/private.txt", "Party/b.txt", "diary.txt")
+        trip, party = share(owner, "Trip/"), share(owner, "Party/")
+
+        def status(path: str) -> int:
+            return cluster.call("GET", path, authorised=False).status
+
+        show(page, "Shared")
+        row(page, "diary.txt").drag_to(row(page, "Party"))
+        until(page, "Whoever has the link to “Party” will see “diary.txt”.", "dialog")
+        press(page, "Cancel")
+        assert status(f"{party}/diary.txt") == 404
+
+        row(page, "Trip").drag_to(row(page, "Archive"))
+        page.locator("dialog").get_by_label("Replace").check()
+        page.keyboard.press("Enter")
+        until(page, "Your link to “Trip” ends: it would show other files, too.")
+        assert not violations(page) and status(f"{trip}/a.txt") == 200
+        press(page, "Continue")
+        until(page, "moved", ".toasts")
+        assert status(trip) == 410
+
+        row(page, "Party").click()
+        page.keyboard.press("Delete")
+        until(page, "Your link to “Party” ends.", "dialog")
+        press(page, "Delete")
+        until(page, "deleted", ".toasts")
+        assert status(party) == 410
+        page.get_by_role("button", name="Undo").click()
+        until(page, "Shared", "virtual-list")
+        assert status(f"{party}/b.txt") == 200
+
+
+@pytest.mark.full
+def test_what_is_shared_or_public_is_marked_wherever_it_is_shown(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "links-cid")
+        put(owner, "Site/index.txt", "Trip/a.txt", "own.txt")
+        share(owner, "Trip/")
+        allow = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
+        policy = json.dumps({"Statement": [allow | {"Resource": f"arn:aws:s3:::{owner.drive}/Site/*"}]})
+        assert (
+            owner.call("PUT", "/v1/buckets/<drive>/policy", json.dumps({"policy": policy}).encode()).status
+            == 200
+        )
+        show(page, "Shared")
+        marks = {
+            name: row(page, name).locator(".access").text_content() for name in ("Site", "Trip", "own.txt")
+        }
+        assert marks == {"Site": "Public", "Trip": "Shared", "own.txt": ""}
+        assert "Partly public" in page.inner_text(".rail") and "Partly public" in page.inner_text(".crumbs")
+        row(page, "own.txt").drag_to(row(page, "Site"))
+        until(page, "anyone can read “own.txt” there", "dialog")
+        press(page, "Cancel")
+        for place, where, words in (
+            (f"{owner.drive}/Trip/", ".crumbs", "Shared"),
+            (f"~find/{owner.drive}/index", "virtual-list", "Public"),
+            ("~recent", ".listing", "Shared"),
+            ("~drives", ".all-drives", "Partly public"),
+        ):
+            page.evaluate("place => location.hash = '#/' + place", place)
+            until(page, words, where)
+
+
+@pytest.mark.full
+def test_at_an_older_peer_the_page_says_that_a_link_ends_and_revokes_it(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "links-dee")
+        put(owner, "Trip/a.txt")
+        share(owner, "Trip/")
+        page.route("**/v1/shares/moves", lambda route: route.fulfill(status=405, json={}))
+        page.route("**/v1/shares?*", lambda route: route.fulfill(status=400, json={}))
+        show(page, "Shared")
+        row(page, "Trip").click()
+        page.keyboard.press("F2")
+        page.get_by_label("Name", exact=True).fill("Journey")
+        page.keyboard.press("Enter")
+        until(page, "this peer is too old")
+        press(page, "Continue")
+        until(page, "is now called", ".toasts")
+        assert not links(owner)
