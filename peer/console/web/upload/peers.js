@@ -88,6 +88,9 @@ export class Slots {
 export class Peers {
   #home = 0;
   #lost = "";
+  /** The error to report since the last answer: that of a busy peer if there was one, as it says more than silence.
+   * @type {Error | null} */
+  #error = null;
   #stalls = false;
   #session = new Gate();
 
@@ -136,9 +139,11 @@ export class Peers {
           }
           await unless(this.wait(1), stop);
         } else if (error instanceof Silent || error instanceof Busy) {
-          if (from === this.home) this.#leave(from, error instanceof Silent);
+          // A silent peer that was only tried after another had failed is not the one that the upload has lost.
+          if (from === this.home) this.#leave(from, error instanceof Silent && !(this.#error instanceof Busy));
+          if (!this.#error || error instanceof Busy) this.#error = error;
           if (tries % this.origins.length) continue;
-          this.#stalled(error.message);
+          this.#stalled(this.#error.message);
           await unless(this.wait(Math.min(PAUSE_MOST_S, tries / this.origins.length)), stop);
         } else {
           throw error;
@@ -174,6 +179,7 @@ export class Peers {
   #answered(by) {
     if (this.#stalls) this.tell({ kind: "goes on" });
     this.#stalls = false;
+    this.#error = null;
     if (by === this.home) this.#found(by);
   }
 }

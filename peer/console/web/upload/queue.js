@@ -121,7 +121,7 @@ effect(() => {
 function hear(news) {
   if (news.kind === "moved") {
     moved.value = `${nameOf(news.from)} stopped answering. The upload went on through ${nameOf(news.to)}.`;
-  } else if (news.kind === "waits") stalled.value = news.why;
+  } else if (news.kind === "waits") [stalled.value, moved.value] = [news.why, ""];
   else if (news.kind === "goes on") stalled.value = "";
   else if (news.kind === "locked") renew();
   const row = rows.value.find((one) => one.id === news.row);
@@ -302,5 +302,5 @@ export function underWay(bucket) {
 }
 
 addEventListener("beforeunload", (event) => {
-  if (user.value && busy()) event.preventDefault();
+  if (user.value && (busy() || checking.value)) event.preventDefault();
 });

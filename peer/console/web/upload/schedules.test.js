@@ -163,6 +163,14 @@ Deno.test("without a quorum an upload waits, says so, and resumes by itself", as
   same(all.news, ["waits no quorum", "goes on"]);
 });
 
+Deno.test("while its peer lives without a quorum, an upload says that, and reports no move", async () => {
+  let without = 20;
+  const cluster = new Cluster((origin) => (without-- <= 0 ? "" : origin === "a" ? "busy" : "silent"));
+  const all = means();
+  same(await sent(cluster, all), TEXT);
+  same(all.news, ["waits no quorum", "goes on"]);
+});
+
 Deno.test("a refusal ends an upload at once, with the peer's message", async () => {
   const cluster = new Cluster((
     _,
