@@ -157,6 +157,19 @@ def test_a_name_is_the_same_however_its_accents_are_encoded(page: Page, ann: Own
     answer(page)
     finished(page, "1 file stored")
     assert versions(ann, key[:2]) == [key, key] and not versions(ann, "É")
+    page.get_by_role("button", name="New folder").click()
+    page.get_by_label("Name", exact=True).fill("Été")
+    page.keyboard.press("Enter")
+    until(page, "This folder exists already", "dialog")
+    page.keyboard.press("Escape")
+
+    ann.call("PUT", f"/v1/buckets/<drive>/objects/{quote('from/Été/more')}", b"moved")
+    show(page, ann, "from/", "Été")
+    page.locator("virtual-list").get_by_text("Été").drag_to(page.locator(".crumbs a").first)
+    until(page, "“Été” exists here", "dialog")
+    answer(page)
+    wait_until(lambda: versions(ann, key[:2])[-1].endswith("/more"), "the file is in the stored folder")
+    until(page, "“Été” moved")
 
 
 def test_a_missing_folder_does_not_look_empty(page: Page, ann: Owner) -> None:
@@ -164,6 +177,7 @@ def test_a_missing_folder_does_not_look_empty(page: Page, ann: Owner) -> None:
     ann.call("PUT", "/v1/buckets/<drive>/objects/hollow/", b"")
     for _ in range(2):  # the second time from what the page has kept
         show(page, ann, "never/", "There is no folder “never”")
+        page.get_by_role("button", name="Share", exact=True).wait_for(state="detached")
         show(page, ann, "hollow/", "Drop files here")
 
 
@@ -205,9 +219,9 @@ def test_a_file_that_is_dropped_while_two_of_three_peers_are_dead_is_stored_when
         show(page, ann, "other/", "cannot be reached at the moment")
         assert "Nothing is lost" not in page.inner_text("body")
         drop(page, tmp_path / "late.txt")
-        assert "stopped answering" not in until(page, "Waiting for peers", ".tray")
+        assert "No peer answers" not in until(page, "Waiting for peers", ".tray")
         world.start(1)
         world.start(2)
-        assert "peer-1 stopped" not in until(page, "1 file stored", ".tray")
+        assert "stopped answering" not in until(page, "1 file stored", ".tray")
         path = "/v1/buckets/<drive>/objects/other/late.txt"
         wait_until(lambda: ann.call("GET", path).body == b"late", "the file is stored")

@@ -4,6 +4,8 @@
 import { random } from "../core/random.js";
 import { ask, at, Problem, query, request } from "../link/api.js";
 import { everything } from "./listing.js";
+import { spellings } from "../upload/names.js";
+import { folderAround } from "./names.js";
 
 /** `folder`: stands for every object whose key begins with `key`. @typedef {{key: string, folder: boolean}} Item */
 /** @typedef {Item & {to: string, replace?: boolean}} Step */
@@ -38,8 +40,13 @@ async function listed(bucket, key) {
   return key.endsWith("/") || first?.key === key ? first : undefined;
 }
 
-/** Whether a name is taken by a file or a folder. @param {string} bucket @param {string} key */
-export const isTaken = async (bucket, key) => Boolean(await listed(bucket, key));
+/** The key of the file or folder that has this name, in any of its spellings; "" if the name is free.
+ * @param {string} bucket @param {string} key */
+export async function takenAs(bucket, key) {
+  const around = folderAround(key);
+  for (const name of spellings(key.slice(around.length))) if (await listed(bucket, around + name)) return around + name;
+  return "";
+}
 
 /** The objects that the steps stand for, in pages, each with its new key. `modified` is missing for single files.
  * @param {string} bucket @param {Step[]} steps @param {AbortSignal} ended

@@ -1,7 +1,7 @@
 /** The page of one folder: its files, and ways to add more. */
 
 import { addCommands } from "../core/commands.js";
-import { h } from "../core/dom.js";
+import { h, show } from "../core/dom.js";
 import { count, counted, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { isTyping, shortcut } from "../core/keys.js";
@@ -156,14 +156,15 @@ function fate({ name, versions, suspended }) {
 }
 
 /** Facts about the folder, beside the list.
- * @param {Reading} reading @param {Place} here @param {() => string} [deleted] What becomes of a deleted file, if that is known. */
-function about(reading, { bucket, prefix, name }, deleted) {
+ * @param {Reading} reading @param {Place} here @param {{value: boolean}} isMissing @param {() => string} [deleted] What becomes of a deleted file, if that is known. */
+function about(reading, { bucket, prefix, name }, isMissing, deleted) {
   const inside = () => {
     const { entries, as_of } = reading.state.value;
     const files = entries.filter((one) => !one.folder);
     const folders = entries.length - files.length;
     const bytes = files.reduce((sum, one) => sum + one.size, 0);
     const told = `${counted(files.length, "file")}, ${size(bytes)}`;
+    if (isMissing.value) return "No such folder";
     return as_of ? (folders ? `${counted(folders, "folder")}, ${told}` : told) : "…";
   };
   const held = () => {
@@ -175,7 +176,10 @@ function about(reading, { bucket, prefix, name }, deleted) {
   return [
     h("h2", { class: "title" }, name),
     h("dl", {}, fact("Here", inside), fact("Drive", held), deleted ? fact("Deleting", deleted) : ""),
-    aboutFolder(bucket, prefix, reading),
+    show(
+      h("div", { class: "soon" }),
+      () => (isMissing.value ? "" : untracked(() => aboutFolder(bucket, prefix, reading))),
+    ),
   ];
 }
 
@@ -188,7 +192,10 @@ export function folderPage(bucket, prefix) {
   const here = { bucket, prefix, versions: drive?.versions ?? false, changed: () => reading.again() };
   const deleted = drive && fate(drive);
   const { reading, close } = openFolder(bucket, prefix, order.value);
-  const isMissing = derived(() => Boolean(prefix) && !reading.state.value.looked);
+  const isMissing = derived(() => {
+    const { as_of, looked, entries } = reading.state.value;
+    return Boolean(prefix && as_of) && !looked && !entries.length;
+  });
   const from = left.startsWith(`${bucket}/`) ? left.slice(bucket.length + 1) : "";
   ended(() => {
     left = `${bucket}/${prefix}`;
@@ -266,7 +273,7 @@ export function folderPage(bucket, prefix) {
       bar,
       button,
       nothing: () => (isMissing.value ? missing(place) : nothing(bucket, pick(false))),
-      about: () => about(reading, place, deleted),
+      about: () => about(reading, place, isMissing, deleted),
       ground: async (at) => menu(at, await all()),
       area: dropTarget(place, put),
     })

@@ -9,7 +9,7 @@ import { object, Problem, request } from "../link/api.js";
 import { dialog, field } from "../ui/dialog.js";
 import { progress } from "../ui/progress.js";
 import { fail, toast } from "../ui/toast.js";
-import { carry, each, isTaken, removeAll, removeMarkers } from "./carry.js";
+import { carry, each, removeAll, removeMarkers, takenAs } from "./carry.js";
 import { changed } from "./changes.js";
 import { folderTree } from "./choose-folder.js";
 import { clash } from "./clash.js";
@@ -43,7 +43,7 @@ export async function newFolder(here) {
     [field("Name", name, { autofocus: true, required: true, autocomplete: "off" })],
     async () => {
       const key = `${here.prefix}${checked(name.value)}/`;
-      if (await isTaken(here.bucket, key)) throw new Error("This folder exists already.");
+      if (await takenAs(here.bucket, key)) throw new Error("This folder exists already.");
       await request(object(here.bucket, key), { method: "PUT", headers: { "if-none-match": "*" } }).catch(
         (error) => {
           if (error instanceof Problem && error.status === 412) throw new Error("This folder exists already.");
@@ -72,9 +72,8 @@ export async function rename(here, entry) {
     })],
     async () => {
       const next = renamed(entry, around, checked(name.value));
-      if (next.key !== entry.key && (await isTaken(here.bucket, next.key))) {
-        throw new Error(`“${next.name}” exists already.`);
-      }
+      const there = next.key === entry.key ? "" : await takenAs(here.bucket, next.key);
+      if (there && there !== entry.key) throw new Error(`“${next.name}” exists already.`);
       return next;
     },
     { does: "Rename" },
@@ -154,7 +153,7 @@ async function free(to, entry) {
   const cut = dot > 0 ? dot : entry.name.length;
   for (let number = 2;; number += 1) {
     const one = renamed(entry, to.prefix, `${entry.name.slice(0, cut)} (${number})${entry.name.slice(cut)}`);
-    if (!(await isTaken(to.bucket, one.key))) return one;
+    if (!(await takenAs(to.bucket, one.key))) return one;
   }
 }
 
@@ -171,7 +170,11 @@ export async function place(carried, to) {
     let done = 0;
     await each(steps, async (one) => {
       ended.throwIfAborted();
-      if (await isTaken(to.bucket, one.next.key)) there.add(one);
+      const key = await takenAs(to.bucket, one.next.key);
+      if (key && key !== one.next.key && !steps.some((other) => other.next.key === key)) {
+        one.next = renamed(one.from, to.prefix, key.slice(to.prefix.length, one.from.folder ? -1 : undefined));
+      }
+      if (key === one.next.key) there.add(one);
       tell(done += 1, steps.length);
     });
   });
