@@ -200,6 +200,7 @@ def test_a_new_peer_costs_nobody_their_work_and_is_offered_if_no_other_answers(
         ann = Owner(cluster, page, "frame-ben")
         assert page.evaluate(NEWCOMERS)
         page.get_by_role("button", name="New drive").click()
+        page.get_by_role("button", name="Cancel").focus()
         with page.expect_request_finished(lambda one: one.url.endswith("/health")):
             page.evaluate("location.hash = '#/~you'")
         until(page, "Access keys")
