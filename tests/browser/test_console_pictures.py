@@ -14,7 +14,7 @@ from playwright.sync_api import Browser, Page, Route, expect
 from tests.support.browser import CHROMIUM, MISSING, PATIENCE_S, browsers, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import Owner, choose
-from tests.support.photos import photo
+from tests.support.photos import CAMERA, photo
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
@@ -129,6 +129,8 @@ def test_the_viewer_returns_to_where_it_was_opened(cluster: ClusterWorld, browse
                 page.keyboard.press("Enter")
             expect(page.locator(".stage img")).to_be_visible()
             assert page.url.endswith("/a//../b.jpg")
+            small = page.request.get(f"{page.locator('.stage img').get_attribute('src')}&preview=small")
+            assert small.ok and CAMERA.encode() not in small.body()
             page.go_back()
             expect(page.locator(".viewer")).to_have_count(0)
             assert page.url.endswith(place)
@@ -175,12 +177,25 @@ SCREEN_IS_FILLED = """() => {
 FLING = """async () => {
   const list = document.querySelector("virtual-list");
   const times = [];
+  list.scrollTop = 0;
   while (list.scrollTop + list.clientHeight < list.scrollHeight - 1) {
     list.scrollTop += 500;
     times.push(await new Promise(requestAnimationFrame));
   }
   return times.slice(1).map((time, at) => time - times[at]).sort((a, b) => a - b);
 }"""
+
+
+def fling(page: Page) -> str:
+    """Scroll through the whole list, 500 pixels a frame, and say what the frames took."""
+    session = page.context.new_cdp_session(page)
+    session.send("Performance.enable", {"timeDomain": "threadTicks"})
+    frames_ms = page.evaluate(FLING)
+    metrics = {one["name"]: one["value"] for one in session.send("Performance.getMetrics")["metrics"]}
+    session.detach()
+    cpu_ms = 1000 * metrics["TaskDuration"] / len(frames_ms)
+    median_ms, worst_ms = frames_ms[len(frames_ms) // 2], frames_ms[-1]
+    return f"frames: median {median_ms:.0f} ms, worst {worst_ms:.0f} ms; {cpu_ms:.1f} CPU-ms each in the main thread"
 
 
 def cpu_s(pid: int) -> float:
@@ -203,7 +218,7 @@ def test_of_2000_photos_only_those_on_the_screen_are_decoded(browser: Browser, t
 
         def copy(number: int) -> int:
             asked = json.dumps({"key": f"{number % 4}.jpg", "to_key": f"p/IMG_{number}.jpg"}).encode()
-            return world.call("POST", f"/v1/buckets/{owner.drive}/copy", asked).status
+            return owner.call("POST", "/v1/buckets/<drive>/copy", asked).status
 
         assert set(map(copy, range(2000))) == {200}
         asked = watch_previews(page)
@@ -213,12 +228,13 @@ def test_of_2000_photos_only_those_on_the_screen_are_decoded(browser: Browser, t
         took_s, tiles = time.monotonic() - began_s, page.evaluate(SCREEN_IS_FILLED)
         expect(page.locator(".tile [aria-busy]")).to_have_count(0)
         used_s, first = sum(cpu_s(world.pid(one)) for one in range(3)) - before_s, len(asked)
-        frames_ms = page.evaluate(FLING)
+        grid = fling(page)
         until(page, "IMG_1999.jpg", "virtual-list")
         expect(page.locator(".tile [aria-busy]")).to_have_count(0)
+        assert first <= 40 and len(asked) - first <= 60 and page.locator(".tile").count() <= 40
+        page.get_by_role("button", name="Show as a list").click()
         print(
             f"\nphotos of {len(originals[0]) / 1e6:.1f} MB; first screen: {tiles} tiles in {took_s:.2f} s;"
-            f" {first} thumbnails for {used_s:.2f} CPU-seconds of the peers\nscrolling to the end: {len(asked) - first}"
-            f" thumbnails; frames: median {frames_ms[len(frames_ms) // 2]:.0f} ms, worst {frames_ms[-1]:.0f} ms"
+            f" {first} thumbnails for {used_s:.2f} CPU-seconds of the peers"
+            f"\nscrolling to the end: {len(asked) - first} thumbnails\ngrid: {grid}\nlist: {fling(page)}"
         )
-        assert first <= 40 and len(asked) < 500 and page.locator(".tile").count() <= 40

@@ -1,6 +1,6 @@
-"""The child process: reads requests from its standard input, and answers on its standard output (`kinds`).
+"""The child process: answers requests (`kinds`) on the socket that is its standard input and output.
 
-It imports the decoders once, and forks a worker for each request. The worker reads the object, and writes the preview into
+It imports each decoder once, and forks a worker for each request. The worker reads the object, and writes the preview into
 a file in memory. The child never holds the bytes of either, so no worker inherits another's (PREVIEW-1).
 """
 
@@ -10,9 +10,11 @@ import contextlib
 import gc
 import importlib
 import os
+import socket
 import warnings
 import zlib
 from collections.abc import Callable
+from functools import partial
 from typing import NoReturn
 
 from peer.base.system import die_with_parent, file_in_memory
@@ -39,17 +41,17 @@ def main() -> None:
     warnings.simplefilter("ignore")
     with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as score:
         score.write("1000")  # if memory runs out, the kernel kills a worker and not the peer
-    makers: list[Make] = [importlib.import_module(kind.module).make for kind in KINDS]
-    gc.freeze()
-    with contextlib.suppress(EOFError, ConnectionError):
+    with contextlib.suppress(EOFError, ConnectionError), socket.socket(fileno=0) as peer:
         while True:
-            kind, size, gzipped, length = REQUEST.unpack(_read(REQUEST.size))
+            kind, size, gzipped, length = REQUEST.unpack(_read(peer, REQUEST.size))
+            make: Make = importlib.import_module(KINDS[kind].module).make
+            gc.freeze()
             with file_in_memory() as made:
                 parent = os.getpid()
                 if not (worker := os.fork()):
                     die_with_parent(parent)
                     unpacked = KINDS[kind].most_bytes if gzipped else 0
-                    _work(makers[kind], SIZES[size], length, unpacked, made.fileno())
+                    _work(partial(_read, peer, length), make, SIZES[size], unpacked, made.fileno())
                 code = os.waitstatus_to_exitcode(os.waitpid(worker, 0)[1])
                 outcome = code if code in (MADE, UNREADABLE, TOO_LARGE) else STOPPED
                 _answer(outcome, made.fileno())
@@ -57,22 +59,21 @@ def main() -> None:
                 return
 
 
-def _read(length: int) -> bytes:
+def _read(peer: socket.socket, length: int) -> bytes:
     """Read without a buffer, because child and worker take turns on the input."""
-    parts = []
-    while length:
-        if not (part := os.read(0, min(length, 1 << 20))):
+    data = b""
+    while len(data) < length:
+        if not (part := peer.recv(length - len(data), socket.MSG_WAITALL)):
             raise EOFError
-        parts.append(part)
-        length -= len(part)
-    return b"".join(parts)
+        data += part
+    return data
 
 
-def _work(make: Make, size: Size, length: int, unpacked_bytes: int, made: int) -> NoReturn:
+def _work(read: Callable[[], bytes], make: Make, size: Size, unpacked_bytes: int, made: int) -> NoReturn:
     """Exit with the outcome. `unpacked_bytes`: the limit of a gzipped object; 0 for others."""
     outcome = STOPPED
     try:
-        data = _read(length)
+        data = read()
         os.closerange(0, 3)
         confine()
         outcome = UNREADABLE

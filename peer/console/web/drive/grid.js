@@ -7,19 +7,24 @@ import { isKept, picture } from "./pictures.js";
 
 /** Browsers open six connections to a peer, and the rest of the page needs some. */
 const AT_ONCE = 3;
-const STAYS_MS = 100;
+const TICK_MS = 50;
+/** A list that moves further from one tick to the next is not being looked at. */
+const RUSH_PX = 150;
 const AGAIN_MS = [1_000, 4_000, 15_000, 60_000];
 
 /** `at`: not before this time. @type {Set<Wanted>} */
 const waiting = new Set();
 let running = 0;
-let timer = 0;
+let ticking = false;
+let rushing = false;
+/** Where the list was at the last tick. */
+let scrolled = 0;
 
 /** Puts a picture's thumbnail into `box`, unless `gone` is aborted before. Without one, the box stays as it is.
  * @param {HTMLElement} box @param {string} bucket @param {Wanted["entry"]} entry @param {AbortSignal} gone */
 export function thumbnail(box, bucket, entry, gone) {
   if (gone.aborted) return;
-  const wanted = { box, bucket, entry, gone, at: performance.now() + STAYS_MS, tries: 0 };
+  const wanted = { box, bucket, entry, gone, at: 0, tries: 0 };
   if (isKept(bucket, entry, "small")) return void fill(wanted);
   gone.addEventListener("abort", () => waiting.delete(wanted));
   wait(wanted);
@@ -28,16 +33,22 @@ export function thumbnail(box, bucket, entry, gone) {
 /** @param {Wanted} wanted */
 function wait(wanted) {
   waiting.add(wanted);
-  timer ||= setTimeout(tick, STAYS_MS);
+  if (!ticking) requestAnimationFrame(tick);
+  ticking = true;
 }
 
+/** Runs at most once a frame, so that a slow browser notices a rush, too. */
 function tick() {
+  const before = scrolled;
+  scrolled = document.querySelector("virtual-list")?.scrollTop ?? 0;
+  rushing = Math.abs(scrolled - before) > RUSH_PX;
   begin();
-  timer = waiting.size ? setTimeout(tick, STAYS_MS / 2) : 0;
+  ticking = waiting.size > 0;
+  if (ticking) setTimeout(() => requestAnimationFrame(tick), TICK_MS);
 }
 
 function begin() {
-  if (running >= AT_ONCE) return;
+  if (rushing || running >= AT_ONCE) return;
   const now = performance.now();
   const due = [...waiting].filter((one) => one.at <= now).map((one) => ({ one, rank: rank(one.box) }));
   for (const { one } of due.sort((a, b) => a.rank - b.rank).slice(0, AT_ONCE - running)) {

@@ -2,7 +2,6 @@
 
 import { h } from "../core/dom.js";
 import { object, request } from "../link/api.js";
-import { signed } from "./download.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
 /** @typedef {"small" | "large"} Size */
@@ -59,6 +58,7 @@ async function image(src, entry) {
 /** The stored picture itself. Not from a blob, because an SVG in one would belong to the page's origin.
  * @param {string} bucket @param {Entry} entry */
 export async function original(bucket, entry) {
+  const { signed } = await import("./download.js"); // the first thumbnails do not wait for it
   const [url = ""] = await signed(bucket, [{ key: entry.key }]);
   return image(url, entry);
 }
