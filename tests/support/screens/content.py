@@ -142,7 +142,29 @@ def fill(world: ClusterWorld, mark: str = "", *, small: bool = False) -> Content
         content.drives[name] = made["url"].partition("/s/")[2]
     _papers(content)
     content.call("POST", "/v1/keys", {"label": "laptop, restic"}, USER)
+    _set_up(content)
     return content
+
+
+def _set_up(content: Content) -> None:
+    """Make a part of the drive `music` public and give it rules; lock `work`."""
+    music = content.drives["music"]
+    read = {
+        "Effect": "Allow",
+        "Principal": "*",
+        "Action": "s3:GetObject",
+        "Resource": f"arn:aws:s3:::{music}/choir/*",
+    }
+    keep = read | {"Sid": "KeepMasters", "Effect": "Deny", "Action": "s3:DeleteObjectVersion"}
+    drafts = {"id": "drafts", "filter": {"prefix": "drafts/", "tags": {"keep": "no"}}, "expire": {"days": 90}}
+    for name, value in {
+        "policy": {"policy": json.dumps({"Version": "2012-10-17", "Statement": [read, keep]})},
+        "cors": {"rules": [{"origins": ["https://choir.example.org"], "methods": ["GET", "HEAD"]}]},
+        "lifecycle": {"rules": [{"id": "old-versions", "expire_old": {"days": 30}}, drafts]},
+    }.items():
+        content.call("PUT", f"/v1/buckets/{music}/{name}", value, USER)
+    content.call("PATCH", f"/v1/buckets/{music}", {"limits": {"bytes": 50 * MB}})
+    content.call("PUT", f"/v1/buckets/{content.drives['work']}/lock", {}, USER)
 
 
 def _papers(content: Content) -> None:

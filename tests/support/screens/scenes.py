@@ -112,6 +112,19 @@ def upload_again(page: Page) -> None:
     until(page, "exists here")
 
 
+def sooner(page: Page) -> None:
+    """Change a lifecycle rule, without saving it."""
+    click("Change rule 2: Lifecycle", "Pause this rule")(page)
+    page.get_by_label("Delete files after days").fill("14")
+    until(page, "that old yet")
+
+
+def new_user(page: Page) -> None:
+    click("New user", "Invite by link")(page)
+    page.get_by_label("Name", exact=True).fill("zoe")
+
+
+MUSIC: Final = "~buckets/{music}"
 LOFOTEN: Final = "{photos}/" + FOLDER
 SUNRISE: Final = "hamnoy-sunrise-01.jpg"
 ROOM: Final = "~control"
@@ -176,6 +189,26 @@ SCENES: Final = (
     Scene("deleted-empty", USER, "~deleted", "blurred.jpg", click("Empty", "cannot be undone"), costly=True),
     Scene("storage", USER, "~storage", "Largest files"),
     Scene("storage-folder", USER, "~storage/{photos}/2026/Lofoten", "Cabin and harbour", costly=True),
+    Scene("buckets", USER, "~buckets", "4 buckets"),
+    Scene("bucket", USER, MUSIC, "KeepMasters"),
+    Scene(
+        "bucket-public",
+        USER,
+        MUSIC,
+        "KeepMasters",
+        click("Change: Public access", "Who may read"),
+        costly=True,
+    ),
+    Scene("bucket-policy", USER, MUSIC, "KeepMasters", click("Change: Policy", "JSON of S3"), costly=True),
+    Scene("bucket-block", USER, MUSIC, "KeepMasters", click("Change: Block", "What keeps"), costly=True),
+    Scene("bucket-cors", USER, MUSIC, "KeepMasters", click("Change rule 1: CORS", "Methods"), costly=True),
+    Scene("bucket-lifecycle", USER, MUSIC, "KeepMasters", sooner, costly=True),
+    Scene(
+        "bucket-lock", USER, MUSIC, "KeepMasters", click("Change: Object lock", "I understand"), costly=True
+    ),
+    Scene("bucket-tags", USER, MUSIC, "KeepMasters", click("Change: Tags", "Add a tag"), costly=True),
+    Scene("bucket-missing", USER, "~buckets/no-such-bucket", "There is no bucket", costly=True),
+    Scene("invited", "", "~invite/code/zoe", "Welcome", costly=True),
     Scene("you", USER, "~you", "laptop, restic"),
     Scene("you-new-key", USER, "~you", "laptop, restic", click("New key", "What is it for?"), costly=True),
     Scene("folder-missing", USER, "{photos}/Iceland 2019/", "There is no folder", costly=True),
@@ -204,6 +237,9 @@ SCENES: Final = (
     Scene("objects", OPERATOR, f"{ROOM}/objects", "Which peers have the bytes", costly=True),
     Scene("log", OPERATOR, f"{ROOM}/log", "says peer-"),
     Scene("people", OPERATOR, f"{ROOM}/people", USER),
+    Scene("people-new", OPERATOR, f"{ROOM}/people", USER, new_user, costly=True),
+    Scene("buckets-all", OPERATOR, f"{ROOM}/buckets", "Public", costly=True),
+    Scene("bucket-other", OPERATOR, ROOM + "/buckets/{music}", "another tenant", costly=True),
     Scene("break", OPERATOR, f"{ROOM}/break", "What follows", costly=True),
     Scene("people-tenants", OPERATOR, f"{ROOM}/people/tenants", USER, costly=True),
     Scene("overview-down", OPERATOR, ROOM, "one peer down", down=True),
