@@ -109,7 +109,7 @@ def test_loose_files_that_changed_are_all_sent_again(
                 files[number].write_text("x" * 100)
             files[6].unlink()
         page.get_by_label("Keep both").check()
-        page.locator("dialog").get_by_role("button", name="Go on").click()
+        page.locator("dialog").get_by_role("button", name="Continue").click()
         until(page, "so it started again", ".tray")
         until(page, "1 file not stored", ".tray")
         assert "a6.txt" in page.inner_text(".tray .failed")

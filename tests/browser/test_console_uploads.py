@@ -50,7 +50,7 @@ def test_folders_are_uploaded_and_an_upload_begun_elsewhere_sends_only_missing_p
         (other / "a.txt").write_text("newer")
         drop(page, other)
         until(page, "“other/a.txt” exists here", "dialog")
-        page.locator("dialog").get_by_role("button", name="Go on").click()
+        page.locator("dialog").get_by_role("button", name="Continue").click()
         until(page, "1 file stored", ".tray header")  # the earlier row of `other` has the same words
         assert ann.call("GET", "/v1/buckets/<drive>/objects/other/a.txt").body == b"newer"
 
