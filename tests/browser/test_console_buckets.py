@@ -139,7 +139,7 @@ def usual_steps(bucket: str, target: str) -> list[Step]:
     return [
         ("Change: Public access", {"in some folders": True, "Folders": "it's"}, "read the files in “it's/”"),
         ("Add a rule: CORS", {"Sites": "https://app.example.org", "PUT": True}, "may send GET, HEAD and PUT"),
-        ("Add a rule: Lifecycle", {"Delete files after days": "7"}, "cannot be restored"),
+        ("Add a rule: Lifecycle", {"Days until files are deleted": "7"}, "cannot be restored"),
         ("Turn on: Versioning", {}, "never be turned off"),
         ("Change: Object lock", {"For": "2"}, "for 2 days"),
         (
@@ -176,7 +176,7 @@ def further_steps(bucket: str, target: str) -> list[Step]:
         ("Change rule 1: CORS", {"Headers that pages may read": "ETag"}, "may read ETag"),
         ("Remove rule 1: CORS", {}, "This ends"),
         ("Turn on: Versioning", {}, "can be restored"),
-        ("Add a rule: Lifecycle", {"Delete old versions after days": "3"}, "forever after 3 days"),
+        ("Add a rule: Lifecycle", {"Days until old versions are deleted": "3"}, "forever after 3 days"),
         ("Change rule 1: Lifecycle", {"Pause this rule": True}, "Paused"),
         ("Remove rule 1: Lifecycle", {}, "This ends"),
         ("Add a rule: Notifications", {"Webhook": target, "Only names that begin with": "-a"}, "begins with"),

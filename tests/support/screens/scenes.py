@@ -115,7 +115,7 @@ def upload_again(page: Page) -> None:
 def sooner(page: Page) -> None:
     """Change a lifecycle rule, without saving it."""
     click("Change rule 2: Lifecycle", "Pause this rule")(page)
-    page.get_by_label("Delete files after days").fill("14")
+    page.get_by_label("Days until files are deleted").fill("14")
     until(page, "that old yet")
 
 
@@ -189,7 +189,7 @@ SCENES: Final = (
     Scene("deleted-empty", USER, "~deleted", "blurred.jpg", click("Empty", "cannot be undone"), costly=True),
     Scene("storage", USER, "~storage", "Largest files"),
     Scene("storage-folder", USER, "~storage/{photos}/2026/Lofoten", "Cabin and harbour", costly=True),
-    Scene("buckets", USER, "~buckets", "4 buckets"),
+    Scene("buckets", USER, "~buckets", "Locked"),
     Scene("bucket", USER, MUSIC, "KeepMasters"),
     Scene(
         "bucket-public",

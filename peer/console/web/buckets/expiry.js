@@ -20,7 +20,7 @@ export const conditions = ({ tags = {}, larger_than, smaller_than } = {}) => [
 export function ruleWords({ enabled, filter, expire, expire_old: old, expire_markers, abort_uploads }) {
   const prefix = filter?.prefix ?? "";
   const where = prefix.endsWith("/") ? `in “${prefix}”` : `whose names begin with “${prefix}”`;
-  const about = [...(prefix ? [where] : []), ...conditions(filter)];
+  const about = [prefix && where, listed(conditions(filter))].filter(Boolean);
   const does = [
     expire?.days ? `files are deleted ${counted(expire.days, "day")} after they were stored` : "",
     expire?.date ? `files are deleted from ${expire.date} on` : "",
@@ -29,7 +29,7 @@ export function ruleWords({ enabled, filter, expire, expire_old: old, expire_mar
     abort_uploads ? `unfinished uploads are dropped after ${counted(abort_uploads.days, "day")}` : "",
   ];
   if (old?.keep) does[2] += ` (except the newest ${old.keep} of each file)`;
-  const start = about.length ? `For files ${listed(about)}` : "In the whole bucket";
+  const start = about.length ? `For files ${about.join(" ")}` : "In the whole bucket";
   return `${enabled ? "" : "Paused. "}${start}: ${does.filter(Boolean).join("; ")}.`;
 }
 

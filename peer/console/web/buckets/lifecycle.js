@@ -74,12 +74,12 @@ async function edit(shown, old) {
     pair(
       old?.expire?.date
         ? field("Delete files from this day on", date, { type: "date" })
-        : field("Delete files after days", files, days),
-      field("Drop unfinished uploads after days", uploads, days),
+        : field("Days until files are deleted", files, days),
+      field("Days until unfinished uploads are dropped", uploads, days),
     ),
     pair(
-      field("Delete old versions after days", versions, days),
-      field("But keep this many of each file", keep, { ...days, placeholder: "0" }),
+      field("Days until old versions are deleted", versions, days),
+      field("Old versions of each file that stay anyway", keep, { ...days, placeholder: "0" }),
     ),
     h("div", {}, tick("Remove delete markers that hide nothing", markers), tick("Pause this rule", paused)),
   ];
