@@ -339,3 +339,37 @@ def test_a_deletion_in_a_full_drive_without_versions_lifts_the_warning(
         hal.page.keyboard.press("Delete")
         hal.page.locator("dialog").get_by_role("button", name="Delete").click()
         until(hal.page, "0 B of 10 KB used", ".rail")
+
+
+@pytest.mark.full
+def test_the_sums_of_all_drives_are_what_the_quota_counts(cluster: ClusterWorld, browser: Browser) -> None:
+    """Goal: also after both kinds of moves, a completed upload, a part sent twice, and null versions. What a policy
+    keeps is named."""
+    with keeper(cluster, browser, "tidy-ida") as ida:
+        ida.put("moved", 1, 2)
+        ida.do("POST", "/move", {"key": "moved", "to_key": "A/moved"})
+        ida.put("renamed", 4, 8)
+        ida.do("POST", "/move", {"key": "renamed", "to_key": "A/renamed", "rename": True})
+        ida.delete("A/renamed")
+        for key in ("whole", "half"):
+            path = f"/uploads/{key}?upload={ida.do('POST', f'/uploads/{key}')['upload']}"
+            for size_kb in (1, 16):
+                ida.do("PUT", f"{path}&part=1", bytes(size_kb * KB))
+            if key == "whole":
+                ida.do("POST", path, {})
+        ida.do("PUT", "/versioning", {"versioning": "suspended"})
+        ida.put("whole", 1, 32)
+        deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObjectVersion"}
+        deny["Resource"] = f"arn:aws:s3:::{ida.drive}/whole"
+        ida.do("PUT", "/policy", {"policy": json.dumps({"Version": "2012-10-17", "Statement": [deny]})})
+        assert ida.call("PUT", "/v1/buckets/tidy-second", b'{"shards": 1}').status == 201
+        ida.drive = "tidy-second"
+        ida.put("plain", 1, 64)
+        ida.counted(145)
+        ida.page.reload()
+        assert "Quotas count" not in ida.go("~storage", "Largest files")
+        assert ida.page.locator(".kinds b").all_inner_texts() == ["98 KB", "23 KB", "8.0 KB", "16 KB"]
+        ida.click("Delete all old versions")
+        ida.sure("4 old versions go")
+        assert "whole" in until(ida.page, "7.0 KB freed")
+        ida.counted(138)
