@@ -231,6 +231,7 @@ def test_of_2000_photos_only_those_on_the_screen_are_decoded(browser: Browser, t
         grid = fling(page)
         until(page, "IMG_1999.jpg", "virtual-list")
         expect(page.locator(".tile [aria-busy]")).to_have_count(0)
+        assert not violations(page)
         assert first <= 40 and len(asked) - first <= 60 and page.locator(".tile").count() <= 40
         page.get_by_role("button", name="Show as a list").click()
         print(

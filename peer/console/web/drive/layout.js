@@ -27,6 +27,6 @@ export function layoutButton() {
     tiled.value = !tiled.value;
     localStorage.setItem(`atoll-tiles-${kind}`, tiled.value ? "yes" : "no");
   };
-  const button = h("button", { class: "bare only-icon", "aria-label": name, title: name, onclick: change });
+  const button = h("button", { class: "bare only-icon layout", "aria-label": name, title: name, onclick: change });
   return show(button, () => icon(tiled.value ? "rows" : "map"));
 }
