@@ -137,6 +137,7 @@ def fill(world: ClusterWorld, mark: str = "", *, small: bool = False) -> Content
     for name, what in {
         "file": {"key": f"{FOLDER}hamnoy-sunrise-01.jpg"},
         "folder": {"prefix": f"{FOLDER}Prints for Grandma/"},
+        "album": {"bucket": content.drives["family"], "prefix": ALBUM},
     }.items():
         made = content.call("POST", "/v1/shares", shared | what, USER).json
         content.drives[name] = made["url"].partition("/s/")[2]

@@ -216,6 +216,12 @@ SCENES: Final = (
     Scene("upload-names", USER, LOFOTEN, SUNRISE, upload_again, costly=True),
     Scene("shared-file", "", "/s/{file}", SUNRISE, costly=True),
     Scene("shared-folder", "", "/s/{folder}", "kitchen-wall"),
+    Scene("shared-album", "", "/s/{album}", "IMG_2.jpg", costly=True),
+    Scene("shared-picture", "", "/s/{album}/IMG_2.jpg", "2 of ", costly=True),
+    Scene("links-change", USER, "~links", "Prints for Grandma", click("Change", "Last day"), costly=True),
+    Scene(
+        "links-delete", USER, LOFOTEN, SUNRISE, choose(SUNRISE, keys("Delete", seen="Your link")), costly=True
+    ),
     Scene("overview", OPERATOR, ROOM, "Can people work?"),
     Scene("peers", OPERATOR, f"{ROOM}/peers", "peer-2"),
     Scene("peer", OPERATOR, f"{ROOM}/peers/peer-2", "MAC address"),
