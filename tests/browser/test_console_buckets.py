@@ -10,13 +10,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.sync_api import Browser, Locator, Page
+from playwright.sync_api import Browser, Locator, Page, Route
 
 from peer.bucketsettings.table import SETTINGS
 from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
 from tests.support.cli_runner import Atoll
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import PASSWORD, Owner, choose, enter, upload
+from tests.support.s3_world import boto
 from tests.support.waiting import wait_until
 from tests.support.webhook_world import Hook
 from tools.cli.profiles import write_profile
@@ -284,7 +285,10 @@ def test_the_page_notices_what_another_client_changes(
     page.keyboard.press("Escape")
 
     run(atoll, f"atoll bucket policy {owner.drive} --public ''")
-    visit(page, "~buckets", " used")
+    page.evaluate("dispatchEvent(new Event('focus'))")
+    page.locator("virtual-list .access .public").wait_for()
+    page.locator(".rail .access .public").first.wait_for()
+    visit(page, "~buckets", "New bucket")
     page.get_by_role("row", name="My files").wait_for()
     assert "Public Versions" in " ".join(page.get_by_role("row", name="My files").inner_text().split())
     assert not (found := violations(page)), found
@@ -337,3 +341,88 @@ def test_an_operator_sees_the_use_sets_a_quota_and_invites_a_user(
         page.get_by_label("Password", exact=True).fill("another password")
         page.keyboard.press("Enter")
         until(page, "This invitation was used already")
+
+
+@pytest.mark.full
+def test_a_bucket_is_made_encrypted_and_deleted_and_shows_its_acls(
+    browser: Browser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: the remaining dialogs and their commands work. ACLs are shown, and the block takes their marks away."""
+    (master := tmp_path / "master").write_text("ab" * 32)
+    master.chmod(0o600)
+    options = ["--encryption-key-file", str(master)]
+    with (
+        ClusterWorld(tmp_path / "peers", 1, replicas=1, options=options) as world,
+        page_of(browser, world.api_url()) as page,
+    ):
+        world.call("POST", "/v1/cluster/encryption", b'{"new_buckets": false}')
+        owner = Owner(world, page, "bea")
+        atoll = atoll_of(owner, tmp_path, monkeypatch)
+        visit(page, "~buckets", "New bucket")
+        run(
+            atoll, take(page, ("New bucket", {"Name": "first"}, "private and empty")).replace("first", "twin")
+        )
+        run(atoll, take(page, ("Encrypt: Encryption", {}, "cannot be decrypted")).replace("first", "twin"))
+        assert (
+            state_of(owner, "first") == state_of(owner, "twin")
+            and state_of(owner, "twin")["encryption"]["encrypted"]
+        )
+
+        key = owner.call("POST", "/v1/keys", b"{}").json
+        s3 = boto(world, key=(key["access_key"], key["secret_key"]))
+        s3.put_object(Bucket="first", Key="open.txt", Body=b"x", ACL="public-read")
+        visit(page, "first/", "open.txt")
+        page.locator("virtual-list .access .public").wait_for()
+        s3.put_bucket_acl(Bucket="first", ACL="public-read")
+        s3.put_bucket_ownership_controls(
+            Bucket="first", OwnershipControls={"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
+        )
+        visit(page, "~buckets/first", "anybody may list names")
+        until(page, "ACL public-read: everybody may list names. Object ownership: ObjectWriter.")
+        take(page, ("Change: Block public access", {"Ignore public ACLs": True}, "no longer open"))
+        until(page, "Not public")
+        press(page, "Delete the bucket…").get_by_label("Type first").fill("first")
+        page.keyboard.press("Enter")
+        until(page, "is deleted")
+        assert owner.call("GET", "/v1/buckets/first").status == 404
+
+
+@pytest.mark.full
+def test_quotas_of_people_and_what_an_earlier_peer_cannot_tell(
+    cluster: ClusterWorld, browser: Browser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: the commands for quotas work. With a peer that refuses the new options, the page does without, and says so."""
+    name, atoll = f"olga-{secrets.token_hex(4)}", Atoll(tmp_path, monkeypatch)
+    atoll.use_real(cluster)
+    for wanted in ({"name": name, "password": PASSWORD, "role": "operator"}, {"name": f"{name} x"}):
+        assert cluster.call("POST", "/v1/users", json.dumps(wanted).encode()).status == 201
+    run(atoll, f"atoll mb {name}")
+
+    def earlier(route: Route) -> None:
+        route.continue_(
+            url=route.request.url.replace("all=", "other="),
+            post_data=route.request.post_data and '{"other": 1}',
+        )
+
+    with page_of(browser, f"{cluster.api_url()}/admin") as page:
+        enter(page, name)
+        for kind, place in (("tenant", "people/tenants"), ("user", "people")):
+            visit(page, f"~control/{place}", f"New {kind}")
+            page.get_by_label("Find by name").fill(f"{name} x")
+            until(page, f"1 {kind}", ".folk")
+            page.get_by_role("button", name=f"What to do with {name} x").click()
+            page.get_by_text("Quota…").click()
+            page.get_by_label("Number of objects").fill("1,000")
+            command = save(page, "limited to 1,000 objects")
+            path = f"/v1/{kind}s/{name}%20x"
+            assert cluster.json_of(path)["limits"] == {"bytes": 0, "objects": 1000}
+            run(atoll, command.replace("1000", "7"))
+            assert cluster.json_of(path)["limits"] == {"bytes": 0, "objects": 7}
+        page.route("**/v1/buckets?*", earlier)
+        page.route("**/v1/users/*/link", earlier)
+        page.get_by_role("button", name=f"What to do with {name} x").click()
+        page.get_by_text("Invite by link").click()
+        until(page, "earlier version, which has no invitations")
+        visit(page, "~control/buckets", "cannot tell now which are public")
+        page.get_by_label("Find by name").fill(name)
+        page.get_by_role("link", name=name).wait_for()

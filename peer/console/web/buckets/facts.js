@@ -3,6 +3,8 @@
 import { h, show } from "../core/dom.js";
 import { size } from "../core/format.js";
 import { icon } from "../core/icons.js";
+import { drives } from "../drive/drives.js";
+import { DRIVES_MOST } from "../drive/marks.js";
 import { targetOf } from "../drive/reach.js";
 import { linksInto } from "../drive/shared.js";
 import { publicPart } from "./public.js";
@@ -26,7 +28,9 @@ export const markWords = (bucket) => marksOf(bucket).map(([word]) => word);
 /** `own`: the bucket is the user's tenant's, whose links the page may know. @param {Bucket} bucket @param {boolean} own */
 export const marks = (bucket, own) =>
   show(h("span", { class: "access bucket-marks" }), () => [
-    own && linksInto(bucket.name).some((link) => !targetOf(link)) ? h("span", {}, icon("link"), "Shared") : "",
+    own && linksInto(bucket.name, (drives.value?.length ?? 0) <= DRIVES_MOST).some((link) => !targetOf(link))
+      ? h("span", {}, icon("link"), "Shared")
+      : "",
     ...marksOf(bucket).map(([word, sign]) =>
       h("span", { class: sign === "globe" ? "public" : "plain" }, icon(sign), word)
     ),

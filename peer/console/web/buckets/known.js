@@ -15,7 +15,8 @@ export const TOO_OLD = "This peer is of an earlier version, and cannot tell.";
 
 /** Whether a peer refused a request because it is older than the route or the option. @param {unknown} error */
 export const tooOld = (error) =>
-  error instanceof Problem && (error.status === 405 || /^(NoSuchPath|UnknownArgument)$/.test(error.code));
+  error instanceof Problem &&
+  (error.status === 405 || error.code === "NoSuchPath" || /unknown (query parameter|field)/i.test(error.message));
 
 /** A page of the buckets of the user's tenant, or of all tenants, and the tenant's totals.
  * @param {boolean} all @param {string} after @returns {Promise<{buckets: Bucket[], next: string, tenant?: import("../drive/usage.js").Line}>} */

@@ -131,7 +131,6 @@ export function foundPage(bucket, text, by) {
     here: {
       bucket,
       prefix: "",
-      versions: drive?.versions ?? false,
       changed: () => reading.again(),
     },
     reading,

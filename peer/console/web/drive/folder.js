@@ -189,7 +189,7 @@ export function folderPage(bucket, prefix) {
   const title = drive?.title ?? bucket;
   const name = prefix ? (prefix.split("/").at(-2) || "(no name)") : title;
   const place = { bucket, prefix, title, name };
-  const here = { bucket, prefix, versions: drive?.versions ?? false, changed: () => reading.again() };
+  const here = { bucket, prefix, changed: () => reading.again() };
   const deleted = drive && fate(drive);
   const { reading, close } = openFolder(bucket, prefix, order.value);
   const isMissing = derived(() => {

@@ -92,8 +92,8 @@ export const driveItems = (drive) => whole.run((its) => its.driveItems(drive)).c
 export const details = (...given) => facts.view((its) => its.details(...given));
 /** @param {Parameters<typeof import("./details.js").aboutFolder>} given */
 export const aboutFolder = (...given) => facts.beside((its) => its.aboutFolder(...given));
-/** @param {string} bucket @param {string} key */
-export const marks = (bucket, key) => marking.beside((its) => its.marks(bucket, key));
+/** @param {Parameters<typeof import("./marks.js").marks>} given */
+export const marks = (...given) => marking.beside((its) => its.marks(...given));
 export const tray = () => uploads.beside((its) => its.tray());
 
 /** @param {() => void} make */

@@ -9,7 +9,7 @@ import { opens, targetOf } from "./reach.js";
 import { driveOf, linksInto } from "./shared.js";
 
 /** With more drives, the links into one are not asked for until it is opened. */
-const DRIVES_MOST = 12;
+export const DRIVES_MOST = 12;
 
 /** @param {"shared" | "public"} kind @param {boolean} own @param {string} word @param {string} title */
 const mark = (kind, own, word, title) =>
@@ -21,14 +21,14 @@ const mark = (kind, own, word, title) =>
   );
 
 /** `key`: "" for the whole drive. A mark that comes from a folder above is `inherited`; lists show only its icon.
- * @param {string} bucket @param {string} key */
-export function marks(bucket, key) {
+ * @param {string} bucket @param {string} key @param {boolean} [by_acl] Whether the file's own ACL opens it. */
+export function marks(bucket, key, by_acl) {
   return show(h("span", { class: "access" }), () => {
     const asks = Boolean(key) || (drives.value?.length ?? 0) <= DRIVES_MOST;
     const links = linksInto(bucket, asks).filter((link) => targetOf(link) === key || opens(link, key));
     const own = links.some((link) => targetOf(link) === key);
     const rules = driveOf(bucket)?.public;
-    const open = publicPart(rules, key);
+    const open = by_acl ? "all" : publicPart(rules, key);
     const is_top = !key || publicPart(rules, folderAround(key)) !== "all";
     return [
       links.length ? mark("shared", own, "Shared", own ? "Shared by a link" : "In a shared folder") : "",

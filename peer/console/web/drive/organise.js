@@ -25,7 +25,7 @@ import { stays } from "./retention.js";
 /** @typedef {import("./carried.js").Target} Target */
 /** An entry, and what it becomes. @typedef {{from: Entry, next: Entry, replace?: boolean}} Pair */
 /** The folder that is shown. `changed` reads it again.
- * @typedef {{bucket: string, prefix: string, versions: boolean, changed: () => void}} Here */
+ * @typedef {{bucket: string, prefix: string, changed: () => void}} Here */
 
 /** "“a.txt”" or "3 items". @param {Entry[]} entries */
 const told = (entries) => (entries.length === 1 ? `“${entries[0]?.name}”` : counted(entries.length, "item"));
