@@ -313,6 +313,7 @@ def test_an_operator_sees_the_use_sets_a_quota_and_invites_a_user(
         page.get_by_label("Find by name").fill(f"public {bucket}")
         assert {owner.name, "50"} < set(until(page, "1 of", ".bucket-list").split())
         page.get_by_role("link", name=bucket).click()
+        page.set_viewport_size({"width": 390, "height": 844})
         assert "secret-plans" not in until(page, "anybody may read files")
         assert page.locator(".setting > button:visible").count() == 1
         command = take(page, ("Change: Quota", {"Space": "40 KB"}, "nothing more can be stored"))
@@ -352,7 +353,7 @@ def test_a_bucket_is_made_encrypted_and_deleted_and_shows_its_acls(
     master.chmod(0o600)
     options = ["--encryption-key-file", str(master)]
     with (
-        ClusterWorld(tmp_path / "peers", 1, replicas=1, options=options) as world,
+        ClusterWorld(tmp_path / "peers", 3, options=options) as world,
         page_of(browser, world.api_url()) as page,
     ):
         world.call("POST", "/v1/cluster/encryption", b'{"new_buckets": false}')

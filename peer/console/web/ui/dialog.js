@@ -42,7 +42,7 @@ export function dialog(
     const box = /** @type {HTMLDialogElement} */ (
       h(
         "dialog",
-        { "aria-labelledby": id, class: wide ? "wide" : "" },
+        { "aria-labelledby": id, class: wide ? "roomy" : "" }, // phones hide the class `wide`
         h(
           "form",
           { method: "dialog", onsubmit: submit },
