@@ -9,13 +9,17 @@ import hashlib
 import json
 import os
 import random
+import ssl
 import subprocess
 import sys
 from pathlib import Path
+from urllib.request import urlopen
 
 import boto3
 import pytest
+from PIL import Image
 
+from tests.support.photos import saved
 from tests.support.ports import free_base
 from tests.support.system_names import used
 from tests.support.tmux_screen import Terminal, needs_tmux
@@ -27,6 +31,7 @@ BIN = Path(os.environ.get("TOUR_VENV", sys.prefix)).absolute() / "bin"
 KIB, MIB = 1 << 10, 1 << 20
 SIZES = (0, 1, 24 * KIB, 24 * KIB + 1, 30_000, 128 * KIB, 256 * KIB + 1, 4 * MIB, 4 * MIB + 1, 17 * MIB)
 """Both sides of each limit at which an object takes another way. Clients send the last in parts."""
+PICTURES = ("jpeg", "png", "gif", "webp", "avif", "bmp", "tiff")
 READS = 30
 """More than a peer has buffers."""
 
@@ -78,6 +83,13 @@ def test_a_local_cluster_stores_every_size_and_outlives_a_peer(tmp_path: Path) -
             s3.upload_file(str(tmp_path / "sent"), "tour", f"s3/{size}")
             for _ in range(READS if size == 128 * KIB else 1):
                 assert s3.get_object(Bucket="tour", Key=f"s3/{size}")["Body"].read() == sent
+        shown = {f"a.{kind}": saved(Image.new("RGB", (640, 480)), kind) for kind in PICTURES}
+        link = atoll("share", "tour").split()[0].decode()
+        trust = ssl.create_default_context(cafile=data / "peer-1" / "ca.pem")
+        for name, content in (shown | {"a.md": "# A\n[ä](http://bücher.example) &amp; <b>".encode()}).items():
+            s3.put_object(Bucket="tour", Key=name, Body=content)  # a confined worker can import nothing more
+            with urlopen(f"{link}/{name}?preview=large", context=trust, timeout=300) as answer:
+                assert answer.read() != content
         s3.close()
 
         with Terminal(tmp_path / "top", [str(BIN / "atoll"), "top"], environment) as top:
