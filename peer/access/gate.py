@@ -23,7 +23,7 @@ from peer.access.facts import PLAIN, Ask, Does, Facts
 from peer.access.judge import NO_SIGNATURE, Judge, Verdict, is_owner, is_rescue
 from peer.access.rules import POLICY
 from peer.accounts.principal import READ, STRANGER, WRITE, Principal
-from peer.errors import Denied
+from peer.errors import Denied, NotFound
 from peer.objects.buckets import rights_id
 from peer.objects.callers import CALLER, JUDGED, Judged, acting_for, as_system
 from peer.objects.conditions import Conditions
@@ -180,6 +180,37 @@ class Gate:
         if permit.ask.action.on_bucket:
             opened[permit.ask.bucket] = permit
         return permit
+
+
+class Sight:
+    """Which names an answer may mention besides those that were asked for: those that the sender could list. One for a
+    request. Opens nothing."""
+
+    def __init__(self, gate: Gate, principal: Principal, facts: Facts) -> None:
+        self._gate = gate
+        self._principal = principal
+        self._facts = facts
+        self._judges: dict[str, Judge | None] = {}
+
+    async def has(self, bucket: str, key: bytes) -> bool:
+        if not self._principal.may(READ, bucket, key):
+            return False
+        if bucket not in self._judges:
+            self._judges[bucket] = await self._judge(bucket)
+        if (judge := self._judges[bucket]) is None:
+            return True
+        does = Does(prefix=key[: key.rfind(b"/") + 1], delimiter=b"/")
+        ask = Ask(self._principal, Action.ListBucket, bucket, b"", None, self._facts, does)
+        return await judge.verdict(ask) is not Verdict.REFUSED
+
+    async def _judge(self, name: str) -> Judge | None:
+        """None if no policy hides anything, also if the sender's tenant no longer has the bucket."""
+        try:
+            bucket, rights = await self._gate.look(name, fresh=True)
+        except NotFound:
+            return None
+        hides = POLICY in rights and bucket.tenant == self._principal.caller.tenant
+        return Judge(self._gate._objects, self._gate._replica, bucket, rights) if hides else None
 
 
 class Permit(Judged):

@@ -129,7 +129,7 @@ class Links:
         """Give a link of `user` another end (0: never) or password ("": none); None leaves it. Whoever has entered the
         former password must enter the new one."""
         self._check_end(until_us or 0)
-        row = await self._row(user, named)
+        row = user + (await self.find(user, named)).id
         hashed = password and await self._hasher.hash(check_password(password))
 
         def judge(now: Link | None) -> Link | AtollError:
@@ -167,17 +167,18 @@ class Links:
 
     async def revoke(self, user: bytes, named: str) -> None:
         """Delete a link of `user`, given by its id or token. A few seconds later no peer opens it. Raises NotFound."""
-        row = await self._row(user, named)
+        row = user + (await self.find(user, named)).id
         await self._table.delete(row)
         self.fresh.forget(row)
 
-    async def _row(self, user: bytes, named: str) -> bytes:
+    async def find(self, user: bytes, named: str) -> Link:
+        """A link of `user`, by its id or token. Raises NotFound."""
         row = row_of_token(named, SECRET_BYTES) or _row_of_id(user, named)
-        if row is None or row[:ID_BYTES] != user or await self._table.get(row) is None:
+        if row is None or row[:ID_BYTES] != user or (link := await self._table.get(row)) is None:
             raise NotFound(
                 f"you have no share link {named[:80]!r}; `atoll share list` shows all", code="NoSuchLink"
             )
-        return row
+        return link
 
     def token_of(self, link: Link) -> str:
         """Return the token of a link, which its address contains. Raises Corrupt."""

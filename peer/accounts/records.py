@@ -231,6 +231,8 @@ class Moving(NamedTuple):
     key: bytes = b""
     until_us: int | None = None
     """Once the link has ended because they are gone: its own end, which holds again if they are restored."""
+    stopped: bool = False
+    """The client has stopped half way, so the new name may be in use as another folder."""
 
     @property
     def has_ended(self) -> bool:

@@ -5,8 +5,8 @@ noted in each link (`Moving`). Whoever uses the link next looks where the files 
 
 GUEST-5  From its announcement on, a move or deletion never makes a link show another folder or file. The link opens its
     old name only while an object from before the announcement is there. Then it opens the new name, if objects have
-    arrived there from the old one, and nothing else was there before them. Otherwise it has ended, until its files are
-    restored to a name that nothing else has taken.
+    arrived there from the old one, and nothing else was there before them, or came while the move was stopped.
+    Otherwise it has ended, until its files are restored to a name that nothing else has taken.
 GUEST-6  Where a link leads is decided by the heads of objects, read with the rights of the link's user. So nobody can
     aim a link at anything but the place to which its files went.
 """
@@ -24,7 +24,7 @@ from peer.accounts.principal import Principal
 from peer.accounts.records import Grant, Link, Moving
 from peer.api.context import Call
 from peer.base.times import SECOND_US
-from peer.errors import Denied, NotFound
+from peer.errors import Denied, NotFound, Unavailable
 from peer.objects import listing
 from peer.objects.heads import Bucket, Head
 from peer.objects.names import MAX_KEY_BYTES
@@ -34,6 +34,7 @@ LOOKED_AT: Final = 1000
 PATIENCE_S: Final = 7 * 86_400
 """An announcement is forgotten if the files are still at their old name after so long."""
 SKEW_S: Final = 60
+TRIES: Final = 4
 
 Obstacle: TypeAlias = Literal["deleted", "version", "empty", "merged", "unreadable"]
 Objects: TypeAlias = list[tuple[bytes, Head]]
@@ -67,8 +68,12 @@ class Follower:
         moving = Moving(since_us, here[0][0] if here else link.key)
         if to is None:
             return moving, "deleted"
-        if known is not None and (known.bucket_id, known.key) == (to.id, to_key):
-            return known, None
+        if (
+            known is not None
+            and (known.bucket_id, known.key) == (to.id, to_key)
+            and await self._arrived(known)
+        ):
+            return known._replace(stopped=False), None
         if link.version:
             return moving, "version"
         if here == [] or len(to_key) > MAX_KEY_BYTES:
@@ -83,9 +88,14 @@ class Follower:
     async def settle(self, *, over: bool = False) -> None:
         """Bring `link` and its record in line with where the files are (GUEST-5). `over`: the client has stopped
         moving them."""
-        link, moving = self.link, self.link.moving
-        if moving is not None and (next := await self._outcome(moving, over)) is not None:
+        for _ in range(TRIES):  # the record may have another note by now, which needs settling too
+            link, moving = self.link, self.link.moving
+            if moving is None or (next := await self._outcome(moving, over)) is None:
+                return
             self.link = await self._call.context.accounts.links.relocate(link, next)
+            if self.link.moving == next.moving:
+                return
+        raise Unavailable("what a link opens keeps being moved; try again")
 
     async def _outcome(self, moving: Moving, over: bool) -> Link | None:
         link = self.link
@@ -96,7 +106,9 @@ class Follower:
             return None
         if stays:
             is_stale = self._now_us() > moving.since_us + PATIENCE_S * SECOND_US
-            return link.noting(None) if is_stale or (over and not await self._arrived(moving)) else None
+            if is_stale or ((over or moving.stopped) and not await self._arrived(moving)):
+                return link.noting(None)
+            return link.noting(moving._replace(stopped=True)) if over else None
         if await self._arrived(moving):
             return link.noting(None)._replace(
                 bucket=moving.bucket, bucket_id=moving.bucket_id, key=moving.key
@@ -126,11 +138,14 @@ class Follower:
         return any(head.modified_us <= moving.since_us for _, head in found or ())
 
     async def _arrived(self, moving: Moving) -> bool:
-        """Whether the first that was stored at the new name came from the old one (GUEST-6)."""
+        """Whether the first that was stored at the new name came from the old one (GUEST-6); after a stop, all."""
         there = await self._objects(moving.bucket, moving.bucket_id, moving.key) if moving.bucket else None
         if not there:
             return False
-        key, head = min(there, key=lambda one: one[1].modified_us)
+        telling = there if moving.stopped else [min(there, key=lambda one: one[1].modified_us)]
+        return all(self._came(moving, key, head) for key, head in telling)
+
+    def _came(self, moving: Moving, key: bytes, head: Head) -> bool:
         if head.origin is None or head.modified_us < moving.since_us - SKEW_S * SECOND_US:
             return False
         former = head.origin.former[0]

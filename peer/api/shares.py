@@ -11,6 +11,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from peer.access.actions import Action
 from peer.access.facts import Does
+from peer.access.gate import Forbidden, Sight, forbidden
 from peer.accounts.links import ID_CHARACTERS, LinkTarget, id_text
 from peer.accounts.principal import ROOT
 from peer.accounts.records import ROOT_USER, Link
@@ -22,7 +23,7 @@ from peer.api.following import Follower, Obstacle
 from peer.api.objects import text_of
 from peer.base.shapes import Time, about
 from peer.base.times import SECOND_US, iso_time
-from peer.errors import Invalid, NotFound
+from peer.errors import Denied, Invalid, NotFound
 from peer.objects.heads import Bucket
 from peer.objects.names import check_key
 
@@ -193,14 +194,15 @@ async def list_shares(
         known = await _bucket(call, bucket)
         found = await _settled(call, await links.into(known, user, fresh=False))
         found = [one for one in found if one.link.bucket_id == known.id and _is_shown(one, known)]
-        found = [one for one in found if one.link.user == user or await _may_see(call, one.link)]
+        sight = Sight(call.context.gate, call.principal, call)
+        found = [one for one in found if one.link.user == user or await sight.has(bucket, one.link.key)]
     found.sort(key=lambda one: one.link.created_us, reverse=True)
     return Shares([_share(call, one.link, _other(call, one)) for one in found])
 
 
 @route(
     "PATCH /v1/shares/{share}", "change_account", Action.Authenticated,
-    errors=[404, (409, "LinkEnded: its files are gone.")],
+    errors=[(403, "The link outlasts your access key."), 404, (409, "LinkEnded: its files are gone.")],
 )  # fmt: skip
 async def change_share(call: Call, share: Named, body: ShareChange) -> Share:
     """Change the end or the password of your link, also after it has expired.
@@ -208,7 +210,16 @@ async def change_share(call: Call, share: Named, body: ShareChange) -> Share:
     Its address stays. Within 5 seconds all peers go by the change."""
     user = _user(call)
     call.audit("share.change", share if len(share) == ID_CHARACTERS else "")
-    link = await call.context.accounts.links.change(
+    links, key_ends_us = call.context.accounts.links, await _with_key(call, 0)
+    if (
+        key_ends_us
+        and body.expires is UNSET
+        and not 0 < (await links.find(user, share)).until_us <= key_ends_us
+    ):
+        raise Denied(
+            "this link lasts longer than your access key; sign in to change its password, or also give an earlier end"
+        )
+    link = await links.change(
         user,
         share,
         until_us=None if body.expires is UNSET else await _until(call, body.expires),
@@ -233,7 +244,8 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
     """Announce that you rename or delete objects and folders, so that the links of all users to them follow or end.
 
     A link goes to the new name when its last file has left, if they were moved with `rename`. If they go anywhere else,
-    or are deleted, it ends. So it never shows what later takes the old name, also if you are interrupted."""
+    or are deleted, it ends. So it never shows what later takes the old name, also if you are interrupted. The
+    answer has the links to names that you may list."""
     source = await _bucket(call, body.bucket)
     target = await _bucket(call, body.to_bucket or body.bucket)
     steps = {step.key.encode(): step for step in body.steps}
@@ -245,7 +257,13 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
         one for one in found if one.link.bucket_id == source.id and not one.link.lost_files and _step(steps, one.link)
     ]  # fmt: skip
     for one in found:
-        await call.need(Action.DeleteObject, source.name, one.link.key)
+        try:
+            await call.need(Action.DeleteObject, source.name, one.link.key)
+        except Forbidden:  # its message names what is shared
+            named = _step(steps, one.link) or Step("")
+            raise forbidden(Action.DeleteObject, source.name, named.key.encode(), None) from None
+    sight = Sight(call.context.gate, call.principal, call)
+    seen = {key for key in {one.link.key for one in found} if await sight.has(source.name, key)}
 
     async def note(one: Follower) -> Concerned | None:
         link, step = one.link, _step(steps, one.link)
@@ -257,7 +275,7 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
         plan = await one.plan(None if step.to is None else target, to_key)
         if plan is not None and body.stage == "begin":
             await links.announce(link, plan[0])
-        if plan is None or not _is_shown(one, source):
+        if plan is None or link.key not in seen or not _is_shown(one, source):
             return None
         return Concerned(id_text(link), _other(call, one), text_of(link.key), plan[1])
 
@@ -309,13 +327,6 @@ async def _settled(call: Call, links: Sequence[Link]) -> list[Follower]:
 def _is_shown(follower: Follower, bucket: Bucket) -> bool:
     """False if the link opens nothing, because its user is disabled or in another tenant."""
     return follower.user is not None and follower.user.caller.tenant == bucket.tenant
-
-
-async def _may_see(call: Call, link: Link) -> bool:
-    """Whether the bucket's policy lets the sender list the name of what the link opens."""
-    does = Does(prefix=link.key[: link.key.rfind(b"/") + 1], delimiter=b"/")
-    offer = call.context.gate.offer(call.principal, Action.ListBucket, link.bucket, b"", None, call, does)
-    return await offer is not None
 
 
 def _other(call: Call, follower: Follower) -> str | None:

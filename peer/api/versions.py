@@ -9,7 +9,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
 from peer.access.facts import Does
-from peer.access.gate import Permit
+from peer.access.gate import Sight
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.api.objects import After, Delimiter, ETag, Limit, Prefix, text_of
@@ -46,7 +46,8 @@ class Version(Struct):
     moved_to: OtherName | None
     """Where the object went, if a rename has left this delete marker."""
     moved_from: list[OtherName]
-    """The names from which renames have brought this version, the latest first; up to 8."""
+    """The names from which renames have brought this version, the latest first; up to 8. Here and in moved_to, names that
+    you may not list are left out."""
     batch: str | UnsetType = UNSET
     """The label that a delete marker was given when its object was deleted with others."""
 
@@ -75,28 +76,27 @@ async def list_versions(
         bucket, prefix=prefix, delimiter=delimiter, after_key=after, after_version=after_version, limit=limit
     )
     key, version = page.next or (None, "")
-    versions, prefixes = (
-        [_version(one, permit) for one in page.entries],
-        [text_of(one) for one in page.prefixes],
-    )
+    sight = Sight(call.context.gate, call.principal, call)
+    versions = [await _version(one, sight) for one in page.entries]
+    prefixes = [text_of(one) for one in page.prefixes]
     return Versions(versions, prefixes, None if key is None else text_of(key), version or None)
 
 
-def _version(listed: Listed, permit: Permit) -> Version:
+async def _version(listed: Listed, sight: Sight) -> Version:
     head = listed.head
 
-    def shown(names: Iterable[Former | Destination]) -> list[OtherName]:
+    async def shown(names: Iterable[Former | Destination]) -> list[OtherName]:
         return [
             OtherName(it.bucket, text_of(it.key), it.version)
             for it in names
-            if permit.shows(it.bucket, it.key)
+            if await sight.has(it.bucket, it.key)
         ]
 
     went, origin = head.destination, head.origin
-    moved_to = shown([went] if went else [])
+    moved_to = await shown([went]) if went else []
     etag, content_type = (None, None) if head.is_marker else (head.etag, head.content_type)
     return Version(
         text_of(listed.key), head.version, listed.latest, head.is_marker, head.has_moved, head.size, etag,
         iso_time(head.modified_us), content_type, moved_to[0] if moved_to else None,
-        shown(origin.former if origin else []), (head.more or {}).get(BATCH, UNSET),
+        await shown(origin.former) if origin else [], (head.more or {}).get(BATCH, UNSET),
     )  # fmt: skip

@@ -7,6 +7,7 @@ import json
 import re
 import secrets
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 from urllib.parse import quote, urljoin, urlsplit
 
@@ -166,6 +167,44 @@ def test_a_move_that_is_stopped_and_continued_takes_the_link_with_its_last_file(
     assert team.shows(link) == ["a", "b"]
 
 
+@pytest.mark.parametrize("continued", [False, True])
+def test_after_a_stopped_move_a_link_does_not_go_to_a_folder_that_has_got_other_files(
+    team: Team, continued: bool
+) -> None:
+    team.put("d/a", "d/b")
+    link = team.share("d/")
+    team.announce("begin", "d/", "e/")
+    team.rename("d/a", "e/a")
+    team.announce("end", "d/", "e/")
+    team.put("e/private")
+    if continued:
+        assert team.announce("begin", "d/", "e/") == {"d/": "merged"}
+        team.rename("d/b", "e/b")
+    else:
+        team.call("DELETE", "/objects/d/b")
+    assert team.shows(link) == ENDED
+
+
+def test_a_move_that_begins_again_names_a_link_whose_new_name_was_taken_meanwhile(team: Team) -> None:
+    team.put("d/a")
+    team.share("d/")
+    team.announce("begin", "d/", "e/")
+    team.put("e/private")
+    assert team.announce("plan", "d/", "e/") == {"d/": "merged"}
+
+
+def test_a_key_that_expires_cannot_open_a_link_that_outlasts_it(team: Team) -> None:
+    team.put("k")
+    link = team.share("k", password="first words", forever=True)
+    key = team.api.made("/v1/keys", {"expires": "2999-01-01T00:00:00Z"}, by=team.ann)
+    change = partial(
+        team.api.call, "PATCH", ONE, one=link["id"], by=f"{key['access_key']}:{key['secret_key']}"
+    )
+    assert change({"password": None}).status == 403
+    assert change({"password": None, "expires": None}).json["expires"].startswith("2999-01-01")
+    assert change({"password": "second words"}).status == 200
+
+
 def test_a_move_that_was_refused_leaves_the_link_as_it_was(team: Team) -> None:
     team.put("k")
     link = team.share("k")
@@ -253,6 +292,41 @@ def test_a_key_that_may_not_delete_the_files_cannot_touch_their_link(team: Team)
         assert team.api.call("POST", MOVES, asked, by=narrow).status == status
 
 
+def test_who_may_not_list_a_folder_learns_no_name_in_it_by_a_move(team: Team) -> None:
+    team.put("in/secret")
+    link = team.share("in/secret")
+    grants = [{"bucket": team.bucket, "prefix": "in/", "read": False, "write": True}]
+    key = team.api.made("/v1/keys", {"grants": grants}, by=team.bob)
+    asked = {"bucket": team.bucket, "stage": "begin", "steps": [{"key": "in/"}]}
+    assert team.api.call("POST", MOVES, asked, by=f"{key['access_key']}:{key['secret_key']}").json == {
+        "shares": []
+    }
+    team.call("DELETE", "/objects/in/secret")
+    team.put("in/secret")
+    assert team.shows(link) == ENDED
+
+    team.share("in/secret")
+    arn = f"arn:aws:s3:::{team.bucket}"
+    deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject", "Resource": f"{arn}/in/s*"}
+    team.call("PUT", "/policy", {"policy": json.dumps({"Statement": [deny]})})
+    refused = team.api.call("POST", MOVES, asked, by=team.bob)
+    assert refused.status == 403 and b"secret" not in refused.body
+
+
+def test_versions_name_no_place_that_a_policy_hides(team: Team) -> None:
+    closed = team.drive()
+    team.call("PUT", "/objects/secret", b"1", closed)
+    team.call(
+        "POST", "/move", {"key": "secret", "to_bucket": team.bucket, "to_key": "a", "rename": True}, closed
+    )
+    team.put("b")
+    team.rename("b", "secret", to_bucket=closed)
+    assert team.call("GET", "/versions").body.count(b"secret") == 2
+    deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:List*", "Resource": f"arn:aws:s3:::{closed}"}
+    team.call("PUT", "/policy", {"policy": json.dumps({"Statement": [deny]})}, closed)
+    assert b"secret" not in team.call("GET", "/versions").body
+
+
 def test_a_user_who_may_not_list_a_drive_is_not_told_what_others_share(team: Team) -> None:
     team.share("secret/")
     deny = {
@@ -297,7 +371,7 @@ def test_names_are_in_the_order_in_which_people_count() -> None:
 
 def test_the_note_of_a_move_is_stored_as_released() -> None:
     stored = bytes.fromhex(
-        "dc001001c40175c40169c40173a162c40131c402642fc3a00100a000009081a66d6f76696e679605c403642f61a163c40132c402652fc0"
+        "dc001001c40175c40169c40173a162c40131c402642fc3a00100a000009081a66d6f76696e679705c403642f61a163c40132c402652fc0c3"
     )
     link = decode(Link, stored)
-    assert link.moving == Moving(5, b"d/a", "c", b"2", b"e/", None) and encode(link) == stored
+    assert link.moving == Moving(5, b"d/a", "c", b"2", b"e/", None, True) and encode(link) == stored
