@@ -86,8 +86,8 @@ async function crossings(bucket, to_bucket, steps) {
   return [...lines].map(([text, sign]) => [sign, text]);
 }
 
-/** @param {string} title @param {Line[]} lines @param {string} more @param {string} does */
-async function agreed(title, lines, more, does) {
+/** @param {string} title @param {Line[]} lines @param {string} more @param {import("../ui/dialog.js").Look} look */
+async function agreed(title, lines, more, look) {
   const rest = lines.length - LINES_MOST;
   const list = h(
     "ul",
@@ -95,7 +95,7 @@ async function agreed(title, lines, more, does) {
     ...lines.slice(0, LINES_MOST).map(([sign, text]) => h("li", {}, icon(sign), h("span", {}, text))),
     rest > 0 ? h("li", { class: "soft" }, h("span", {}, `And ${count(rest)} more.`)) : "",
   );
-  return Boolean(await dialog(title, [list, more && h("p", { class: "soft" }, more)], () => true, { does }));
+  return Boolean(await dialog(title, [list, more && h("p", { class: "soft" }, more)], () => true, look));
 }
 
 /** Asks whether to move, if a link cannot follow, or others will see more or less than before.
@@ -106,7 +106,7 @@ export async function beforeMove(bucket, to_bucket, steps) {
   if (!ending.length && !crossed.length) return true;
   const title = ending.length ? `${counted(ending.length, "link")} cannot follow` : "This changes who can see it";
   const more = ending.length ? "Moving the files back does not bring a link back." : "";
-  return await agreed(title, [...ending, ...crossed], more, "Continue");
+  return await agreed(title, [...ending, ...crossed], more, { does: "Continue" });
 }
 
 /** Asks whether to delete, if links end by that. @param {string} bucket @param {Step[]} items */
@@ -116,7 +116,7 @@ export async function beforeDelete(bucket, items) {
   const returns = driveOf(bucket)?.versions && !links.some((one) => one.old);
   const more = returns ? "A link works again if you restore its files within 30 days." : "";
   const lines = endings(bucket, links.map((one) => ({ ...one, obstacle: "deleted" })));
-  return await agreed("Delete what is shared?", lines, more, returns ? "Delete" : "Continue");
+  return await agreed("Delete what is shared?", lines, more, { does: "Delete", danger: true });
 }
 
 /** Runs `work`, which moves the steps or, if `to_bucket` is null, deletes them, so that their links follow or end. Also

@@ -308,7 +308,7 @@ export function links() {
       h("span", { class: "acts" }, ...acts(one)),
     );
   };
-  return show(h("section", { class: "table-page" }), () => {
+  return show(h("section", { class: "table-page all-links" }), () => {
     if (!known.value) return h("p", { class: "soft" }, "");
     if (!known.value.length) {
       return h("p", { class: "none soft" }, "Nothing is shared. Select a file or folder and choose Share.");
