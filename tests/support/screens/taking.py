@@ -90,6 +90,7 @@ class Stage:
 
 
 def _settle(page: Page) -> None:
-    """Wait until everything on the page is loaded, pictures included."""
-    busy = "Boolean(document.querySelector('[aria-busy]')) || [...document.images].some(one => !one.complete)"
+    """Wait until everything on the page is loaded, also the pictures down to the screen's end."""
+    busy = """Boolean(document.querySelector('[aria-busy]'))
+        || [...document.images].some(one => !one.complete && one.getBoundingClientRect().top < innerHeight)"""
     wait_until(lambda: not page.evaluate(busy), "everything is loaded")
