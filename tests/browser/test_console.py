@@ -7,24 +7,17 @@ import os
 import re
 import signal
 import zipfile
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, Page
 
-from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.browser import CHROMIUM, MISSING, page_of, until, violations
 from tests.support.cluster_tools import MIB
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import PASSWORD, choose, register, upload
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with browsers() as one:
-        yield one
 
 
 def check_reading(page: Page) -> None:

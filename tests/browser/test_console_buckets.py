@@ -13,7 +13,7 @@ import pytest
 from playwright.sync_api import Browser, Locator, Page, Route
 
 from peer.bucketsettings.table import SETTINGS
-from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.browser import CHROMIUM, MISSING, page_of, until, violations
 from tests.support.cli_runner import Atoll
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import PASSWORD, Owner, choose, enter, upload
@@ -25,12 +25,6 @@ from tools.cli.profiles import write_profile
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 ROUTED = [one.name for one in SETTINGS if one.type is not None]
 SPLIT = """atoll() { printf '%s\\0' "$(cat)" "$@" '<end>'; }; """
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with browsers() as opened:
-        yield opened
 
 
 @pytest.fixture(scope="module")

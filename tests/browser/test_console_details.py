@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from tests.support.browser import CHROMIUM, MISSING, PATIENCE_S, browsers, page_of, until, violations
+from tests.support.browser import CHROMIUM, MISSING, PATIENCE_S, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import Owner, choose, register, upload
 from tests.support.s3_world import boto
@@ -49,12 +49,6 @@ class Desk:
     def cells(self) -> list[list[str]]:
         rows = "rows => rows.map(row => [...row.cells].slice(1).map(cell => cell.textContent))"
         return list(self.page.locator(".viewer tr").evaluate_all(rows))
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with browsers() as one:
-        yield one
 
 
 @pytest.fixture(scope="module")

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
-from tests.support.browser import CHROMIUM, MISSING, PATIENCE_S, browsers, load_rest, page_of, until
+from tests.support.browser import CHROMIUM, MISSING, PATIENCE_S, load_rest, page_of, until
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import PASSWORD, Owner, enter, upload
 from tests.support.first_view import first_view
@@ -38,17 +38,11 @@ BROKEN_PORTS = """() => [...document.querySelectorAll(".copyable code")].filter(
 
 
 @pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with browsers() as one:
-        yield one
-
-
-@pytest.fixture(scope="module")
 def drive(cluster: ClusterWorld, browser: Browser) -> Iterator[Page]:
     """A user's page, which shows a drive with one file."""
     with page_of(browser, cluster.api_url(), 1280) as page:
         ann = Owner(cluster, page, "frame-ann")
-        assert ann.call("PUT", "/v1/buckets/<drive>/objects/Letters/first.txt", b"Dear Ann").status < 300
+        ann.store("Letters/first.txt", body=b"Dear Ann")
         page.reload()
         until(page, "Letters")
         load_rest(page)

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
 from typing import Any
-from urllib.parse import quote, urlsplit
+from urllib.parse import urlsplit
 
 import pytest
 from playwright.sync_api import Browser, Page
 
-from tests.support.browser import CHROMIUM, MISSING, browsers, load_rest, page_of, until, violations
+from tests.support.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import Owner
 from tests.support.photos import photo
@@ -18,17 +17,6 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 NEW_LINK = "/v1/shares"
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with browsers() as one:
-        yield one
-
-
-def put(owner: Owner, *keys: str, body: bytes = b"x") -> None:
-    for key in keys:
-        assert owner.call("PUT", f"/v1/buckets/<drive>/objects/{quote(key)}", body).status == 200
 
 
 def share(owner: Owner, prefix: str) -> str:
@@ -59,7 +47,7 @@ def test_a_link_gets_any_last_day_and_another_password_and_guests_walk_through_i
 ) -> None:
     with page_of(browser, cluster.api_url()) as page:
         owner = Owner(cluster, page, "links-ann")
-        put(owner, *(f"Photos/IMG_{number}.jpg" for number in (1, 2, 10)), body=photo(40, 30, seed=1))
+        owner.store(*(f"Photos/IMG_{number}.jpg" for number in (1, 2, 10)), body=photo(40, 30, seed=1))
         show(page, "Photos")
         row(page, "Photos").click()
         page.get_by_role("button", name="Share").first.click()
@@ -100,7 +88,7 @@ def test_a_link_gets_any_last_day_and_another_password_and_guests_walk_through_i
 def test_moves_and_deletions_say_first_what_becomes_of_links(cluster: ClusterWorld, browser: Browser) -> None:
     with page_of(browser, cluster.api_url()) as page:
         owner = Owner(cluster, page, "links-bob")
-        put(owner, "Trip/a.txt", "Archive/Trip/private.txt", "Party/b.txt", "diary.txt")
+        owner.store("Trip/a.txt", "Archive/Trip/private.txt", "Party/b.txt", "diary.txt")
         trip, party = share(owner, "Trip/"), share(owner, "Party/")
 
         def status(path: str) -> int:
@@ -138,7 +126,7 @@ def test_what_is_shared_or_public_is_marked_wherever_it_is_shown(
 ) -> None:
     with page_of(browser, cluster.api_url()) as page:
         owner = Owner(cluster, page, "links-cid")
-        put(owner, "Site/index.txt", "Trip/a.txt", "own.txt")
+        owner.store("Site/index.txt", "Trip/a.txt", "own.txt")
         share(owner, "Trip/")
         allow = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
         policy = json.dumps({"Statement": [allow | {"Resource": f"arn:aws:s3:::{owner.drive}/Site/*"}]})
@@ -171,7 +159,7 @@ def test_at_an_older_peer_the_page_says_that_a_link_ends_and_revokes_it(
 ) -> None:
     with page_of(browser, cluster.api_url()) as page:
         owner = Owner(cluster, page, "links-dee")
-        put(owner, "Trip/a.txt")
+        owner.store("Trip/a.txt")
         share(owner, "Trip/")
         page.route("**/v1/shares/moves", lambda route: route.fulfill(status=405, json={}))
         page.route("**/v1/shares?*", lambda route: route.fulfill(status=400, json={}))

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
-from urllib.parse import quote
 
 import pytest
 from playwright.sync_api import Browser, Page, Route
 
-from tests.support.browser import CHROMIUM, MISSING, browsers, load_rest, page_of, until, violations
+from tests.support.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import Owner, choose
 from tests.support.waiting import wait_until
@@ -19,15 +17,8 @@ OBJECTS = "/v1/buckets/<drive>/objects"
 PHOTOS = [f"IMG_{number:02}.txt" for number in range(20)]
 
 
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with browsers() as one:
-        yield one
-
-
 def store(owner: Owner, page: Page, *keys: str, body: bytes = b"x") -> None:
-    for key in keys:
-        assert owner.call("PUT", f"{OBJECTS}/{quote(key)}", body).status == 200
+    owner.store(*keys, body=body)
     page.reload()
     until(page, keys[0].partition("/")[0], "virtual-list")
     load_rest(page)

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Iterator
 from pathlib import Path
-from urllib.parse import quote, unquote
+from urllib.parse import unquote
 
 import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
-from tests.support.browser import CHROMIUM, MISSING, PATIENCE_S, browsers, page_of, until, violations
+from tests.support.browser import CHROMIUM, MISSING, PATIENCE_S, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import Owner, choose
 from tests.support.photos import CAMERA, photo
@@ -21,16 +20,9 @@ pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 expect.set_options(timeout=PATIENCE_S * 1000)
 
 
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with browsers() as one:
-        yield one
-
-
 def store(owner: Owner, key: str, content: bytes) -> None:
     """Store a file without a type, as boto3 does."""
-    path = f"/v1/buckets/<drive>/objects/{quote(key, safe='')}"
-    assert owner.call("PUT", path, content, Content_Type="binary/octet-stream").status == 200
+    owner.store(key, body=content, Content_Type="binary/octet-stream")
 
 
 def visit(page: Page, owner: Owner, path: str) -> None:

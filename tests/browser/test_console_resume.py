@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Page, Route
 
-from tests.support.browser import CHROMIUM, MISSING, PATIENCE_S, browsers, drop, page_of, until
+from tests.support.browser import CHROMIUM, MISSING, PATIENCE_S, drop, page_of, until
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import Owner
 
@@ -27,12 +27,6 @@ KEPT = """async (entries) => {
   return [...(await kept("resume-ann")).values()].map((one) => one.handles);
 }"""
 """Adds entries to the unfinished uploads that the browser keeps, and returns the handles of each kept upload."""
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with browsers() as one:
-        yield one
 
 
 def loose(folder: Path, stem: str) -> list[Path]:

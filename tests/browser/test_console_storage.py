@@ -12,7 +12,7 @@ from urllib.parse import quote
 import pytest
 from playwright.sync_api import Browser, Page, Route
 
-from tests.support.browser import CHROMIUM, MISSING, browsers, drop, page_of, until, violations
+from tests.support.browser import CHROMIUM, MISSING, drop, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import Owner, choose, upload
 from tests.support.waiting import wait_until
@@ -20,12 +20,6 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 KB = 1000
 DRIVE = "/v1/buckets/<drive>"
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with browsers() as one:
-        yield one
 
 
 class Keeper(Owner):
@@ -43,7 +37,7 @@ class Keeper(Owner):
 
     def put(self, key: str, *sizes_kb: int) -> None:
         for size_kb in sizes_kb or (1,):
-            self.do("PUT", f"/objects/{quote(key, safe='')}", bytes(size_kb * KB))
+            self.store(key, body=bytes(size_kb * KB))
 
     def delete(self, *keys: str) -> None:
         self.do("POST", "/delete", {"objects": [{"key": key} for key in keys]})

@@ -14,7 +14,7 @@ from urllib.parse import quote
 import pytest
 from playwright.sync_api import Browser, Page
 
-from tests.support.browser import CHROMIUM, MISSING, browsers, drop, page_of, until, violations
+from tests.support.browser import CHROMIUM, MISSING, drop, page_of, until, violations
 from tests.support.cli_runner import Atoll
 from tests.support.cluster_tools import MIB
 from tests.support.cluster_world import ClusterWorld
@@ -26,12 +26,6 @@ from tools.cli.profiles import write_profile
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 IN_2019_NS = 1_556_971_201_123_956_789
 """4 May 2019. Rounded to milliseconds it is later than if it is truncated."""
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with browsers() as one:
-        yield one
 
 
 @pytest.fixture(scope="module")

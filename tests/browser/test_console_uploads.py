@@ -5,14 +5,13 @@ from __future__ import annotations
 import base64
 import hashlib
 import os
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from blake3 import blake3
 from playwright.sync_api import Browser
 
-from tests.support.browser import CHROMIUM, MISSING, browsers, drop, page_of, until
+from tests.support.browser import CHROMIUM, MISSING, drop, page_of, until
 from tests.support.cluster_steps import write
 from tests.support.cluster_tools import MIB
 from tests.support.cluster_world import ClusterWorld
@@ -21,12 +20,6 @@ from tests.support.console_steps import Owner, upload
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 PART = 16 * MIB  # the size of the page's parts
 LONG_S = 1200.0  # long enough for gigabytes on a slow machine
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with browsers() as one:
-        yield one
 
 
 def test_folders_are_uploaded_and_an_upload_begun_elsewhere_sends_only_missing_parts(

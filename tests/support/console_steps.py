@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from urllib.parse import quote
 
 from playwright.sync_api import Page
 
@@ -61,3 +62,9 @@ class Owner:
         named = {name.replace("_", "-"): value for name, value in headers.items()}
         path = path.replace("<drive>", getattr(self, "drive", ""))
         return self.world.call(method, path, body, self._headers | named, peer=1, authorised=False)
+
+    def store(self, *keys: str, body: bytes = b"x", **headers: str) -> None:
+        """Store files in the user's first drive."""
+        for key in keys:
+            path = f"/v1/buckets/<drive>/objects/{quote(key, safe='')}"
+            assert self.call("PUT", path, body, **headers).status == 200
