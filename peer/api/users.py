@@ -44,7 +44,7 @@ Factors: TypeAlias = Annotated[
 ]
 
 
-class Stored(Struct):
+class Used(Struct):
     """What a user has stored in all buckets, with old versions and unfinished uploads."""
 
     bytes: int
@@ -69,7 +69,7 @@ class User(Struct):
     password: bool
     """Whether there is one."""
     factors: Factors
-    used: Stored | UnsetType = UNSET
+    used: Used | UnsetType = UNSET
     """Only in lists; missing while it cannot be counted."""
 
 
@@ -280,7 +280,7 @@ async def _with_use(call: Call, users: Sequence[records.User]) -> list[User]:
     with suppress(AtollError):  # the list is of use without it
         amounts, complete = await call.context.accounts.usage.of([user_label(user.id) for user in users])
         for entry, amount in zip(entries, amounts, strict=True):
-            entry.used = Stored(amount.bytes, amount.objects) if complete else UNSET
+            entry.used = Used(amount.bytes, amount.objects) if complete else UNSET
     return entries
 
 
