@@ -132,7 +132,13 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "tools.sim.ring_table": ("ring", "tools.sim.space_table"),
     "tools.sim.space_table": ("ring",),
     "tools.chaos": ("tools", "peer.client", "peer.recovery", "peer.errors"),
-    "tools.cli.recover": ("tools.cli", "peer.recovery", "peer.errors", "peer.base.system"),
+    "tools.cli.recover": (
+        "tools.cli",
+        "peer.recovery",
+        "peer.errors",
+        "peer.base.system",
+        "peer.base.filetimes",
+    ),
     "tools.cli.peer_command": (
         "tools",
         "peer.base.system",

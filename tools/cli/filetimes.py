@@ -5,12 +5,6 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 
-from peer.base.filetimes import METADATA_BYTES, MTIME, modified_ns, mtime_text, with_entry, with_time
-
-__all__ = [
-    "METADATA_BYTES", "MTIME", "modified_ns", "mtime_text", "same_time", "set_modified", "with_entry", "with_time",
-]  # fmt: skip
-
 _UNITS = (2 * 10**9, 10**9, 10**6, 10**3, 100, 1)
 """The possible precisions of times in file systems, in ns: FAT, ext3, and so on."""
 

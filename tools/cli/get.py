@@ -11,6 +11,7 @@ from typing import BinaryIO
 
 import click
 
+from peer.base.filetimes import modified_ns
 from peer.base.system import is_dir
 from peer.client.download import Download
 from peer.client.files import open_stream, through_links
@@ -21,7 +22,6 @@ from tools.cli.candidates import objects
 from tools.cli.common_options import connects
 from tools.cli.describing import of_version
 from tools.cli.exits import PARTLY
-from tools.cli.filetimes import modified_ns
 from tools.cli.localtree import LocalTree, Shadows, Unmappable, parts_of
 from tools.cli.measure import COUNT_S, measure
 from tools.cli.parallel import Tally, run_parallel, terminable

@@ -12,6 +12,7 @@ from typing import BinaryIO
 
 import click
 
+from peer.base.filetimes import with_time
 from peer.base.system import is_dir, is_file
 from peer.client.bodies import SHRANK
 from peer.client.model import Stored
@@ -21,7 +22,6 @@ from peer.errors import Invalid, NotFound
 from tools.cli.candidates import files_then_objects
 from tools.cli.common_options import connects, lists
 from tools.cli.describing import headers_in, pairs_in
-from tools.cli.filetimes import with_time
 from tools.cli.localtree import LINKS, LocalFile, Unmappable, walk
 from tools.cli.output import Records
 from tools.cli.parallel import Tally, run_parallel, terminable

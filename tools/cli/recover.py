@@ -9,13 +9,13 @@ from typing import Any, TextIO
 
 import click
 
+from peer.base.filetimes import modified_ns
 from peer.base.system import exists
 from peer.errors import AtollError, Conflict, Corrupt
 from peer.recovery.export import Export, Found
 from peer.recovery.override import Override, plan, write
 from tools.cli.common_options import lists
 from tools.cli.exits import NOT_FOUND, PARTLY, UnsafeRefusal
-from tools.cli.filetimes import modified_ns
 from tools.cli.localtree import LocalTree, Unmappable, parts_of
 from tools.cli.output import clean, emit_one, size_text
 from tools.cli.session import note

@@ -10,13 +10,13 @@ from pathlib import Path
 from types import TracebackType
 from typing import Protocol, Self
 
+from peer.base.filetimes import MTIME, modified_ns, with_time
 from peer.base.system import is_dir
 from peer.client.model import ObjectInfo
 from peer.client.sync import Client
 from peer.client.wire import quote_key
 from peer.errors import AtollError, Invalid, NotFound
 from tools.cli.differences import Entry
-from tools.cli.filetimes import MTIME, modified_ns, with_time
 from tools.cli.get import Fetch, fetch
 from tools.cli.localtree import LocalFile, LocalTree, Shadows, Unmappable, parts_of, walk
 from tools.cli.places import Below

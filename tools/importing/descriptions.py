@@ -6,8 +6,8 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from peer.base.filetimes import MTIME, with_entry
 from peer.errors import AtollError, Denied
-from tools.cli.filetimes import MTIME, with_entry
 from tools.importing.histories import Version
 from tools.importing.places import UNSUPPORTED, Json, Place
 from tools.importing.plan import owner_of

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
 
-from tools.cli.filetimes import MTIME
+from peer.base.filetimes import MTIME
 from tools.importing.descriptions import META, REDIRECT, Description, Reader
 from tools.importing.histories import Version
 

@@ -15,12 +15,12 @@ from typing import Any
 
 import pytest
 
+from peer.base.filetimes import mtime_text
 from peer.client import bodies
 from peer.client.model import META_PREFIX as META
 from tests.support.cli_runner import Atoll
 from tests.support.fake_api import FakeCluster, fake_cluster
 from tools.cli import progress
-from tools.cli.filetimes import mtime_text
 from tools.cli.output import json_text
 from tools.cli.parallel import terminable
 from tools.cli.put import type_of

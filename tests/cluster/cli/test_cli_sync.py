@@ -10,13 +10,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from peer.base.filetimes import METADATA_BYTES, MTIME, with_time
 from peer.client.model import META_PREFIX
 from peer.errors import Unavailable
 from tests.support.cli_runner import Atoll
 from tests.support.fake_api import FakeCluster, fake_cluster
 from tools.cli import sync
 from tools.cli.differences import Entry, Protected, pairs
-from tools.cli.filetimes import METADATA_BYTES, MTIME, same_time, with_time
+from tools.cli.filetimes import same_time
 from tools.cli.localtree import LocalFile, LocalTree, Unmappable, walk
 from tools.cli.sync_ways import Down
 
