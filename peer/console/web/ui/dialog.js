@@ -22,6 +22,7 @@ export function dialog(
 ) {
   const busy = signal(false);
   const wrong = signal("");
+  const full = signal(false);
   return new Promise((end) => {
     /** @type {T | undefined} */
     let result;
@@ -35,6 +36,7 @@ export function dialog(
         box.close();
       } catch (error) {
         wrong.value = error instanceof Error ? error.message : String(error);
+        full.value = isFull(error);
       }
       busy.value = false;
     };
@@ -58,7 +60,7 @@ export function dialog(
           ),
           ...content,
           h("p", { class: "wrong", role: "alert", hidden: () => !wrong.value }, () => wrong.value),
-          h("p", { hidden: () => !isFull(wrong.value) }, toStorage()),
+          h("p", { hidden: () => !wrong.value || !full.value }, toStorage()),
           h(
             "footer",
             {},

@@ -10,6 +10,5 @@ export function toStorage() {
   return link;
 }
 
-/** Whether a message tells of a quota that is used up. Uploads and batches pass errors on without their codes.
- * @param {string} text */
-export const isFull = (text) => text.includes("or ask an operator for more");
+/** Whether a quota has refused a request. @param {unknown} error */
+export const isFull = (error) => error instanceof Error && "code" in error && error.code === "QuotaExceeded";

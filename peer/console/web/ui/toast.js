@@ -22,9 +22,10 @@ export function messages() {
   if (!place.isConnected) document.body.append(place);
 }
 
-/** Shows a message in place of the last one. `undo` adds a button that calls it, and Ctrl+Z does so, too.
- * @param {string} text @param {{undo?: () => unknown, error?: boolean}} [more] */
-export function toast(text, { undo, error = false } = {}) {
+/** Shows a message in place of the last one. `undo` adds a button that calls it, and Ctrl+Z does so, too. `full` adds
+ * the link to Storage.
+ * @param {string} text @param {{undo?: () => unknown, error?: boolean, full?: boolean}} [more] */
+export function toast(text, { undo, error = false, full = false } = {}) {
   messages();
   clearTimeout(timer);
   const close = () => shelf.replaceChildren();
@@ -45,7 +46,7 @@ export function toast(text, { undo, error = false } = {}) {
       { class: error ? "toast error" : "toast", onpointerenter: () => clearTimeout(timer), onpointerleave: later },
       icon(error ? "warn" : "check"),
       h("p", {}, text),
-      error && isFull(text) && toStorage(),
+      full && toStorage(),
       undo ? h("button", { onclick: back }, "Undo") : "",
       h("button", { class: "bare only-icon", "aria-label": "Close", onclick: close }, icon("close")),
     ),
@@ -56,7 +57,7 @@ export function toast(text, { undo, error = false } = {}) {
 /** Shows an error, unless it is an AbortError: then the user stopped the work. @param {unknown} error */
 export function fail(error) {
   if (error instanceof DOMException && error.name === "AbortError") return;
-  toast(error instanceof Error ? error.message : String(error), { error: true });
+  toast(error instanceof Error ? error.message : String(error), { error: true, full: isFull(error) });
 }
 
 shortcut("Ctrl+Z", "Undo", () => {

@@ -32,6 +32,7 @@ import { LARGE } from "./sizes.js";
  * @property {Signal<string[]>} taken Paths of files whose names exist by now.
  * @property {Signal<{path: string, why: string, changed: boolean}[]>} failed `changed`: the file has changed since it was chosen.
  * @property {Signal<string>} why Why the rest cannot be stored.
+ * @property {boolean} [full] Whether a quota is the reason.
  * @property {Signal<string>} note
  */
 
@@ -143,6 +144,7 @@ function progress(row, news) {
     for (const tell of stored) tell(row.bucket, row.prefix + path, file);
   }
   measure();
+  row.full = news.full;
   if (news.ended !== undefined) end(row, news.stopped ? "" : news.ended);
 }
 

@@ -5,7 +5,7 @@ import { count, counted, duration, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { untracked } from "../core/signal.js";
 import { dialog } from "../ui/dialog.js";
-import { isFull, toStorage } from "../ui/to-storage.js";
+import { toStorage } from "../ui/to-storage.js";
 import { fail } from "../ui/toast.js";
 import { namesRead } from "./pick.js";
 import { changedIn, checking, clear, drop, isBusy, moved, pause, rate, rows, stalled, stop, waiting } from "./queue.js";
@@ -86,7 +86,7 @@ function notes(row) {
   return [
     row.note.value ? h("p", { class: "soft" }, row.note.value) : "",
     why ? h("p", { class: "wrong" }, why) : "",
-    isFull(why) ? h("p", {}, toStorage()) : "",
+    why && row.full ? h("p", {}, toStorage()) : "",
     ...failed.slice(0, 3).map((one) => h("p", { class: "wrong" }, row.folder ? `${one.path}: ${one.why}` : one.why)),
     failed.length > 3 ? h("p", { class: "wrong" }, `and ${counted(failed.length - 3, "more file")}`) : "",
     taken.length && !isBusy(row)

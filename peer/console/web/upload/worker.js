@@ -14,7 +14,7 @@ import { Busy, Gate, Locked, Peers, Refused, Silent, Slots, watch } from "./peer
 /** @typedef {{bucket: string, prefix: string, replace: boolean}} Target */
 /** `stored`, `taken` and `failed` have only the files that are new since the last message. `ended`: the error, "" if
  * there was none; undefined while the row is being sent.
- * @typedef {{row: number, sent: number, stored: string[], taken: string[], failed: {path: string, why: string, changed: boolean}[], anew: boolean, ended?: string, stopped?: boolean}} Progress */
+ * @typedef {{row: number, sent: number, stored: string[], taken: string[], failed: {path: string, why: string, changed: boolean}[], anew: boolean, ended?: string, full?: boolean, stopped?: boolean}} Progress */
 /** @typedef {{files: Entry[], gate: Gate, stop: AbortController, target?: Target, runs: boolean}} Row */
 
 const SILENT_S = 4;
@@ -286,8 +286,11 @@ async function run(id, row, target) {
   const batch = new Batch(row.files, carrier(target, stop), { peers, slots, gate: row.gate, stop }, () => {
     timer ||= setTimeout(tell, TOLD_MS);
   });
-  const ended = await batch.run().then(() => "", (error) => (error instanceof Error ? error.message : String(error)));
-  tell({ ended, stopped: stop.aborted });
+  const outcome = await batch.run().then(() => ({ ended: "" }), (error) => ({
+    ended: error instanceof Error ? error.message : String(error),
+    full: error instanceof Refused && error.code === "QuotaExceeded",
+  }));
+  tell({ ...outcome, stopped: stop.aborted });
   rows.delete(id);
   next();
 }
