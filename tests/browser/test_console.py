@@ -123,7 +123,7 @@ def test_a_drive_says_how_long_its_own_rules_keep_deleted_files(
     week = json.dumps({"rules": [{"id": "week", "expire_old": {"days": 7}}]}).encode()
     drives = {
         "kept-week": ("enabled", "stays for 7 days"),
-        "kept-always": ("enabled", "stays until it is removed for ever"),
+        "kept-always": ("enabled", "stays until it is deleted forever"),
         "kept-earlier": ("suspended", "unless it was stored while old versions were kept"),
     }
     with page_of(browser, cluster.api_url()) as page:

@@ -417,7 +417,7 @@ def test_quotas_of_people_and_what_an_earlier_peer_cannot_tell(
         page.route("**/v1/users/*/link", earlier)
         page.get_by_role("button", name=f"What to do with {name} x").click()
         page.get_by_text("Invite by link").click()
-        until(page, "earlier version, which has no invitations")
+        until(page, "earlier version, which cannot invite")
         visit(page, "~control/buckets", "cannot tell now which are public")
         page.get_by_label("Find by name").fill(name)
         page.get_by_role("link", name=name).wait_for()

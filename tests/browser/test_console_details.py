@@ -188,8 +188,8 @@ def test_at_a_peer_without_details_and_previews_the_page_says_so_and_shows_text(
         "**/*preview=large", lambda route: route.fulfill(status=400, json={"error": {"unknown": "preview"}})
     )
     try:
-        assert "# Plan" in desk.open("old.md", "version cannot format Markdown")
-        until(page, "version does not tell tags", "aside")
+        assert "# Plan" in desk.open("old.md", "cannot format Markdown")
+        until(page, "cannot tell tags", "aside")
     finally:
         page.unroute_all()
 

@@ -311,7 +311,7 @@ def test_an_older_peer_deletes_a_folder_and_refuses_to_delete_forever(
         gil.go("~deleted", "2 files")
         gil.click("Empty")
         gil.sure("2 files go")
-        until(gil.page, "too old")
+        until(gil.page, "earlier version")
         gil.click("Restore: “Docs”")
         until(gil.page, "is there again")
         assert gil.keys() == ["Docs/a", "Docs/x/b"]

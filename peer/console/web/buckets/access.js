@@ -1,11 +1,12 @@
 /** The rows and forms for who may use a bucket: public reading, policy, public access block, ACL and ownership. */
 
+import { listed } from "../core/format.js";
 import { signal } from "../core/signal.js";
 import { members } from "../link/members.js";
+import { area, group, oneOf, only, tick } from "../ui/fields.js";
 import { change } from "./change.js";
-import { area, group, oneOf, only, tick } from "./fields.js";
 import { TOO_OLD } from "./known.js";
-import { linesOf, listed } from "./plan.js";
+import { linesOf } from "./plan.js";
 import {
   documentOf,
   planBlock,

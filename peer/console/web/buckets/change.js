@@ -4,8 +4,8 @@ import { h, show } from "../core/dom.js";
 import { derived, scope, signal } from "../core/signal.js";
 import { ask, at } from "../link/api.js";
 import { copyable, dialog } from "../ui/dialog.js";
+import { tick } from "../ui/fields.js";
 import { toast } from "../ui/toast.js";
-import { tick } from "./fields.js";
 import { same } from "./plan.js";
 
 /** @typedef {import("../core/dom.js").Child} Child */

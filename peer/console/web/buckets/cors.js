@@ -1,11 +1,11 @@
 /** The row and the form for CORS rules. */
 
-import { duration } from "../core/format.js";
+import { duration, listed } from "../core/format.js";
 import { signal } from "../core/signal.js";
 import { field } from "../ui/dialog.js";
+import { area, pair, PLAIN, someOf } from "../ui/fields.js";
 import { change } from "./change.js";
-import { area, pair, PLAIN, someOf } from "./fields.js";
-import { linesOf, listed, numberIn, othersStay, replaced, setting } from "./plan.js";
+import { linesOf, numberIn, othersStay, replaced, setting } from "./plan.js";
 
 /** @typedef {{id?: string, origins: string[], methods: string[], headers?: string[], exposed?: string[], max_age_s?: number}} Rule */
 /** @typedef {import("./change.js").Shown} Shown */

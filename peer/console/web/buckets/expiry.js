@@ -1,13 +1,11 @@
 /** Lifecycle rules in words, the plan for changing one, and what it would remove now. Pure. */
 
-import { counted, size } from "../core/format.js";
-import { listed, othersStay, replaced, setting } from "./plan.js";
+import { counted, DAY_MS, listed, size } from "../core/format.js";
+import { othersStay, replaced, setting } from "./plan.js";
 
 /** @typedef {{prefix?: string, tags?: Record<string, string>, larger_than?: number, smaller_than?: number}} Filter */
 /** @typedef {{id?: string, enabled: boolean, filter?: Filter, expire?: {days?: number, date?: string}, expire_old?: {days: number, keep?: number}, expire_markers?: boolean, abort_uploads?: {days: number}}} Rule */
 /** @typedef {{key: string, latest: boolean, marker: boolean, size: number, modified: string}} Version */
-
-const DAY_MS = 86_400_000;
 
 /** The conditions of a filter besides its prefix. @param {Filter} [filter] */
 export const conditions = ({ tags = {}, larger_than, smaller_than } = {}) => [

@@ -1,14 +1,15 @@
 /** The rows and forms for a bucket's title, quota and tags. */
 
 import { h, show } from "../core/dom.js";
+import { listed } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { signal } from "../core/signal.js";
 import { quotaOf, setQuota } from "../control/accounts.js";
 import { ask, at, user } from "../link/api.js";
 import { field } from "../ui/dialog.js";
+import { PLAIN } from "../ui/fields.js";
 import { change, planned } from "./change.js";
-import { PLAIN } from "./fields.js";
-import { atoll, listed, NOTHING, same, setting } from "./plan.js";
+import { atoll, NOTHING, same, setting } from "./plan.js";
 
 /** @typedef {import("./change.js").Shown} Shown */
 

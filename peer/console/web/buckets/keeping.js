@@ -4,9 +4,9 @@ import { counted, size } from "../core/format.js";
 import { signal } from "../core/signal.js";
 import { howLong } from "../drive/retention.js";
 import { field } from "../ui/dialog.js";
+import { oneOf, only, pair, PLAIN } from "../ui/fields.js";
 import { choice } from "../you/choice.js";
 import { change } from "./change.js";
-import { oneOf, only, pair, PLAIN } from "./fields.js";
 import { atoll, NOTHING, numberIn, same } from "./plan.js";
 
 /** @typedef {import("./change.js").Shown} Shown */

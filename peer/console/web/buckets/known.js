@@ -1,6 +1,7 @@
 /** Reads what the page shows of buckets: their entries, what they hold, and the settings of one. */
 
-import { ask, at, Problem, query, user } from "../link/api.js";
+import { ask, at, query, user } from "../link/api.js";
+import { cannot, isOlder } from "../link/older.js";
 import { setting } from "../link/settings.js";
 
 /** A bucket as the API describes it. `held` is missing while it cannot be counted.
@@ -11,19 +12,14 @@ import { setting } from "../link/settings.js";
 
 const ROUTED = ["policy", "public-access-block", "cors", "lifecycle", "notifications", "tagging"];
 const PAGE = 1000;
-export const TOO_OLD = "This peer is of an earlier version, and cannot tell.";
-
-/** Whether a peer refused a request because it is older than the route or the option. @param {unknown} error */
-export const tooOld = (error) =>
-  error instanceof Problem &&
-  (error.status === 405 || error.code === "NoSuchPath" || /unknown (query parameter|field)/i.test(error.message));
+export const TOO_OLD = cannot("tell");
 
 /** A page of the buckets of the user's tenant, or of all tenants, and the tenant's totals.
  * @param {boolean} all @param {string} after @returns {Promise<{buckets: Bucket[], next: string, tenant?: import("../drive/usage.js").Line}>} */
 export async function readBuckets(all, after) {
   const asked = query({ all: all ? "true" : "", after, limit: PAGE });
   const [listed, usage] = await Promise.all([
-    ask(`/v1/buckets${asked}`).catch((error) => (all && tooOld(error) ? null : Promise.reject(error))),
+    ask(`/v1/buckets${asked}`).catch((error) => (all && isOlder(error) ? null : Promise.reject(error))),
     ask(`/v1/usage${asked}`).catch(() => null),
   ]);
   if (!listed && !usage) throw new Error(TOO_OLD);
@@ -57,7 +53,7 @@ export async function readBucket(name) {
   const read = (/** @type {string} */ called) =>
     setting(name, called).then(
       (found) => (known.set[called] = found),
-      (error) => (known.unread[called] = tooOld(error) ? TOO_OLD : error.message),
+      (error) => (known.unread[called] = isOlder(error) ? TOO_OLD : error.message),
     );
   [bucket.held] = await Promise.all([heldBy(name, own), ...(own ? ROUTED.map(read) : [])]);
   return known;

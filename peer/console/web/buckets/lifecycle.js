@@ -1,13 +1,14 @@
 /** The row and the form for lifecycle rules. */
 
 import { h } from "../core/dom.js";
+import { listed } from "../core/format.js";
 import { effect, scope, signal } from "../core/signal.js";
-import { ask, at, query } from "../link/api.js";
+import { versionPages } from "../link/versions.js";
 import { field } from "../ui/dialog.js";
+import { pair, PLAIN, tick } from "../ui/fields.js";
 import { change } from "./change.js";
 import { conditions, dueWords, planRule, ruleWords } from "./expiry.js";
-import { pair, PLAIN, tick } from "./fields.js";
-import { listed, numberIn } from "./plan.js";
+import { numberIn } from "./plan.js";
 
 /** @typedef {import("./expiry.js").Rule} Rule */
 
@@ -20,16 +21,12 @@ function sample(bucket, prefix) {
   const found = signal(/** @type {{versions: any[], whole: boolean} | Error | null} */ (null));
   const list = async (/** @type {string} */ below, /** @type {AbortSignal} */ ended) => {
     const versions = [];
-    /** @type {{after?: string, after_version?: string} | null} */
-    let next = {};
-    for (let pages = 0; next && pages < PAGES_MOST; pages += 1) {
-      const page = await ask(at(bucket, "versions") + query({ prefix: below, limit: 1000, ...next }), {
-        signal: ended,
-      });
+    let pages = 0;
+    for await (const page of versionPages(bucket, below, ended)) {
       versions.push(...page.versions);
-      next = page.next === null ? null : { after: page.next, after_version: page.next_version ?? "" };
+      if (!page.last && (pages += 1) === PAGES_MOST) return { versions, whole: false };
     }
-    return { versions, whole: !next };
+    return { versions, whole: true };
   };
   let stop = () => {};
   const [, end] = scope(() =>

@@ -7,11 +7,11 @@ import { go } from "../core/route.js";
 import { signal } from "../core/signal.js";
 import { ask, at } from "../link/api.js";
 import { field } from "../ui/dialog.js";
+import { PLAIN } from "../ui/fields.js";
 import { fail } from "../ui/toast.js";
 import { waiting } from "../ui/waiting.js";
 import { planned } from "./change.js";
 import { marks, markWords, used } from "./facts.js";
-import { PLAIN } from "./fields.js";
 import { readBuckets } from "./known.js";
 
 /** @typedef {import("./known.js").Bucket} Bucket */

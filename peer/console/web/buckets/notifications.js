@@ -1,12 +1,13 @@
 /** The row and the form for the rules by which webhooks are told of changes. */
 
+import { listed } from "../core/format.js";
 import { signal } from "../core/signal.js";
 import { ask, query, user } from "../link/api.js";
 import { field } from "../ui/dialog.js";
+import { pair, PLAIN, someOf } from "../ui/fields.js";
 import { choice } from "../you/choice.js";
 import { change } from "./change.js";
-import { pair, PLAIN, someOf } from "./fields.js";
-import { atoll, listed, othersStay, replaced, setting } from "./plan.js";
+import { atoll, othersStay, replaced, setting } from "./plan.js";
 
 /** @typedef {{id?: string, target: string, events: string[], prefix?: string, suffix?: string}} Rule */
 

@@ -8,10 +8,6 @@ import { quoted } from "../core/shell.js";
 
 export const NOTHING = { wrong: "Nothing changes yet." };
 
-const lists = new Intl.ListFormat("en-GB");
-/** "a, b and c". @param {string[]} words */
-export const listed = (words) => lists.format(words);
-
 /** Whether two values of JSON are equal, whatever the order of their fields. @param {any} a @param {any} b @returns {boolean} */
 export function same(a, b) {
   if (!a || !b || typeof a !== "object" || typeof b !== "object") return a === b;

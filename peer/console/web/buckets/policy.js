@@ -2,7 +2,8 @@
  *
  * The words repeat what a policy says. Whether a bucket is public is judged by the peer. */
 
-import { atoll, listed, NOTHING, othersStay, same, setting } from "./plan.js";
+import { listed } from "../core/format.js";
+import { atoll, NOTHING, othersStay, same, setting } from "./plan.js";
 
 /** @typedef {import("./known.js").Known} Known */
 /** @typedef {import("./plan.js").Plan} Plan */

@@ -1,13 +1,13 @@
 /** Shared by the lists of users and of tenants: pages, quotas, states. */
 
 import { planned } from "../buckets/change.js";
-import { pair } from "../buckets/fields.js";
 import { h, show } from "../core/dom.js";
 import { counted, size } from "../core/format.js";
 import { quoted } from "../core/shell.js";
 import { signal } from "../core/signal.js";
 import { ask } from "../link/api.js";
 import { field } from "../ui/dialog.js";
+import { pair } from "../ui/fields.js";
 import { fail } from "../ui/toast.js";
 import { waiting } from "../ui/waiting.js";
 import { bytesIn, countIn } from "./quota.js";

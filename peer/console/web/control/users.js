@@ -2,14 +2,14 @@
 
 import { planned } from "../buckets/change.js";
 import { used } from "../buckets/facts.js";
-import { oneOf, only, pair, PLAIN } from "../buckets/fields.js";
-import { tooOld } from "../buckets/known.js";
 import { h } from "../core/dom.js";
 import { counted, exactly, when } from "../core/format.js";
 import { quoted } from "../core/shell.js";
 import { signal } from "../core/signal.js";
 import { ask, mails, user as me } from "../link/api.js";
+import { cannot, isOlder } from "../link/older.js";
 import { copyable, dialog, field } from "../ui/dialog.js";
+import { oneOf, only, pair, PLAIN } from "../ui/fields.js";
 import { menuButton } from "../ui/menu.js";
 import { fail, toast } from "../ui/toast.js";
 import { choice } from "../you/choice.js";
@@ -28,7 +28,7 @@ const ROLES = /** @type {const} */ ([
 async function invite({ name }) {
   const path = `/v1/users/${encodeURIComponent(name)}/link`;
   const made = await ask(path, { method: "POST", json: { invite: true } }).catch((error) => {
-    const why = tooOld(error) ? "This peer is of an earlier version, which has no invitations." : error.message;
+    const why = isOlder(error) ? cannot("invite") : error.message;
     throw new Error(`${why} ${name} has an account, but no invitation; the user's menu makes one, or sets a password.`);
   });
   await dialog(

@@ -1,7 +1,9 @@
 /** Sizes, times and counts for people, in the format of the browser's language. */
 
+export const DAY_MS = 86_400_000;
 const UNITS = ["B", "KB", "MB", "GB", "TB", "PB"];
 const number = new Intl.NumberFormat();
+const lists = new Intl.ListFormat("en-GB");
 const clock = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit" });
 const seconds = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit", second: "2-digit" });
 const day = new Intl.DateTimeFormat(undefined, { day: "numeric", month: "short" });
@@ -10,6 +12,9 @@ const full = new Intl.DateTimeFormat(undefined, { dateStyle: "long", timeStyle: 
 
 /** @param {number} value */
 export const count = (value) => number.format(value);
+
+/** "a, b and c". @param {string[]} words */
+export const listed = (words) => lists.format(words);
 
 /** "1 file", "3 files". @param {number} value @param {string} noun */
 export const counted = (value, noun) => `${count(value)} ${noun}${value === 1 ? "" : "s"}`;

@@ -3,6 +3,7 @@
 
 import { random } from "../core/random.js";
 import { ask, at, Problem, query, request } from "../link/api.js";
+import { isOlder } from "../link/older.js";
 import { everything } from "./listing.js";
 import { spellings } from "../upload/names.js";
 import { folderAround } from "./names.js";
@@ -99,7 +100,7 @@ export async function carry(bucket, to_bucket, steps, way, tell, ended, until = 
 async function deleteTogether(bucket, objects, batch) {
   const send = (/** @type {object} */ json) => ask(at(bucket, "delete"), { method: "POST", json });
   const { results } = await send({ objects, batch }).catch((error) =>
-    error.more?.unknown === "batch" ? send({ objects }) : Promise.reject(error)
+    batch && isOlder(error) ? send({ objects }) : Promise.reject(error)
   );
   const wrong = results.find((/** @type {any} */ one) => one.error);
   if (wrong) throw new Error(wrong.error.message);

@@ -1,6 +1,7 @@
 /** What the peers store about a file beside its bytes: `Details` of `peer/api/details.py`. */
 
-import { ask, at, Problem, query } from "../link/api.js";
+import { ask, at, query } from "../link/api.js";
+import { isOlder } from "../link/older.js";
 
 /** @typedef {Record<string, string>} Pairs */
 /** @typedef {{etag: string, version: string, modified: string, headers: Pairs, metadata: Pairs, tags: Pairs, checksums: Pairs, encrypted: boolean, retention: {mode: string, until: string} | null, legal_hold: boolean, withheld: string[]}} Described */
@@ -13,7 +14,7 @@ const asking = new Map();
 export function described(bucket, key) {
   const path = at(bucket, "details", "") + query({ key }); // in the path, browsers would resolve the keys . and ..
   const answer = asking.get(path) ?? ask(path).catch((error) => {
-    if (error instanceof Problem && error.code === "NoSuchPath") return null;
+    if (isOlder(error)) return null;
     throw error;
   }).finally(() => asking.delete(path));
   asking.set(path, answer);

@@ -90,3 +90,6 @@ export async function make(title, end = random(4)) {
     throw error;
   }
 }
+
+/** The drive of a bucket, if the page knows it. @param {string} bucket */
+export const driveNamed = (bucket) => drives.value?.find((one) => one.name === bucket);

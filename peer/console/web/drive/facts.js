@@ -1,10 +1,11 @@
 /** The details that other programs see of a file: lock, tags, metadata, S3 address and checksums. Each can be copied. */
 
 import { h, show } from "../core/dom.js";
-import { exactly } from "../core/format.js";
+import { exactly, listed } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { signal } from "../core/signal.js";
 import { home, members } from "../link/members.js";
+import { cannot } from "../link/older.js";
 import { say } from "../ui/say.js";
 import { toast } from "../ui/toast.js";
 import { described } from "./described.js";
@@ -125,13 +126,13 @@ export function factsOf(bucket, key) {
     const where = address(bucket, key);
     if (found === undefined) return "";
     if (found === null) {
-      return [where, h("p", { class: "soft" }, "This peer's version does not tell tags, checksums and locks.")];
+      return [where, h("p", { class: "soft" }, cannot("tell tags, checksums and locks"))];
     }
     if (found instanceof Error) {
       const again = h("button", { type: "button", class: "bare link", onclick: load }, "Try again");
       return [where, h("p", { class: "soft" }, `Tags, checksums and lock could not be read. ${found.message} `, again)];
     }
-    const hidden = new Intl.ListFormat("en").format(found.withheld.map((name) => WITHHELD[name] ?? name));
+    const hidden = listed(found.withheld.map((name) => WITHHELD[name] ?? name));
     return [
       group("Tags", Object.entries(found.tags)),
       group("Metadata", Object.entries({ ...found.metadata, ...found.headers })),

@@ -150,7 +150,7 @@ const missing = ({ bucket, title, name }) =>
  * @param {import("./drives.js").Drive} drive */
 function fate({ name, versions, suspended }) {
   const otherwise = suspended ? ", unless it was stored while old versions were kept" : "; old versions are not kept";
-  const words = signal(versions ? "…" : `is gone for ever${otherwise}`);
+  const words = signal(versions ? "…" : `is gone forever${otherwise}`);
   if (versions) stays(name).then((long) => (words.value = `stays ${long}`));
   return () => `A deleted file ${words.value}`;
 }

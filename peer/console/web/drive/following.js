@@ -5,10 +5,12 @@ import { publicPart } from "../buckets/public.js";
 import { h } from "../core/dom.js";
 import { count, counted } from "../core/format.js";
 import { icon } from "../core/icons.js";
-import { ask, Problem } from "../link/api.js";
+import { ask } from "../link/api.js";
+import { isOlder } from "../link/older.js";
 import { dialog } from "../ui/dialog.js";
+import { driveNamed } from "./drives.js";
 import { opens, targetOf } from "./reach.js";
-import { driveOf, nameAt, reload } from "./shared.js";
+import { nameAt, reload } from "./shared.js";
 
 /** Without `to`, it is deleted. @typedef {{key: string, to?: string}} Step */
 /** @typedef {{id: string, user: string | null, key: string, obstacle: keyof typeof OBSTACLES | null, old?: boolean}} Concerned */
@@ -22,7 +24,7 @@ const OBSTACLES = {
   empty: ": it opens nothing that could take it along",
   merged: ": it would show other files, too",
   unreadable: ": its maker may not read the new place",
-  old: ": this peer is too old to take it along",
+  old: ": this peer runs an earlier version, which cannot take it along",
 };
 
 /** @param {string} bucket @param {string} key */
@@ -43,7 +45,7 @@ async function announce(bucket, to_bucket, steps, stage) {
     }
     return found;
   } catch (error) {
-    if (!(error instanceof Problem && error.status === 405)) throw error;
+    if (!isOlder(error)) throw error;
     return (await reload(bucket))
       .filter((link) => link.url && steps.some((step) => takes(step, targetOf(link))))
       .map((link) => ({ id: link.id, user: null, key: targetOf(link), obstacle: "old", old: true }));
@@ -78,7 +80,10 @@ async function crossings(bucket, to_bucket, steps) {
     for (const link of before.filter((one) => !after.includes(one))) {
       lines.set(`Whoever has the link to ${named(bucket, targetOf(link))} will no longer see ${what}.`, "link");
     }
-    const [was, will] = [publicPart(driveOf(bucket)?.public, step.key), publicPart(driveOf(to_bucket)?.public, to)];
+    const [was, will] = [
+      publicPart(driveNamed(bucket)?.public, step.key),
+      publicPart(driveNamed(to_bucket)?.public, to),
+    ];
     if (will && was !== "all" && was !== will) {
       lines.set(`The new place is ${will === "all" ? "" : "partly "}public: anyone can read ${what} there.`, "globe");
     } else if (was && was !== will) lines.set(`The public addresses of ${what} stop working.`, "globe");
@@ -113,7 +118,7 @@ export async function beforeMove(bucket, to_bucket, steps) {
 export async function beforeDelete(bucket, items) {
   const links = await announce(bucket, null, items, "plan");
   if (!links.length) return true;
-  const returns = driveOf(bucket)?.versions && !links.some((one) => one.old);
+  const returns = driveNamed(bucket)?.versions && !links.some((one) => one.old);
   const more = returns ? "A link works again if you restore its files within 30 days." : "";
   const lines = endings(bucket, links.map((one) => ({ ...one, obstacle: "deleted" })));
   return await agreed("Delete what is shared?", lines, more, { does: "Delete", danger: true });

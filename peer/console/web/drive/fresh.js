@@ -1,13 +1,13 @@
 /** Keeps the drives up to date: other clients change their settings while the page is open. */
 
 import { ask, at, user } from "../link/api.js";
-import { driveOf, drives, loadDrives } from "./drives.js";
+import { driveNamed, driveOf, drives, loadDrives } from "./drives.js";
 
 const EVERY_MS = 60_000;
 
 /** Takes over a bucket's entry that was just read. @param {any} bucket */
 export function learnDrive(bucket) {
-  const [now, known] = [driveOf(bucket), drives.value?.find((one) => one.name === bucket.name)];
+  const [now, known] = [driveOf(bucket), driveNamed(bucket.name)];
   const facts = (/** @type {any} */ one) =>
     JSON.stringify([one?.title, one?.versioning, one?.lock, one?.encrypted, one?.public]);
   if (drives.value && facts(now) !== facts(known)) loadDrives(true).catch(() => {});

@@ -4,8 +4,10 @@
 import { h } from "../core/dom.js";
 import { icon } from "../core/icons.js";
 import { to } from "../core/route.js";
-import { ask, object, Problem } from "../link/api.js";
+import { ask } from "../link/api.js";
+import { cannot, isOlder } from "../link/older.js";
 import { signed } from "./download.js";
+import { previewOf } from "./pictures.js";
 import { anchorOf, targetOf } from "./targets.js";
 
 /** @typedef {string | [string, Record<string, any>, any[]]} Part */
@@ -16,11 +18,9 @@ const PICTURES_MOST = 100;
 
 /** @param {string} bucket @param {import("./names.js").Entry} entry @returns {Promise<Part[]>} */
 export function treeOf(bucket, entry) {
-  const path = object(bucket, entry.key);
-  return ask(`${path}${path.includes("?") ? "&" : "?"}preview=large`).catch((error) => {
-    if (!(error instanceof Problem)) throw error;
+  return ask(previewOf(bucket, entry.key, "large")).catch((error) => {
     if (error.status === 415) throw new Error("It is too large or too complex to be formatted.");
-    throw error.status === 400 ? new Error("This peer's version cannot format Markdown.") : error;
+    throw isOlder(error) ? new Error(cannot("format Markdown")) : error;
   });
 }
 

@@ -3,10 +3,10 @@
 import { publicPart } from "../buckets/public.js";
 import { h, show } from "../core/dom.js";
 import { icon } from "../core/icons.js";
-import { drives } from "./drives.js";
+import { driveNamed, drives } from "./drives.js";
 import { folderAround } from "./names.js";
 import { opens, targetOf } from "./reach.js";
-import { driveOf, linksInto } from "./shared.js";
+import { linksInto } from "./shared.js";
 
 /** With more drives, the links into one are not asked for until it is opened. */
 export const DRIVES_MOST = 12;
@@ -27,7 +27,7 @@ export function marks(bucket, key, by_acl) {
     const asks = Boolean(key) || (drives.value?.length ?? 0) <= DRIVES_MOST;
     const links = linksInto(bucket, asks).filter((link) => targetOf(link) === key || opens(link, key));
     const own = links.some((link) => targetOf(link) === key);
-    const rules = driveOf(bucket)?.public;
+    const rules = driveNamed(bucket)?.public;
     const open = by_acl ? "all" : publicPart(rules, key);
     const is_top = !key || publicPart(rules, folderAround(key)) !== "all";
     return [

@@ -4,12 +4,14 @@
 import { h } from "../core/dom.js";
 import { counted, exactly } from "../core/format.js";
 import { random } from "../core/random.js";
-import { ask, at, Problem, query, user } from "../link/api.js";
+import { ask, at, Problem, user } from "../link/api.js";
+import { cannot, isOlder } from "../link/older.js";
 import { progress } from "../ui/progress.js";
 import { fail, toast } from "../ui/toast.js";
 import { carry, each, sources } from "./carry.js";
 import { changed } from "./changes.js";
 import { choose } from "./clash.js";
+import { described } from "./described.js";
 import { drives } from "./drives.js";
 import { follow } from "./following.js";
 
@@ -40,10 +42,10 @@ export async function checkLocks({ bucket, steps }) {
     let done = 0;
     for await (const page of sources(bucket, steps, ended)) {
       await each(page, async ({ key }) => {
-        const path = at(bucket, "details", "") + query({ key });
-        const { retention, legal_hold } = await ask(path, { signal: ended }).catch(() => ({})); // the move decides then
-        const until = Date.parse(retention?.until);
-        const why = legal_hold ? "under a legal hold" : until > Date.now() && `locked until ${exactly(until)}`;
+        ended.throwIfAborted();
+        const told = await described(bucket, key).catch(() => null); // the move decides then
+        const until = Date.parse(told?.retention?.until ?? "");
+        const why = told?.legal_hold ? "under a legal hold" : until > Date.now() && `locked until ${exactly(until)}`;
         if (why) throw new Error(`“${key}” is ${why}, so it cannot be renamed or moved. You can copy it.`);
         tell(done += 1, 0);
       });
@@ -54,7 +56,7 @@ export async function checkLocks({ bucket, steps }) {
 /** Whether the same request may work later: peers are missing or busy, the session has ended, or the page has gone on at
  * a peer of an earlier version. @param {unknown} error */
 const passes = (error) =>
-  error instanceof Problem && (!error.status || error.status === 401 || error.more.retry || error.more.unknown);
+  error instanceof Problem && (!error.status || error.status === 401 || error.more.retry || isOlder(error));
 
 /** @param {string} name @param {unknown} value @returns {boolean} False if the browser has no room. */
 function keep(name, value) {
@@ -103,8 +105,8 @@ async function attempt(id, move, title, until) {
     }
     return !stayed.count;
   } catch (error) {
-    const why = error instanceof Problem && error.more.unknown
-      ? "This peer runs an earlier version of Atoll."
+    const why = isOlder(error)
+      ? cannot("rename")
       : error instanceof Error && error.name !== "AbortError"
       ? error.message
       : "";

@@ -14,6 +14,12 @@ const ORIGINAL_BYTES = { small: 2 ** 19, large: 40 * 2 ** 20 };
 const kept = new Map();
 let kept_bytes = 0;
 
+/** The path of a file's preview. @param {string} bucket @param {string} key @param {Size} size */
+export function previewOf(bucket, key, size) {
+  const path = object(bucket, key);
+  return `${path}${path.includes("?") ? "&" : "?"}preview=${size}`;
+}
+
 /** @param {string} bucket @param {Entry} entry @param {Size} size */
 const idOf = (bucket, entry, size) => [bucket, entry.key, entry.etag || entry.modified, size].join("\n");
 
@@ -23,9 +29,7 @@ export const isKept = (bucket, entry, size) => kept.has(idOf(bucket, entry, size
 /** @param {string} bucket @param {Entry} entry @param {Size} size @param {AbortSignal} [signal] */
 async function fetched(bucket, entry, size, signal) {
   const id = idOf(bucket, entry, size);
-  const path = object(bucket, entry.key);
-  const asked = `${path}${path.includes("?") ? "&" : "?"}preview=${size}`;
-  const blob = kept.get(id) ?? await (await request(asked, { signal })).blob();
+  const blob = kept.get(id) ?? await (await request(previewOf(bucket, entry.key, size), { signal })).blob();
   kept_bytes += blob.size - (kept.get(id)?.size ?? 0);
   kept.delete(id);
   kept.set(id, blob);

@@ -5,7 +5,9 @@
 
 import { h } from "../core/dom.js";
 import { count, size } from "../core/format.js";
-import { ask, at, Problem, query } from "../link/api.js";
+import { ask, at } from "../link/api.js";
+import { cannot, isOlder } from "../link/older.js";
+import { versionPages } from "../link/versions.js";
 import { dialog } from "../ui/dialog.js";
 import { progress } from "../ui/progress.js";
 import { toast } from "../ui/toast.js";
@@ -23,15 +25,12 @@ const NAMED_MOST = 8;
 /** The keys of a scope with their versions, in pages. `pasts.newest` then tells how far they reach in time.
  * @param {Scope} scope @param {AbortSignal} ended */
 export async function* pastsOf({ bucket, prefix, single }, ended, pasts = new Pasts()) {
-  let next = { after: "", after_version: "" };
-  do {
-    const page = await ask(at(bucket, "versions") + query({ prefix, ...next, limit: PAGE }), { signal: ended });
-    /** @type {import("./pasts.js").Version[]} */
-    const versions = single ? page.versions.filter((/** @type {Unwanted} */ one) => one.key === prefix) : page.versions;
-    const last = !page.next || versions.length < page.versions.length;
+  for await (const page of versionPages(bucket, prefix, ended)) {
+    const versions = single ? page.versions.filter((one) => one.key === prefix) : page.versions;
+    const last = page.last || versions.length < page.versions.length;
     yield pasts.take(versions, last);
-    next = { after: last ? "" : page.next, after_version: page.next_version ?? "" };
-  } while (next.after);
+    if (last) return;
+  }
 }
 
 /** Removes versions, and counts what became of them. */
@@ -147,8 +146,7 @@ async function send(bucket, some) {
   try {
     return (await ask(at(bucket, "delete"), { method: "POST", json })).results;
   } catch (error) {
-    if (!(error instanceof Problem && error.more.unknown)) throw error;
-    throw new Error("The peer that answers now is too old to do this safely. Try again when it has been upgraded.");
+    throw isOlder(error) ? new Error(`${cannot("do this safely")} Try again when it has been upgraded.`) : error;
   }
 }
 

@@ -13,7 +13,7 @@ export function howLong(rules) {
   const expiring = rules.flatMap(({ enabled, filter, expire_old: old }) =>
     enabled && old ? [{ days: old.days, all: !filter && !old.keep }] : []
   );
-  if (!expiring.length) return "until it is removed for ever";
+  if (!expiring.length) return "until it is deleted forever";
   const days = Math.min(...expiring.map((one) => one.days));
   const exact = expiring.some((one) => one.days === days && one.all);
   return `for ${exact ? "" : "at least "}${counted(days, "day")}`;

@@ -5,7 +5,7 @@ Deno.test("the time for which deleted files stay is that of the first rule that 
   const logs = { filter: { prefix: "logs/" } };
   /** @type {[import("./retention.js").Rule[], string][]} */
   const cases = [
-    [[{ enabled: true }, after(3, { enabled: false })], "until it is removed for ever"],
+    [[{ enabled: true }, after(3, { enabled: false })], "until it is deleted forever"],
     [[after(30), after(1)], "for 1 day"],
     [[after(30), after(90, logs)], "for 30 days"],
     [[after(30), after(7, logs)], "for at least 7 days"],

@@ -2,22 +2,23 @@
 
 import { publicPart } from "../buckets/public.js";
 import { h, show } from "../core/dom.js";
-import { count, counted, when } from "../core/format.js";
+import { count, counted, DAY_MS, when } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { to } from "../core/route.js";
 import { signal, untracked } from "../core/signal.js";
 import { joined } from "../core/visible.js";
 import { ask } from "../link/api.js";
+import { cannot, isOlder } from "../link/older.js";
 import { copyable, dialog, field } from "../ui/dialog.js";
 import { fail, toast } from "../ui/toast.js";
+import { driveNamed } from "./drives.js";
 import { kindOf } from "./kinds.js";
 import { opens, reachOf, targetOf, whyEnded } from "./reach.js";
-import { driveOf, linksInto, nameAt, reload } from "./shared.js";
+import { linksInto, nameAt, reload } from "./shared.js";
 
 /** @typedef {import("./listing.js").Entry} Entry */
 /** @typedef {import("./reach.js").Link} Link */
 
-const DAY_MS = 86_400_000;
 const [ALWAYS, DATE] = [0, -1];
 /** For how many days a link works. */
 const LIVES = /** @type {const} */ ([["7 days", 7], ["30 days", 30], ["Until…", DATE], ["Always", ALWAYS]]);
@@ -208,7 +209,7 @@ async function change(link) {
     };
     if (json.expires === undefined && json.password === undefined) return null;
     return await ask(`/v1/shares/${link.id}`, { method: "PATCH", json }).catch((error) => {
-      throw error.status === 405 ? new Error("This peer is too old to change links. Make a new link instead.") : error;
+      throw isOlder(error) ? new Error(`${cannot("change links")} Make a new link instead.`) : error;
     });
   };
   const changed = await dialog(
@@ -283,7 +284,7 @@ export function sharedNote(bucket, entry) {
     return note("link", `${who} can see this${until}. `, !one.user && button("Change", () => change(one)));
   };
   return show(h("div", { class: "shared-notes" }), () => {
-    const open = publicPart(driveOf(bucket)?.public, entry.key);
+    const open = publicPart(driveNamed(bucket)?.public, entry.key);
     const settings = h("a", { href: to("~buckets", bucket) }, "Settings");
     return [byLink(), open && note("globe", `Anyone can read ${open === "all" ? "" : "some of "}this. `, settings)];
   });

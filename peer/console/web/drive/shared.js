@@ -1,9 +1,10 @@
 /** The links of all users into each drive, as far as the page has asked for them. */
 
 import { signal, untracked } from "../core/signal.js";
-import { ask, Problem, query, user } from "../link/api.js";
+import { ask, query, user } from "../link/api.js";
+import { isOlder } from "../link/older.js";
 import { follow } from "./changes.js";
-import { drives } from "./drives.js";
+import { driveNamed } from "./drives.js";
 import { whyEnded } from "./reach.js";
 
 /** @typedef {import("./reach.js").Link} Link */
@@ -14,10 +15,8 @@ const FRESH_MS = 30_000;
 /** @type {Map<string, Known>} */
 const known = new Map();
 
-/** @param {string} bucket */
-export const driveOf = (bucket) => drives.value?.find((one) => one.name === bucket);
 /** The name of a file or folder; for "" the title of the drive. @param {string} bucket @param {string} key */
-export const nameAt = (bucket, key) => key.replace(/\/$/, "").split("/").at(-1) || driveOf(bucket)?.title || bucket;
+export const nameAt = (bucket, key) => key.replace(/\/$/, "").split("/").at(-1) || driveNamed(bucket)?.title || bucket;
 
 /** @param {string} bucket */
 function of(bucket) {
@@ -34,7 +33,7 @@ export async function reload(bucket) {
   its.asked_ms = Date.now();
   /** @type {{shares: Link[]}} */
   const { shares } = await ask("/v1/shares" + query({ bucket })).catch((error) => {
-    if (error instanceof Problem && error.status === 400) return ask("/v1/shares");
+    if (isOlder(error)) return ask("/v1/shares");
     throw error;
   });
   const links = shares.filter((one) => one.bucket === bucket && !whyEnded(one));

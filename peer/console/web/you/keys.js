@@ -1,7 +1,7 @@
 /** Access keys, with which programs act for the user: created, shown once, revoked. */
 
 import { h, show } from "../core/dom.js";
-import { when } from "../core/format.js";
+import { DAY_MS, when } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { signal } from "../core/signal.js";
 import { drives, loadDrives } from "../drive/drives.js";
@@ -13,7 +13,6 @@ import { choice } from "./choice.js";
 import { lines } from "./lines.js";
 import { saveButton } from "./save.js";
 
-const DAY_MS = 86_400_000;
 const LIVES = /** @type {const} */ ([
   ["until it is revoked", ""],
   ["30 days", "30"],

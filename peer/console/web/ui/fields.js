@@ -1,4 +1,4 @@
-/** Fields of the forms for settings, besides those of `ui/dialog.js`. */
+/** Fields of forms, besides those of `dialog.js`. */
 
 import { h } from "../core/dom.js";
 import { random } from "../core/random.js";
