@@ -164,7 +164,7 @@ export async function removing(title, work, refusal) {
     );
     const content = [
       done.bytes ? h("p", {}, `${size(done.bytes)} freed.`) : "",
-      h("ul", { class: "reasons" }, ...named),
+      h("ul", { class: "refusals" }, ...named),
       done.reasons.size === NAMED_MOST && done.refused > NAMED_MOST ? h("p", { class: "soft" }, "And others.") : "",
     ];
     void dialog(refusal(done), content, () => {}, { told: true });
