@@ -83,11 +83,11 @@ class ShareChange(Struct):
 class Step(Struct):
     key: str
     """An object; or a folder, which ends with a slash, or is empty for the whole bucket."""
-    to: str | None = None
+    to_key: str | None = None
     """Its new name; null if it is deleted."""
 
     def __post_init__(self) -> None:
-        if self.to is not None and _is_folder(self.key) != _is_folder(self.to):
+        if self.to_key is not None and _is_folder(self.key) != _is_folder(self.to_key):
             raise Invalid("a folder and its new name both end with a slash", code="InvalidArgument")
 
 
@@ -271,8 +271,8 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
         if body.stage == "end":
             await one.settle(over=True)
             return None
-        to_key = (step.to or "").encode() + link.key[len(step.key.encode()) :]
-        plan = await one.plan(None if step.to is None else target, to_key)
+        to_key = (step.to_key or "").encode() + link.key[len(step.key.encode()) :]
+        plan = await one.plan(None if step.to_key is None else target, to_key)
         if plan is not None and body.stage == "begin":
             await links.announce(link, plan[0])
         if plan is None or link.key not in seen or not _is_shown(one, source):

@@ -235,7 +235,7 @@ class ObjectOperations:
         `stage`: "begin" before the first object goes, "end" after the last, or "plan" to change nothing. Returns the
         links concerned, as POST /v1/shares/moves does.
         """
-        listed = [{"key": key, "to": to} for key, to in steps.items()]
+        listed = [{"key": key, "to_key": to} for key, to in steps.items()]
         asked = {"bucket": bucket, "to_bucket": to_bucket, "steps": listed, "stage": stage}
         what = f"move the links into {bucket}"
         return send(

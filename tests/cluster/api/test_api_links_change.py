@@ -62,7 +62,7 @@ class Team:
 
     def announce(self, stage: str, key: str, to: str | None, **more: Any) -> dict[str, str | None]:
         """Return the obstacle of each link, by what it opens."""
-        asked = {"bucket": self.bucket, "stage": stage, "steps": [{"key": key, "to": to}], **more}
+        asked = {"bucket": self.bucket, "stage": stage, "steps": [{"key": key, "to_key": to}], **more}
         answer = self.api.call("POST", MOVES, asked, by=self.bob)
         assert answer.status == 200, answer
         return {one["key"]: one["obstacle"] for one in answer.json["shares"]}

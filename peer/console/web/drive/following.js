@@ -39,7 +39,10 @@ async function announce(bucket, to_bucket, steps, stage) {
   const found = [];
   try {
     for (let start = 0; start < steps.length; start += STEPS_MOST) {
-      const some = steps.slice(start, start + STEPS_MOST).map(({ key, to }) => ({ key, to: to_bucket ? to : null }));
+      const some = steps.slice(start, start + STEPS_MOST).map(({ key, to }) => ({
+        key,
+        to_key: to_bucket ? to : null,
+      }));
       const json = { bucket, to_bucket, stage, steps: some };
       found.push(...(await ask("/v1/shares/moves", { method: "POST", json })).shares);
     }
