@@ -185,7 +185,14 @@ class Lifecycle:
 
     def marker_expired(self, key: bytes, marker: Head, now_us: int) -> bool:
         """Whether a delete marker that hides no version has expired: at once under a rule with `markers`, or after the
-        `days` of a rule. A rule's `date` expires no marker."""
+        `days` of a rule. A rule's `date` expires no marker. That of a rename stands for the version that left, and stays
+        as long as a rule would have kept that."""
+        if marker.destination is not None:
+            days = [
+                rule.old_days for rule in self.rules if rule.old_days is not None and rule.covers(key, marker)
+            ]
+            if days and now_us < self._after(marker.modified_us, min(days)):
+                return False
         return any(
             rule.covers(key, marker)
             and (

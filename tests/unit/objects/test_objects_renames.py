@@ -428,7 +428,8 @@ def test_a_locked_version_is_refused_with_the_reason_and_one_that_is_locked_too_
 
 
 def test_a_rename_lets_no_version_expire_earlier() -> None:
-    """Goal: the version that a rename replaces is old from then on, not from the time of the renamed file."""
+    """Goal: the version that a rename replaces is old from then on, not from the time of the renamed file. The marker
+    that says where the file went stays as long."""
 
     async def scenario(it: Renaming) -> None:
         await it.set_rules({"expire_old": {"days": 2}}, {"expire_markers": True})
@@ -438,6 +439,8 @@ def test_a_rename_lets_no_version_expire_earlier() -> None:
         await it.rename(b"a", b"b", None)
         await it.run()
         assert await it.held() == ["b=file", "(b=replaced)"]
+        await it.run()
+        assert (await it.b.versions("bucket")).entries[0].head.destination is not None
         await asyncio.sleep(4 * DAY_S)
         await it.run()
         assert [one.key for one in (await it.b.versions("bucket")).entries] == [b"b"]
