@@ -288,6 +288,7 @@ def test_the_page_notices_what_another_client_changes(
     assert not (found := violations(page)), found
 
 
+@pytest.mark.full
 def test_an_operator_sees_the_use_sets_a_quota_and_invites_a_user(
     cluster: ClusterWorld, browser: Browser, signed_in: tuple[Page, Owner], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # fmt: skip

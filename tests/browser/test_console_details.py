@@ -131,6 +131,7 @@ def test_markdown_is_formatted_runs_nothing_and_loads_nothing_from_elsewhere(des
     until(page, "<script>alert(1)</script>", ".viewer")
 
 
+@pytest.mark.full
 def test_a_text_that_is_stored_compressed_is_shown_or_says_why_not(desk: Desk) -> None:
     text = "first line\n" + random.Random(1).randbytes(30_000).hex()
     desk.put("a.log", gzip.compress(text.encode()), ContentEncoding="gzip")
@@ -141,6 +142,7 @@ def test_a_text_that_is_stored_compressed_is_shown_or_says_why_not(desk: Desk) -
     desk.open("b.log", "stored as “gzip”, and the browser cannot unpack it")
 
 
+@pytest.mark.full
 def test_the_panel_tells_of_the_open_folder_and_can_be_closed(desk: Desk) -> None:
     page = desk.page
     desk.put("a.txt", b"a")

@@ -93,6 +93,7 @@ def test_only_a_silent_peer_has_stopped_answering_and_only_until_it_is_back(
     expect(drive.locator(".rail")).not_to_contain_text("peer-", timeout=PATIENCE_MS)
 
 
+@pytest.mark.full
 def test_a_message_does_not_cover_the_uploads(drive: Page, tmp_path: Path) -> None:
     (letter := tmp_path / "second.txt").write_text("Dear Ben")
     upload(drive, letter)
@@ -118,6 +119,7 @@ def test_a_message_does_not_cover_the_uploads(drive: Page, tmp_path: Path) -> No
             assert apart, (place, width, a, b)
 
 
+@pytest.mark.full
 def test_a_pasted_reset_link_is_taken_and_the_control_room_keeps_its_texts_apart(
     cluster: ClusterWorld, browser: Browser
 ) -> None:

@@ -132,6 +132,7 @@ def test_a_move_goes_on_by_itself_after_an_outage_and_can_be_taken_back_if_it_is
         assert list(listed(owner)) == [f"Albums/{name}" for name in PHOTOS]
 
 
+@pytest.mark.full
 def test_a_folder_with_a_locked_file_is_not_moved_and_the_tree_is_in_natural_order(
     cluster: ClusterWorld, browser: Browser
 ) -> None:

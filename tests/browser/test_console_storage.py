@@ -133,6 +133,7 @@ def test_a_deleted_folder_comes_back_whole_and_deleted_files_make_room(
         assert ann.versions() == list(zip(docs, (0, 3, 5), strict=True))
 
 
+@pytest.mark.full
 def test_emptying_leaves_what_was_restored_stored_or_deleted_meanwhile(
     cluster: ClusterWorld, browser: Browser
 ) -> None:

@@ -137,6 +137,7 @@ def test_the_page_shows_the_times_of_other_programs_and_sends_only_what_has_chan
     assert versions(ann, name) == sorted([*stored, f"{name}/small"])
 
 
+@pytest.mark.full
 def test_a_name_is_the_same_however_its_accents_are_encoded(page: Page, ann: Owner, tmp_path: Path) -> None:
     """Goal: the search finds a name with decomposed accents, and the composed name replaces it after a question."""
     key = unicodedata.normalize("NFD", "Été/Café résumé.txt")
@@ -175,6 +176,7 @@ def test_a_missing_folder_does_not_look_empty(page: Page, ann: Owner) -> None:
         show(page, ann, "hollow/", "Drop files here")
 
 
+@pytest.mark.full
 def test_files_wait_while_the_cluster_cannot_answer_and_are_counted_without_folders(
     page: Page, ann: Owner, tmp_path: Path
 ) -> None:
