@@ -11,6 +11,7 @@ import base64
 import binascii
 import codecs
 import contextlib
+import zlib
 from collections.abc import Awaitable
 from functools import partial
 from typing import Annotated, Final, NamedTuple, TypeAlias
@@ -61,6 +62,7 @@ from peer.http.headers import UNTRUSTED, object_headers
 from peer.http.sending import answer_object
 from peer.objects import listing
 from peer.objects.heads import Found, Head
+from peer.objects.metadata import split
 from peer.objects.pages import MAX_LIMIT
 
 HIDDEN = ("Expires",)
@@ -144,7 +146,8 @@ async def open_link(
 ) -> Opened:  # fmt: skip
     """What a share link opens.
 
-    Below a shared prefix, a key names an object, or with a slash at its end the list of a folder."""
+    Below a shared prefix, a key names an object, or with a slash at its end the list of a folder. With both show
+    and preview, the object itself is sent if no preview can be made."""
     wanted = _Wanted(after, limit, delimiter.encode(), download, show, zip_, preview)
     with contextlib.suppress(_Outdated):
         return await _open(call, token, key, wanted)
@@ -270,7 +273,7 @@ async def _object(
     call: Call, link: Link, key: bytes, version: str | None, wanted: _Wanted
 ) -> web.StreamResponse:
     """Answer with the object as a download. A browser gets the object's page instead, unless the query has `download`
-    or `show`. With `show`, the content is sent as the page's preview.
+    or `show`. With `show`, the content is sent for the page to show, also in place of a `preview` that cannot be made.
 
     Sending the content counts as a download of the link. If the link has a limit, only a Range request that continues a
     download is exempt (GUEST-3). Without a limit, all Range requests and previews are.
@@ -284,7 +287,11 @@ async def _object(
     if wanted.preview is not None:
         if link.most:
             raise no_preview("its link has a limit of downloads")
-        return await answer_preview(call, permit, found, wanted.preview)
+        try:
+            return await answer_preview(call, permit, found, wanted.preview)
+        except AtollError as error:
+            if not shows or not (error.code == "NoPreview" or isinstance(error, Unavailable)):
+                raise
     if _is_person(call) and not shows and not wanted.download:
         return await _file(call, permit, link, found, wanted.after)
     headers = _headers(found, key)
@@ -342,14 +349,20 @@ def _sender(call: Call, link: Link) -> Sender:
 
 
 async def _beginning(permit: Permit, found: Found) -> str:
-    """Return the object's first TEXT_BYTES, decoded as UTF-8; "" if a zero byte near its start shows it to be
-    binary."""
+    """Return the object's first TEXT_BYTES, unpacked if it is stored as gzip, and decoded as UTF-8; "" if it cannot be
+    unpacked, or a zero byte near its start shows it to be binary."""
     read = b""
     pieces = permit.objects.read(found, 0, min(found.head.size, TEXT_BYTES), ahead=False)
     async with contextlib.aclosing(pieces) as every:
         async for piece in every:
             read += piece.data
-    if 0 in read[:FORM_BYTES]:
+    packed = split(found.head.metadata)[0].get("Content-Encoding", "").lower()
+    if packed == "gzip":
+        try:
+            read = zlib.decompressobj(zlib.MAX_WBITS | 16).decompress(read, TEXT_BYTES)
+        except zlib.error:
+            return ""
+    if packed in ("br", "zstd", "deflate", "compress") or 0 in read[:FORM_BYTES]:
         return ""
     return codecs.getincrementaldecoder("utf-8")("replace").decode(read)  # the end may be within a character
 

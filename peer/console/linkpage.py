@@ -260,7 +260,7 @@ def _preview(file: File, *, loads: bool) -> str:
         return f'<pre tabindex="0">{escape(file.text)}</pre>'
     is_heavy = kind != PICTURE or (file.size > WHOLE_BYTES and shown != "image/gif")
     if loads and is_heavy and _has_thumbnail(file):
-        return f'<img src="?preview=large" alt="{name}">'
+        return f'<img src="?preview=large{"&amp;show=true" if kind == PICTURE else ""}" alt="{name}">'
     if kind not in (TEXT, "") and loads and file.size:
         address = "?show=true"
         if kind == PICTURE:

@@ -102,6 +102,23 @@ def test_a_preview_is_judged_as_a_read_and_counts_as_no_download(cluster: Cluste
     assert as_guest(link(key="p/a.jpg", downloads=1)) == 415
     assert as_guest(link(key="p/a.jpg", password="correct horse")) == 401
     assert as_guest(f"/v1/buckets/{bucket}/objects/p/a.jpg") == 401
+    put(cluster, bucket, "p/odd.jpg", bytes(600_000))
+    put(
+        cluster,
+        bucket,
+        "p/a.txt",
+        gzip.compress(b"word " * 10**6),
+        Content_Encoding="gzip",
+        Content_Type="text/plain",
+    )
+    odd, text = (
+        cluster.call("GET", f"{folder}/{name}", authorised=False, headers={"Accept": "text/html"}).body
+        for name in ("odd.jpg", "a.txt")
+    )
+    assert b'src="?preview=large&amp;show=true"' in odd and text.count(b"word ") == 65_536 // 5
+    assert as_guest(f"{folder}/odd.jpg") == 415
+    whole = cluster.call("GET", f"{folder}/odd.jpg?preview=large&show=true", authorised=False)
+    assert whole.body == bytes(600_000) and whole.headers["content-type"] == "image/jpeg"
     shares = [one for one in cluster.json_of("/v1/shares")["shares"] if one["bucket"] == bucket]
     assert {one["used"] for one in shares} == {0}
     assert cluster.call("DELETE", f"/v1/buckets/{bucket}/objects/p/a.jpg").status == 204
