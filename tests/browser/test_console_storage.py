@@ -115,7 +115,7 @@ def test_a_deleted_folder_comes_back_whole_and_deleted_files_make_room(
 
         ann.go(f"{ann.drive}/", "Docs")
         upload(page, film)
-        page.locator("dialog").get_by_role("link", name="Free up space").click()
+        page.locator("dialog").get_by_role("button", name="Free up space").click()
         text = until(page, "Largest files", ".sheet")
         assert "372 KB of 400 KB used" in text and "Quotas count" not in text
         assert page.locator(".kinds b").all_inner_texts() == ["8.0 KB", "2.0 KB", "322 KB", "40 KB"]

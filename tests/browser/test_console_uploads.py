@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from blake3 import blake3
-from playwright.sync_api import Browser
+from playwright.sync_api import Browser, Route, expect
 
 from tests.support.browser import CHROMIUM, MISSING, drop, page_of, until
 from tests.support.cluster_steps import write
@@ -46,6 +46,11 @@ def test_folders_are_uploaded_and_an_upload_begun_elsewhere_sends_only_missing_p
         page.locator("dialog").get_by_role("button", name="Continue").click()
         until(page, "1 file stored", ".tray header")  # the earlier row of `other` has the same words
         assert ann.call("GET", "/v1/buckets/<drive>/objects/other/a.txt").body == b"newer"
+        page.get_by_role("link", name="Storage", exact=True).click()
+        until(page, "Largest files")
+        expect(page.locator(".tray")).to_be_hidden()
+        page.go_back()
+        until(page, "trip", "virtual-list")
 
         begun = begin_elsewhere(ann, film)
         user = f"/v1/users/{ann.name}"
@@ -73,6 +78,27 @@ def test_folders_are_uploaded_and_an_upload_begun_elsewhere_sends_only_missing_p
         parts = [url.partition("upload=")[2] for url in sent if "&part=" in url]
         assert parts == [f"{begun}&part=2"]
         assert ann.call("GET", "/v1/buckets/<drive>/objects/film.bin").body == film.read_bytes()
+
+
+@pytest.mark.full
+def test_an_upload_can_be_stopped_while_it_is_prepared(
+    cluster: ClusterWorld, browser: Browser, tmp_path: Path
+) -> None:
+    for name in ("stopped", "sent"):
+        (tmp_path / name).write_text(name)
+    with page_of(browser, cluster.api_url()) as page:
+        bea = Owner(cluster, page, "prepares-bea")
+        held: list[Route] = []
+        page.route("**/v1/usage", lambda route: held.append(route))
+        drop(page, tmp_path / "stopped")
+        until(page, "Preparing 1 file", ".tray")
+        page.locator(".tray").get_by_role("button", name="Stop").click()
+        page.locator(".tray").wait_for(state="hidden")
+        page.unroute("**/v1/usage")
+        drop(page, tmp_path / "sent")
+        until(page, "1 file stored", ".tray")
+        listed = bea.call("GET", "/v1/buckets/<drive>/objects").json["objects"]
+        assert [one["key"] for one in listed] == ["sent"] and not page.locator(".toast.error").count()
 
 
 def begin_elsewhere(ann: Owner, file: Path) -> str:

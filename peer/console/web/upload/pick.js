@@ -11,6 +11,8 @@ const READ_AT_ONCE = 100;
 
 /** How many names have been read while a folder is being read; 0 otherwise. */
 export const namesRead = signal(0);
+/** Stops what precedes uploads: reading names, and comparing them with what is stored. Replace it after use. */
+export const preparation = { stop: new AbortController() };
 
 /** All entries of a folder. Browsers return at most 100 per call.
  * @param {FileSystemDirectoryEntry} folder @returns {Promise<FileSystemEntry[]>} */
@@ -33,19 +35,20 @@ const fileOf = (entry, path) =>
   );
 
 /** Adds all files below these entries to `found`. Empty folders are added, too.
- * @param {FileSystemEntry[]} entries @param {string} path @param {Picked[]} found */
-async function walk(entries, path, found) {
+ * @param {FileSystemEntry[]} entries @param {string} path @param {Picked[]} found @param {AbortSignal} stop */
+async function walk(entries, path, found, stop) {
   const files = entries.filter((one) => one.isFile);
   for (let at = 0; at < files.length; at += READ_AT_ONCE) {
     const some = files.slice(at, at + READ_AT_ONCE);
     found.push(...await Promise.all(some.map((one) => fileOf(one, path))));
+    stop.throwIfAborted();
     namesRead.value = found.length;
   }
   for (const one of entries) {
     if (one.isFile) continue;
     const within = await inside(/** @type {FileSystemDirectoryEntry} */ (one));
     const below = `${path}${one.name}/`;
-    if (within.length) await walk(within, below, found);
+    if (within.length) await walk(within, below, found, stop);
     else found.push({ path: below, file: null });
   }
 }
@@ -66,7 +69,7 @@ export async function droppedFiles(data) {
   /** @type {Picked[]} */
   const found = [];
   try {
-    await walk(whole, "", found);
+    await walk(whole, "", found, preparation.stop.signal);
   } finally {
     namesRead.value = 0;
   }
@@ -97,6 +100,7 @@ export async function again(handles) {
   /** @type {Picked[]} */
   const picked = [];
   const gone = [];
+  const stop = preparation.stop.signal;
   const read = async (/** @type {any} */ one, /** @type {string} */ path, /** @type {any} */ handle) => {
     if (one.kind === "file") picked.push({ path: path + one.name, file: await one.getFile(), handle });
     else {
@@ -104,6 +108,7 @@ export async function again(handles) {
       for await (const each of one.values()) await read(each, `${path}${one.name}/`, handle);
       if (picked.length === before) picked.push({ path: `${path}${one.name}/`, file: null, handle });
     }
+    stop.throwIfAborted();
     namesRead.value = picked.length;
   };
   try {

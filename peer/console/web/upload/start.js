@@ -3,6 +3,7 @@
 
 import { h } from "../core/dom.js";
 import { count, counted, size, when } from "../core/format.js";
+import { go } from "../core/route.js";
 import { signal } from "../core/signal.js";
 import { beside, clash } from "../drive/clash.js";
 import { ask, at, Problem, query } from "../link/api.js";
@@ -11,7 +12,7 @@ import { dialog } from "../ui/dialog.js";
 import { toStorage } from "../ui/to-storage.js";
 import { fail } from "../ui/toast.js";
 import { existing, isUnchanged, respelled } from "./names.js";
-import { again as read, chosen, handlesOf, renamed } from "./pick.js";
+import { again as read, chosen, handlesOf, preparation, renamed } from "./pick.js";
 import { add, arrived, changedIn, checking, drop, ended, idOf, underWay } from "./queue.js";
 import { fitting, groups, roomIn } from "./room.js";
 
@@ -67,7 +68,8 @@ const filesIn = (picked) => picked.filter((one) => one.file).length;
  * replace a file or exceed a quota.
  * @param {string} bucket @param {string} prefix @param {Picked[]} picked */
 async function lookAround(bucket, prefix, picked) {
-  const page = (/** @type {Parameters<typeof query>[0]} */ asked) => ask(at(bucket, "objects") + query(asked));
+  const until = { signal: preparation.stop.signal };
+  const page = (/** @type {Parameters<typeof query>[0]} */ asked) => ask(at(bucket, "objects") + query(asked), until);
   const among = async (/** @type {string} */ folder, /** @type {string[]} */ names) => {
     const start = prefix + folder;
     const found = await existing(names.map((name) => start + name), async (after, limit) => {
@@ -86,11 +88,13 @@ async function lookAround(bucket, prefix, picked) {
     if (!(error instanceof Problem) || (error.status && error.status !== 503)) throw error;
     return { spelled: picked, there: /** @type {Map<string, Found>} */ (new Map()) };
   };
-  const looking = Promise.all([stored().catch(unknown), ask("/v1/usage").catch(() => null)]);
-  const shown = new Promise((go) => setTimeout(go, QUIET_MS));
+  const looking = Promise.all([stored().catch(unknown), ask("/v1/usage", until).catch(() => null)]);
+  const shown = new Promise((end) => setTimeout(end, QUIET_MS));
   const files = (await Promise.race([looking, shown])) ? 0 : filesIn(picked);
   checking.value += files;
-  return looking.finally(() => (checking.value -= files));
+  const found = await looking.finally(() => (checking.value -= files));
+  until.signal.throwIfAborted();
+  return found;
 }
 
 /** Whether the stored object seems to be this file. Without a time of its own, it must have been stored after the file's
@@ -159,10 +163,11 @@ async function fit(wanted, room) {
     } of ${room.of} are left.`;
   const all = groups(wanted);
   const chosen = signal(fitting(all, room));
-  const remedy = h("p", { class: "soft" }, toStorage(), ", or ask an operator for more.");
+  const counts = "Deleted files and old versions count, too.";
   if (!chosen.value.size) {
     const title = all.length === 1 ? `“${all[0]?.name}” does not fit` : "None of these files fits";
-    await dialog(title, [h("p", {}, told), remedy], () => true, { told: true });
+    const words = [h("p", {}, told), h("p", { class: "soft" }, `${counts} An operator can give you more room.`)];
+    if (await dialog(title, words, () => true, { does: "Free up space" })) go("~storage");
     return [];
   }
   const sum = () => [...chosen.value].reduce((total, one) => total + one.bytes, 0);
@@ -194,7 +199,7 @@ async function fit(wanted, room) {
         { class: () => (fits() ? "soft" : "wrong"), role: "status" },
         () => few ? `${counted(number(), "file")} of ${count(room.files)}` : `${size(sum())} of ${size(room.bytes)}`,
       ),
-      remedy,
+      h("p", { class: "soft" }, `${counts} `, toStorage(), ", or ask an operator for more."),
     ],
     () => true,
     { does: "Upload these", ready: () => chosen.value.size > 0 && fits() },

@@ -3,11 +3,12 @@
 import { h, show } from "../core/dom.js";
 import { count, counted, duration, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
-import { untracked } from "../core/signal.js";
+import { place } from "../core/route.js";
+import { derived, effect, untracked } from "../core/signal.js";
 import { dialog } from "../ui/dialog.js";
 import { toStorage } from "../ui/to-storage.js";
 import { fail } from "../ui/toast.js";
-import { namesRead } from "./pick.js";
+import { namesRead, preparation } from "./pick.js";
 import { changedIn, checking, clear, drop, isBusy, moved, pause, rate, rows, stalled, stop, waiting } from "./queue.js";
 import { again } from "../drive/later.js";
 import { reload, remove, resume, unfinished } from "./unfinished.js";
@@ -20,6 +21,20 @@ const SHOWN = 50;
 /** @param {Row} row */
 const left = (row) => row.taken.value.length + row.failed.value.length + (row.why.value ? 1 : 0);
 const busy = () => rows.value.filter(isBusy);
+
+// A list that tells only of success is closed when the user leaves the files for a page such as Storage.
+effect(() => {
+  const [first = ""] = place.value;
+  untracked(() => {
+    const isDone = rows.value.every((row) => row.state.value === "ended" && !left(row));
+    if (isDone && first.startsWith("~") && first !== "~find") clear();
+  });
+});
+
+function stopPreparing() {
+  preparation.stop.abort();
+  preparation.stop = new AbortController();
+}
 
 /** What is going on, in a few words. */
 function heading() {
@@ -172,11 +187,14 @@ function lineOf(one) {
 
 export function tray() {
   const any = () => rows.value.length + unfinished.value.length + namesRead.value + checking.value > 0;
+  const preparing = derived(() => namesRead.value > 0 || (checking.value > 0 && !busy().length));
   const tools = () => {
     const now = busy();
+    if (preparing.value) return [h("button", { onclick: stopPreparing }, "Stop")];
     if (!rows.value.length) return [];
     const paused = now.length > 0 && now.every((row) => row.state.value === "paused");
     const end = () => {
+      stopPreparing();
       clear();
       setTimeout(reload, 500);
     };
