@@ -133,7 +133,11 @@ def take(page: Page, step: Step) -> str:
 def usual_steps(bucket: str, target: str) -> list[Step]:
     return [
         ("Change: Public access", {"in some folders": True, "Folders": "it's"}, "read the files in “it's/”"),
-        ("Add a rule: CORS", {"Sites": "https://app.example.org", "PUT": True}, "may send GET, HEAD and PUT"),
+        (
+            "Add a rule: CORS",
+            {"Sites": "https://app.example.org/", "PUT": True},
+            "example.org may send GET, HEAD and PUT",
+        ),
         ("Add a rule: Lifecycle", {"Days until files are deleted": "7"}, "cannot be restored"),
         ("Turn on: Versioning", {}, "never be turned off"),
         ("Change: Object lock", {"For": "2"}, "for 2 days"),
@@ -284,7 +288,7 @@ def test_the_page_notices_what_another_client_changes(
     page.locator(".rail .access .public").first.wait_for()
     visit(page, "~buckets", "New bucket")
     page.get_by_role("row", name="My files").wait_for()
-    assert "Public Versions" in " ".join(page.get_by_role("row", name="My files").inner_text().split())
+    assert "Public Keeps versions" in " ".join(page.get_by_role("row", name="My files").inner_text().split())
     assert not (found := violations(page)), found
 
 

@@ -46,9 +46,10 @@ function edit(shown, old) {
   ];
   return change(shown, "cors", { title: old ? "Change a CORS rule" : "New CORS rule", form }, (known) => {
     const some = (/** @type {string[]} */ lines) => (lines.length ? lines : undefined);
+    const site = (/** @type {string} */ one) => (old?.origins.includes(one) ? one : one.replace(/(?<=[^/])\/$/, ""));
     const rule = {
       ...old,
-      origins: linesOf(origins.value, old?.origins),
+      origins: linesOf(origins.value, old?.origins).map(site),
       methods: methods.value,
       headers: some(linesOf(headers.value, old?.headers)),
       exposed: some(linesOf(exposed.value, old?.exposed)),
@@ -59,7 +60,7 @@ function edit(shown, old) {
       !old?.origins.includes(one) && !/^(\S+:\/\/[^\s/]+|\*[^\s/]*|null)$/.test(one)
     );
     if (odd) {
-      return { wrong: `No browser sends “${odd}”. A site is written as https://app.example.org, without a path.` };
+      return { wrong: `“${odd}” is not a site. Write it as https://app.example.org, without a path.` };
     }
     if (Number.isNaN(rule.max_age_s)) return { wrong: "The seconds are a whole number." };
     return plan(known, old, rule);

@@ -23,7 +23,7 @@ export function ruleWords({ enabled, filter, expire, expire_old: old, expire_mar
     expire?.days ? `files are deleted ${counted(expire.days, "day")} after they were stored` : "",
     expire?.date ? `files are deleted from ${expire.date} on` : "",
     old ? `old versions are deleted forever after ${counted(old.days, "day")}` : "",
-    expire_markers ? "delete markers that hide nothing are removed" : "",
+    expire_markers ? "the delete markers of files that have no versions left are removed" : "",
     abort_uploads ? `unfinished uploads are dropped after ${counted(abort_uploads.days, "day")}` : "",
   ];
   if (old?.keep) does[2] += ` (except the newest ${old.keep} of each file)`;

@@ -16,7 +16,7 @@ const NEARLY = 0.9;
 /** @param {Bucket} bucket @returns {[string, import("../core/icons.js").IconName][]} */
 const marksOf = ({ public: open, versioning, lock, encrypted }) => /** @type {any} */ ([
   open && [publicPart(open, "") === "all" ? "Public" : "Partly public", "globe"],
-  versioning === "enabled" && ["Versions", "clock"],
+  versioning === "enabled" && ["Keeps versions", "clock"],
   versioning === "suspended" && ["Versions suspended", "pause"],
   lock && ["Locked", "lock"],
   encrypted && ["Encrypted", "key"],

@@ -76,9 +76,14 @@ async function edit(shown, old) {
     ),
     pair(
       field("Days until old versions are deleted", versions, days),
-      field("Old versions of each file that stay anyway", keep, { ...days, placeholder: "0" }),
+      field("Old versions to keep of each file, however old", keep, { ...days, placeholder: "0" }),
     ),
-    h("div", {}, tick("Remove delete markers that hide nothing", markers), tick("Pause this rule", paused)),
+    h(
+      "div",
+      {},
+      tick("Remove the delete markers of files that have no versions left", markers),
+      tick("Pause this rule", paused),
+    ),
   ];
   /** @returns {Rule | {wrong: string}} */
   const typed = () => {

@@ -62,7 +62,12 @@ function settingRow({ title, settings, listed, operators, state, items, does, ed
     );
   };
   const item = (/** @type {Item} */ { words, name, rule }, /** @type {number} */ at) =>
-    h("li", {}, h("p", {}, words, name ? h("small", { class: "soft" }, name) : ""), rules ? acts(rules, rule, at) : "");
+    h(
+      "li",
+      {},
+      h("p", {}, words, name ? h("small", { class: "soft" }, `Named “${name}”`) : ""),
+      rules ? acts(rules, rule, at) : "",
+    );
   // As text, so that the row is built again only if it differs.
   const content = derived(() =>
     JSON.stringify(unread() && !listed ? [unread(), []] : [state(known.value), items?.(known.value) ?? []])

@@ -39,8 +39,17 @@ Deno.test("public access changes only the statements that its form can express",
 });
 
 Deno.test("any text in the policy's field gives words, not an exception", () => {
-  const odd = ["null", "[]", "{", '{"Statement": [1]}', '{"Statement": {"Principal": 5, "Condition": {"a": null}}}'];
+  const odd = [
+    "null",
+    "[]",
+    "{",
+    '{"Statement": [1]}',
+    '{"Statement": {"Effect": 1, "Action": 2, "Resource": 3, "Principal": 5, "Condition": {"a": null}}}',
+  ];
   same(odd.map((text) => "wrong" in planPolicy(known({}), text, null)), [true, true, true, true, false]);
+  same(planPolicy(known({}), '{"Statement": [{"Effect": "Allow", "NotAction": "s3:*"}]}', null), {
+    wrong: "Statement 1 still needs Principal and Resource.",
+  });
   const but = {
     Effect: "Deny",
     NotPrincipal: { AWS: "arn:aws:iam::ann:root" },

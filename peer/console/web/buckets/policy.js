@@ -156,6 +156,10 @@ export function planPolicy(known, text, opened) {
     return { wrong: 'A policy is an object with a list of statements: {"Statement": [...]}.' };
   }
   if (same(document, documentOf(known))) return NOTHING;
+  for (const [at, one] of statements.entries()) {
+    const lacks = ["Effect", "Principal", "Action", "Resource"].filter((part) => !(part in one || `Not${part}` in one));
+    if (lacks.length) return { wrong: `Statement ${at + 1} still needs ${listed(lacks)}.` };
+  }
   return policyChange(document, name, [
     ...(same(opened, documentOf(known)) ? [] : ["Another client has changed the policy since. Saving replaces that."]),
     ...(document
