@@ -68,15 +68,18 @@ def desk(signed_in: tuple[Page, Any]) -> Desk:
 
 def test_the_details_show_what_an_s3_client_stored_and_copy_it(desk: Desk, cluster: ClusterWorld) -> None:
     page, name = desk.page, "deed #1 ü.bin"
+    metadata = {"by": "<b>Ann</b>", "mtime": "1560000000.5", "md5chksum": "A" * 22 + "=="}
     desk.put(
-        name, b"deed", ChecksumAlgorithm="SHA256", Metadata={"by": "<b>Ann</b>"}, Tagging="house=Troms%C3%B8",
+        name, b"deed", ChecksumAlgorithm="SHA256", Metadata=metadata, Tagging="house=Troms%C3%B8",
         ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=datetime(2099, 6, 15, tzinfo=UTC),
         ObjectLockLegalHoldStatus="ON",
     )  # fmt: skip
     desk.select(name)
     text = until(page, "Checksums", "aside")
     assert all(words in text for words in ("Tromsø", "<b>Ann</b>", "June 2099", "governance", "Legal hold"))
+    assert "2019" in text and "mtime" not in text and "md5chksum" not in text
     wanted = {
+        "MD5, as the uploader stated it": "0" * 32,
         "SHA-256": hashlib.sha256(b"deed").hexdigest(),
         "ETag and MD5": hashlib.md5(b"deed", usedforsecurity=False).hexdigest(),
         "S3": f"s3://{BUCKET}/{desk.folder}/{name}",

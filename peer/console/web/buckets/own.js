@@ -5,7 +5,6 @@ import { to } from "../core/route.js";
 import { signal } from "../core/signal.js";
 import { askAndRemove } from "../drive/drive-menu.js";
 import { learnDrive } from "../drive/fresh.js";
-import { themeButton } from "../ui/shell.js";
 import { fail } from "../ui/toast.js";
 import { bucketList } from "./list.js";
 import { oneBucket } from "./one.js";
@@ -27,7 +26,7 @@ export function bucketsPage(name) {
   };
   const crumbs = [name ? h("a", { href: to("~buckets") }, "Buckets") : "", h("h1", {}, () => title.value)];
   return [
-    h("header", { class: "bar bucket-crumbs" }, h("div", { class: "crumbs" }, ...crumbs), themeButton()),
+    h("header", { class: "bar bucket-crumbs" }, h("div", { class: "crumbs" }, ...crumbs)),
     h(
       "div",
       { class: "table-page" },

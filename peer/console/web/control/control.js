@@ -13,7 +13,7 @@ import { renewPass, seesCluster, signOut, version } from "../link/api.js";
 import { eventSource, follow, heardAt, pause, paused, states } from "../link/events.js";
 import { home, lost, nameOf } from "../link/members.js";
 import { elsewhere } from "../ui/elsewhere.js";
-import { shell, themeButton } from "../ui/shell.js";
+import { lastLine, shell } from "../ui/shell.js";
 import { fail } from "../ui/toast.js";
 import { waiting } from "../ui/waiting.js";
 import { mayAct } from "./act.js";
@@ -195,7 +195,6 @@ function build() {
         "header",
         { class: "top" },
         h("span", { class: () => (isStale() ? "live stale" : "live") }, age),
-        themeButton(),
       ),
       show(h("div", { class: "silence", role: "status" }), () => (lost_all.value ? untracked(silence) : [])),
       h(
@@ -233,7 +232,7 @@ function build() {
     foot: () => [
       elsewhere({ reassure: true }),
       h("span", { class: "soft" }, `Atoll ${version.value}, ${nameOf(home.value)}`),
-      h("button", { class: "bare", onclick: () => signOut().catch(fail) }, icon("out"), "Sign out"),
+      lastLine(() => signOut().catch(fail)),
     ],
     sheet,
     home: to(),

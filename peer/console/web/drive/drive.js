@@ -10,7 +10,7 @@ import { lost, stranded } from "../link/members.js";
 import { dialog, field } from "../ui/dialog.js";
 import { elsewhere } from "../ui/elsewhere.js";
 import { menu } from "../ui/menu.js";
-import { shell, themeButton } from "../ui/shell.js";
+import { lastLine, shell } from "../ui/shell.js";
 import { fail } from "../ui/toast.js";
 import { waiting } from "../ui/waiting.js";
 import { stored, uploadWorker } from "../upload/queue.js";
@@ -105,8 +105,7 @@ function sheet() {
   if (first === "~find") return untracked(() => foundPage(rest[0] ?? "", rest[1] ?? "", rest[2] ?? ""));
   if (first in PAGES) {
     const page = PAGES[/** @type {keyof typeof PAGES} */ (first)];
-    const bar = () =>
-      h("header", { class: "bar" }, h("div", { class: "crumbs" }, h("h1", {}, page.name)), themeButton());
+    const bar = () => h("header", { class: "bar" }, h("div", { class: "crumbs" }, h("h1", {}, page.name)));
     return untracked(() =>
       [
         first === "~buckets" ? "" : bar(),
@@ -195,7 +194,7 @@ export function room() {
     usageBar(bucket()),
     elsewhere(),
     h("a", { href: to("~you"), "aria-current": here("~you") && "page" }, icon("person"), user.value?.name ?? ""),
-    h("button", { class: "bare", onclick: () => signOut().catch(fail) }, icon("out"), "Sign out"),
+    lastLine(() => signOut().catch(fail)),
   ];
   const tabs = () => [
     { ...page("~drives"), here: here("~drives") || here("~find") || !place.value[0]?.startsWith("~") },

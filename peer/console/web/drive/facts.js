@@ -75,14 +75,29 @@ export function address(bucket, key) {
   return group("Address", [["S3", `s3://${bucket}/${key}`], ...url], "codes");
 }
 
+/** @param {string} base64 */
+const hex = (base64) => [...atob(base64)].map((byte) => byte.charCodeAt(0).toString(16).padStart(2, "0")).join("");
+
+/** The MD5 that rclone and the page store as metadata, in hex; "" if there is none. @param {Described} told */
+const statedMd5 = ({ metadata: { md5chksum = "" } }) => (/^[A-Za-z0-9+/]{22}==$/.test(md5chksum) ? hex(md5chksum) : "");
+
+/** The metadata without the entries that are shown as the time of change and as a checksum. @param {Described} told */
+function otherMetadata(told) {
+  const isShown = (/** @type {string[]} */ [name, value = ""]) =>
+    name === "mtime" ? /^-?\d{1,10}(\.\d{1,30})?$/.test(value) : name === "md5chksum" && statedMd5(told);
+  return Object.entries({ ...told.metadata, ...told.headers }).filter((one) => !isShown(one));
+}
+
 /** Hashes of the whole file are also given in hex, as `sha256sum` prints them. @param {Described} told */
-function checksums({ checksums, etag }) {
+function checksums(told) {
+  const { checksums, etag } = told;
   const pairs = Object.entries(checksums).flatMap(([algorithm, value]) => {
     const name = ALGORITHMS[algorithm] ?? algorithm.toUpperCase();
     if (value.includes("-")) return [[`${name} of its parts' checksums`, value]];
-    const hex = [...atob(value)].map((byte) => byte.charCodeAt(0).toString(16).padStart(2, "0")).join("");
-    return [...(algorithm.startsWith("crc") ? [] : [[name, hex]]), [`${name} in base64`, value]];
+    return [...(algorithm.startsWith("crc") ? [] : [[name, hex(value)]]), [`${name} in base64`, value]];
   });
+  const md5 = statedMd5(told);
+  if (md5 && md5 !== etag) pairs.push(["MD5, as the uploader stated it", md5]);
   return group("Checksums", [...pairs, [etag.includes("-") ? "ETag, not an MD5" : "ETag and MD5", etag]], "codes");
 }
 
@@ -135,7 +150,7 @@ export function factsOf(bucket, key) {
     const hidden = listed(found.withheld.map((name) => WITHHELD[name] ?? name));
     return [
       group("Tags", Object.entries(found.tags)),
-      group("Metadata", Object.entries({ ...found.metadata, ...found.headers })),
+      group("Metadata", otherMetadata(found)),
       hidden && h("p", { class: "soft" }, `You may not see its ${hidden}.`),
       where,
       checksums(found),

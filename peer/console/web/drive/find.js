@@ -10,7 +10,6 @@ import { ended } from "../core/signal.js";
 import { joined } from "../core/visible.js";
 import { ask, at, query } from "../link/api.js";
 import { menu } from "../ui/menu.js";
-import { themeButton } from "../ui/shell.js";
 import { follow } from "./changes.js";
 import { drives } from "./drives.js";
 import { entryOf, folderAround, folderOf, plain } from "./names.js";
@@ -145,7 +144,6 @@ export function foundPage(bucket, text, by) {
       ),
       searchField(bucket, title, text),
       layoutButton(),
-      themeButton(),
     ],
     where: (entry) => joined(folderAround(entry.key).split("/").slice(0, -1)),
     nothing: () =>

@@ -2,14 +2,13 @@
 
 import { addCommands } from "../core/commands.js";
 import { h, show } from "../core/dom.js";
-import { count, counted, size } from "../core/format.js";
+import { counted, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { isTyping, shortcut } from "../core/keys.js";
 import { go, to } from "../core/route.js";
 import { derived, ended, signal, untracked } from "../core/signal.js";
 import { menu } from "../ui/menu.js";
 import { palette } from "../ui/palette.js";
-import { themeButton } from "../ui/shell.js";
 import { toStorage } from "../ui/to-storage.js";
 import { fail } from "../ui/toast.js";
 import { chosen, droppedFiles } from "../upload/pick.js";
@@ -152,7 +151,7 @@ function fate({ name, versions, suspended }) {
   const otherwise = suspended ? ", unless it was stored while old versions were kept" : "; old versions are not kept";
   const words = signal(versions ? "…" : `is gone forever${otherwise}`);
   if (versions) stays(name).then((long) => (words.value = `stays ${long}`));
-  return () => `A deleted file ${words.value}`;
+  return () => `A deleted file ${words.value}.`;
 }
 
 /** Facts about the folder, beside the list.
@@ -163,19 +162,23 @@ function about(reading, { bucket, prefix, name }, isMissing, deleted) {
     const files = entries.filter((one) => !one.folder);
     const folders = entries.length - files.length;
     const bytes = files.reduce((sum, one) => sum + one.size, 0);
-    const told = `${counted(files.length, "file")}, ${size(bytes)}`;
+    const told = [
+      folders && counted(folders, "folder"),
+      files.length && `${counted(files.length, "file")} (${size(bytes)})`,
+    ];
     if (isMissing.value) return "No such folder";
-    return as_of ? (folders ? `${counted(folders, "folder")}, ${told}` : told) : "…";
+    return as_of ? told.filter(Boolean).join(", ") || "Nothing" : "…";
   };
   const held = () => {
     const line = usage.value?.buckets.find((one) => one.name === bucket);
-    return line ? `${size(line.bytes)} in ${count(line.objects)} objects` : usage.value ? "not counted yet" : "…";
+    return line ? `${size(line.bytes)} in all` : usage.value ? "not counted yet" : "…";
   };
   const fact = (/** @type {string} */ term, /** @type {import("../core/dom.js").Child} */ value) =>
     h("div", {}, h("dt", {}, term), h("dd", {}, value));
   return [
     h("h2", { class: "title" }, name),
-    h("dl", {}, fact("Here", inside), fact("Drive", held), deleted ? fact("Deleting", deleted) : ""),
+    h("dl", {}, fact("Here", inside), fact("Drive", held)),
+    deleted ? h("p", { class: "soft" }, deleted) : "",
     show(
       h("div", { class: "soon" }),
       () => (isMissing.value ? "" : untracked(() => aboutFolder(bucket, prefix, reading))),
@@ -240,7 +243,6 @@ export function folderPage(bucket, prefix) {
       icon("new_folder"),
     ),
     layoutButton(),
-    themeButton(),
     h("button", { class: "bare only-icon", "aria-label": "More of this folder", onclick: open(all) }, icon("more")),
     h(
       "button",

@@ -69,7 +69,7 @@ export function versions(here, entry) {
       h(
         "span",
         { title: exactly(Date.parse(one.modified)) },
-        when(Date.parse(one.modified)),
+        `Added ${when(Date.parse(one.modified))}`,
         one.key === entry.key && one.bucket === here.bucket ? "" : h("small", { class: "soft" }, `as ${one.key}`),
       ),
       h("span", { class: "soft" }, size(one.size)),

@@ -2,7 +2,7 @@
 
 const names = new Intl.ListFormat("en", { type: "conjunction" });
 
-/** The message with a capital letter, and without details that only operators need. @param {string} text */
+/** The message as a sentence, with quotes for backticks, and without details that only operators need. @param {string} text */
 export function sentence(text) {
   if (/^no majority/i.test(text)) {
     const missing = [...new Set([...text.matchAll(/(?:\(|; )([\w.-]+): /g)].map((found) => found[1] ?? ""))];
@@ -10,5 +10,6 @@ export function sentence(text) {
       ? `Too few peers answer: ${names.format(missing)} cannot be reached.`
       : "Too few peers answer.";
   }
-  return text.charAt(0).toUpperCase() + text.slice(1);
+  const quoted = text.replace(/(?<=^|[ (])`([^`]+)`(?!\w)/g, "“$1”");
+  return (quoted.charAt(0).toUpperCase() + quoted.slice(1)).replace(/[^.!?]$/, "$&.");
 }

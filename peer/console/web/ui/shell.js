@@ -64,9 +64,15 @@ export function changeTheme() {
   localStorage.setItem(CHOSEN, root.dataset.theme);
 }
 
-export const themeButton = () =>
+/** The end of the rail's foot. @param {() => unknown} signOut */
+export const lastLine = (signOut) =>
   h(
-    "button",
-    { class: "bare only-icon", "aria-label": "Light or dark", title: "Light or dark", onclick: changeTheme },
-    icon("moon"),
+    "div",
+    { class: "last-line" },
+    h("button", { class: "bare", onclick: signOut }, icon("out"), "Sign out"),
+    h(
+      "button",
+      { class: "bare", "aria-label": "Light or dark", title: "Light or dark", onclick: changeTheme },
+      icon("moon"),
+    ),
   );

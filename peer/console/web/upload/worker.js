@@ -40,7 +40,7 @@ const peers = new Peers([location.origin], { wait, alive }, (news) => self.postM
 function failure(status, body) {
   const told = body?.error ?? {};
   const text = String(told.message || `the peer answers ${status}`).replace(/; stored before it: .*/s, "");
-  const why = sentence(text).replace(/[^.!?]$/, "$&.");
+  const why = sentence(text);
   if (!status) return new Silent("No peer answers.");
   if (status === 401) return new Locked(why);
   if (told.retry || status === 503 || told.code === "BadDigest" || told.code === "IncompleteBody") {

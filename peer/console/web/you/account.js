@@ -4,6 +4,7 @@ import { h, show } from "../core/dom.js";
 import { signal } from "../core/signal.js";
 import { ask, mails, renewPass, user } from "../link/api.js";
 import { dialog, field } from "../ui/dialog.js";
+import { changeTheme } from "../ui/shell.js";
 import { fail, toast } from "../ui/toast.js";
 import { ownDrives } from "./drives.js";
 import { factors } from "./factors.js";
@@ -93,6 +94,7 @@ function who() {
           mails.value ? act(me?.email ? "Change" : "Add", changeEmail) : "",
         ),
         row("Password", "At least 8 characters", act("Change", changePassword)),
+        row("Light or dark", "For this browser", h("button", { onclick: changeTheme }, "Switch")),
         me && me.tenant !== me.name ? row("Shared drives", `You share all drives of ${me.tenant}`) : "",
       ),
     ),

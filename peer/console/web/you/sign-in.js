@@ -277,6 +277,7 @@ export function signIn({ wrong: first = "", challenge = "", told = "" } = {}) {
           ),
           codeField("letters"),
           ...end("Open my account"),
+          others(way("I have chosen one already", "in")),
           others(
             email.value ? act("Send again", mail_again) : way("Ask for another mail", "new"),
             way("Back", "in"),
