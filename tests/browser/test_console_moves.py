@@ -87,11 +87,14 @@ def test_a_renamed_folder_keeps_times_versions_and_its_link_in_a_full_drive(
         until(page, "no deleted files", "main")
 
 
+@pytest.mark.parametrize("hours", [0, *(pytest.param(one, marks=pytest.mark.full) for one in (-2, 2))])
 def test_an_interrupted_move_is_finished_at_the_next_visit_and_leaves_newer_files(
-    cluster: ClusterWorld, browser: Browser
+    cluster: ClusterWorld, browser: Browser, hours: int
 ) -> None:
+    """Goal: also if the browser's clock is wrong by so many hours."""
     with page_of(browser, cluster.api_url()) as page:
-        owner = Owner(cluster, page, "moves-bob")
+        page.add_init_script(f"{{ const now = Date.now; Date.now = () => now() + {hours} * 3600e3; }}")
+        owner = Owner(cluster, page, f"moves-bob{hours}")
         store(owner, page, *(f"Photos/{name}" for name in PHOTOS))
         cut_off(page, after=7)
         rename(page, "Photos", "Albums")
@@ -152,4 +155,47 @@ def test_a_folder_with_a_locked_file_is_not_moved_and_the_tree_is_in_natural_ord
         page.locator(".tree").get_by_text("Tax 10").click()
         page.get_by_role("button", name="Move", exact=True).click()
         until(page, "“Tax 2/z.txt” is locked until", ".toasts")
+        assert listed(owner) == before
+
+
+@pytest.mark.full
+def test_an_old_version_without_an_id_is_not_mistaken_for_the_file_that_has_replaced_it(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    def keep(state: str) -> None:
+        asked = json.dumps({"versioning": state}).encode()
+        assert owner.call("PUT", "/v1/buckets/<drive>/versioning", asked).status == 200
+
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "moves-eve")
+        keep("suspended")
+        owner.call("PUT", f"{OBJECTS}/a.txt", b"old")
+        keep("enabled")
+        store(owner, page, "a.txt")
+        choose(page, "a.txt")
+        page.get_by_role("button", name="This version").click()
+        page.get_by_role("menuitem", name="Delete forever").click()
+        keep("suspended")
+        owner.call("PUT", f"{OBJECTS}/a.txt", b"new")
+        page.get_by_role("button", name="Delete forever").click()
+        until(page, "so it stays")
+        assert owner.call("GET", f"{OBJECTS}/a.txt").body == b"new"
+
+
+@pytest.mark.full
+def test_a_folder_is_not_moved_up_over_its_own_files(cluster: ClusterWorld, browser: Browser) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "moves-fay")
+        store(owner, page, "a/a/x.txt", "a/a/a/x.txt")
+        before = listed(owner)
+        page.evaluate(f"location.hash = '#/{owner.drive}/a/'")
+        until(page, "a", ".crumbs")
+        page.locator("#row-0").click()
+        page.keyboard.press("Control+k")
+        page.keyboard.type("move")
+        page.keyboard.press("Enter")
+        page.locator(".tree").get_by_role("treeitem").first.click(position={"x": 80, "y": 10})
+        page.get_by_role("button", name="Move", exact=True).click()
+        page.get_by_role("button", name="Continue").click()
+        until(page, "Rename it first", ".toasts")
         assert listed(owner) == before

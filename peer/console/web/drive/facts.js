@@ -4,6 +4,7 @@ import { h, show } from "../core/dom.js";
 import { exactly, listed } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { signal } from "../core/signal.js";
+import { peersNow } from "../link/api.js";
 import { home, members } from "../link/members.js";
 import { cannot } from "../link/older.js";
 import { say } from "../ui/say.js";
@@ -104,7 +105,7 @@ function checksums(told) {
 /** @param {Described} told */
 function lock({ retention, legal_hold }) {
   const until = retention ? Date.parse(retention.until) : 0;
-  const runs = until > Date.now();
+  const runs = until > peersNow();
   if (!runs && !legal_hold) return retention && h("p", { class: "soft" }, `Its lock ended on ${exactly(until)}.`);
   const early = retention?.mode === "compliance" ? "nobody can" : "a special right can";
   const words = [

@@ -5,14 +5,15 @@ import { publicPart } from "../buckets/public.js";
 import { h } from "../core/dom.js";
 import { count, counted } from "../core/format.js";
 import { icon } from "../core/icons.js";
-import { ask } from "../link/api.js";
-import { isOlder } from "../link/older.js";
+import { ask, Problem } from "../link/api.js";
+import { cannot, isOlder } from "../link/older.js";
 import { dialog } from "../ui/dialog.js";
 import { driveNamed } from "./drives.js";
 import { opens, targetOf } from "./reach.js";
 import { nameAt, reload } from "./shared.js";
 
-/** Without `to`, it is deleted. @typedef {{key: string, to?: string}} Step */
+/** Without `to`, it is deleted. `public`: by its own ACL.
+ * @typedef {{key: string, to?: string, public?: boolean}} Step */
 /** @typedef {{id: string, user: string | null, key: string, obstacle: keyof typeof OBSTACLES | null, old?: boolean}} Concerned */
 /** @typedef {[import("../core/icons.js").IconName, string]} Line */
 
@@ -24,7 +25,6 @@ const OBSTACLES = {
   empty: ": it opens nothing that could take it along",
   merged: ": it would show other files, too",
   unreadable: ": its maker may not read the new place",
-  old: ": this peer runs an earlier version, which cannot take it along",
 };
 
 /** @param {string} bucket @param {string} key */
@@ -32,8 +32,8 @@ const named = (bucket, key) => `“${nameAt(bucket, key)}”`;
 /** Whether a step takes all that has this key or prefix. @param {Step} step @param {string} key */
 const takes = (step, key) => step.key === key || (step.key.endsWith("/") && key.startsWith(step.key));
 
-/** Tells the peers of a stage, and returns the links concerned. An older peer cannot take links along: then these are
- * the user's own, marked `old`.
+/** Tells the peers of a stage, and returns the links concerned. An older peer can neither rename nor end links with
+ * their files: for a deletion, these are the user's own, marked `old`.
  * @param {string} bucket @param {string | null} to_bucket @param {Step[]} steps @param {"plan" | "begin" | "end"} stage @returns {Promise<Concerned[]>} */
 async function announce(bucket, to_bucket, steps, stage) {
   const found = [];
@@ -49,9 +49,12 @@ async function announce(bucket, to_bucket, steps, stage) {
     return found;
   } catch (error) {
     if (!isOlder(error)) throw error;
+    if (to_bucket) {
+      throw new Problem(`${cannot("rename or move")} Try again when it has been upgraded.`, "", 405);
+    }
     return (await reload(bucket))
       .filter((link) => link.url && steps.some((step) => takes(step, targetOf(link))))
-      .map((link) => ({ id: link.id, user: null, key: targetOf(link), obstacle: "old", old: true }));
+      .map((link) => ({ id: link.id, user: null, key: targetOf(link), obstacle: "deleted", old: true }));
   }
 }
 
@@ -90,6 +93,9 @@ async function crossings(bucket, to_bucket, steps) {
     if (will && was !== "all" && was !== will) {
       lines.set(`The new place is ${will === "all" ? "" : "partly "}public: anyone can read ${what} there.`, "globe");
     } else if (was && was !== will) lines.set(`The public addresses of ${what} stop working.`, "globe");
+    if (step.public && !will) {
+      lines.set(`${named(bucket, step.key)} is no longer public afterwards, also if you move it back.`, "globe");
+    }
   }
   return [...lines].map(([text, sign]) => [sign, text]);
 }
@@ -123,7 +129,7 @@ export async function beforeDelete(bucket, items) {
   if (!links.length) return true;
   const returns = driveNamed(bucket)?.versions && !links.some((one) => one.old);
   const more = returns ? "A link works again if you restore its files within 30 days." : "";
-  const lines = endings(bucket, links.map((one) => ({ ...one, obstacle: "deleted" })));
+  const lines = endings(bucket, links);
   return await agreed("Delete what is shared?", lines, more, { does: "Delete", danger: true });
 }
 

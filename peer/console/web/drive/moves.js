@@ -4,7 +4,7 @@
 import { h } from "../core/dom.js";
 import { counted, exactly } from "../core/format.js";
 import { random } from "../core/random.js";
-import { ask, at, Problem, user } from "../link/api.js";
+import { ask, at, peersNow, Problem, user } from "../link/api.js";
 import { cannot, isOlder } from "../link/older.js";
 import { progress } from "../ui/progress.js";
 import { fail, toast } from "../ui/toast.js";
@@ -45,7 +45,7 @@ export async function checkLocks({ bucket, steps }) {
         ended.throwIfAborted();
         const told = await described(bucket, key).catch(() => null); // the move decides then
         const until = Date.parse(told?.retention?.until ?? "");
-        const why = told?.legal_hold ? "under a legal hold" : until > Date.now() && `locked until ${exactly(until)}`;
+        const why = told?.legal_hold ? "under a legal hold" : until > peersNow() && `locked until ${exactly(until)}`;
         if (why) throw new Error(`“${key}” is ${why}, so it cannot be renamed or moved. You can copy it.`);
         tell(done += 1, 0);
       });
@@ -87,7 +87,7 @@ export function run(move, title = `Moving ${move.what}`) {
 async function attempt(id, move, title, until) {
   const { what, bucket, to_bucket, steps } = move;
   let done = 0;
-  const beat = () => keep(ALIVE + id, { at: Date.now(), until: Math.min(until, Date.now()) });
+  const beat = () => keep(ALIVE + id, { at: Date.now(), until: Math.min(until, peersNow()) });
   const timer = setInterval(beat, BEAT_MS);
   beat();
   running.add(id);
@@ -144,13 +144,14 @@ async function halfway(move, why) {
 
 /** Finishes the user's moves on which no tab works. */
 async function finish() {
+  if (!drives.value) return;
   for (const name of Object.keys(localStorage).filter((one) => one.startsWith(PLAN))) {
     const id = name.slice(PLAN.length);
     const alive = JSON.parse(localStorage.getItem(ALIVE + id) ?? "{}");
     if (running.has(id) || Math.abs(Date.now() - alive.at) < ORPHAN_MS) continue;
     const plan = JSON.parse(localStorage.getItem(name) ?? "{}");
-    if (!(Date.now() - alive.until < KEPT_MS)) forget(id);
-    else if (drives.value && plan.user === user.value?.name) {
+    if (!(peersNow() - alive.until < KEPT_MS)) forget(id);
+    else if (plan.user === user.value?.name) {
       const work = attempt(id, plan.move, `Finishing the move of ${plan.move.what}`, alive.until);
       if (await shown(plan.move, work)) toast(`The interrupted move of ${plan.move.what} is finished`);
     }

@@ -84,7 +84,13 @@ export async function rename(here, entry) {
 
 /** @param {Pair[]} pairs */
 const stepsOf = (pairs) =>
-  pairs.map(({ from, next, replace }) => ({ key: from.key, to: next.key, folder: from.folder, replace }));
+  pairs.map(({ from, next, replace }) => ({
+    key: from.key,
+    to: next.key,
+    folder: from.folder,
+    public: from.public,
+    replace,
+  }));
 
 /** Moves entries, unless one is locked or the user does not want what that does to links.
  * @param {string} bucket @param {string} to_bucket @param {Pair[]} pairs @param {string} done Said at the end. */
@@ -190,6 +196,13 @@ export async function place(carried, to) {
     }
   }
   if (!steps.length) return;
+  for (const { from, next } of bucket === to.bucket ? steps.filter((one) => one.replace) : []) {
+    // From a/a/ up to a/, the files of a/a/a/ would replace those of a/a/ before these have left.
+    const inner = from.key.startsWith(next.key) && from.key + from.key.slice(next.key.length);
+    if (next.folder && from.key !== next.key && inner && await takenAs(bucket, inner)) {
+      throw new Error(`“${from.name}” would replace its own files there. Rename it first.`);
+    }
+  }
   const named = told(steps.map((one) => one.from));
   if (way === "move") return await move(bucket, to.bucket, steps, `${named} moved`);
   const made = steps.map((one) => one.next);

@@ -77,7 +77,7 @@ export class Removal {
     for (let start = 0; start < all.length; start += PAGE) {
       this.goOn();
       const some = all.slice(start, start + PAGE);
-      const results = await send(bucket, some);
+      const results = await removeVersions(bucket, some);
       for (const [index, { key, size }] of some.entries()) {
         const { error } = results[index];
         if (error?.retry) throw new Error(`“${key}”: ${error.message}`);
@@ -140,7 +140,7 @@ export class Removal {
 
 /** Older peers cannot spare current files. Markers whose ids no file can take do not need that.
  * @param {string} bucket @param {Unwanted[]} some @returns {Promise<any[]>} */
-async function send(bucket, some) {
+export async function removeVersions(bucket, some) {
   const safe = some.every((one) => one.marker && one.version !== "null");
   const json = { objects: some.map(({ key, version }) => ({ key, version })), spare_current: safe ? undefined : true };
   try {

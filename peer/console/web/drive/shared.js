@@ -1,7 +1,7 @@
 /** The links of all users into each drive, as far as the page has asked for them. */
 
 import { signal, untracked } from "../core/signal.js";
-import { ask, query, user } from "../link/api.js";
+import { ask, peersNow, query, user } from "../link/api.js";
 import { isOlder } from "../link/older.js";
 import { follow } from "./changes.js";
 import { driveNamed } from "./drives.js";
@@ -36,7 +36,7 @@ export async function reload(bucket) {
     if (isOlder(error)) return ask("/v1/shares");
     throw error;
   });
-  const links = shares.filter((one) => one.bucket === bucket && !whyEnded(one));
+  const links = shares.filter((one) => one.bucket === bucket && !whyEnded(one, peersNow()));
   its.sleeps = shares.some((one) => one.files_gone);
   if (turn === its.turn && JSON.stringify(links) !== JSON.stringify(its.links.value)) its.links.value = links;
   return links;

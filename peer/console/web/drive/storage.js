@@ -5,7 +5,7 @@ import { count, counted, size, when } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { place, to } from "../core/route.js";
 import { untracked } from "../core/signal.js";
-import { ask, at, Problem, query, request } from "../link/api.js";
+import { ask, at, peersNow, Problem, query, request } from "../link/api.js";
 import { isBusy, rows } from "../upload/queue.js";
 import { reload } from "../upload/unfinished.js";
 import { each } from "./carry.js";
@@ -79,7 +79,7 @@ const isRunning = ({ drive, key }) =>
 
 /** @param {string} what @param {Upload[]} uploads */
 function abort(what, uploads) {
-  const active = uploads.filter((one) => Date.now() - one.active < ACTIVE_MS).length;
+  const active = uploads.filter((one) => peersNow() - one.active < ACTIVE_MS).length;
   const warning = `${uploads.length === 1 ? "It" : count(active)} had data within the last hour. ` +
     "A program that is still sending will fail.";
   const told = frees(uploads.length, "upload", uploads.reduce((sum, one) => sum + one.bytes, 0));

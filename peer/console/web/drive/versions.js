@@ -3,12 +3,14 @@
 import { h, show } from "../core/dom.js";
 import { exactly, size, when } from "../core/format.js";
 import { signal } from "../core/signal.js";
-import { ask, at, object, Problem, query, request } from "../link/api.js";
+import { ask, at, Problem, query } from "../link/api.js";
+import { sentence } from "../link/words.js";
 import { dialog } from "../ui/dialog.js";
 import { menuButton } from "../ui/menu.js";
 import { fail, toast } from "../ui/toast.js";
 import { download } from "./download.js";
 import { olderVersions } from "./earlier.js";
+import { removeVersions } from "./purge.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
 /** @typedef {import("./organise.js").Here} Here */
@@ -41,7 +43,11 @@ async function remove(here, entry, one) {
   const sure = await dialog(
     "Delete this version forever?",
     [h("p", {}, `“${entry.name}” as it was on ${exactly(Date.parse(one.modified))}. Nothing can bring it back.`)],
-    () => request(object(one.bucket, one.key, one.version), { method: "DELETE" }),
+    async () => {
+      const [{ error }] = await removeVersions(one.bucket, [one]);
+      if (error) throw new Error(sentence(error.message));
+      return true;
+    },
     { does: "Delete forever", danger: true },
   );
   if (sure) here.changed();

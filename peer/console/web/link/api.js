@@ -21,6 +21,8 @@ import { sentence } from "./words.js";
 const SILENT_MS = [1_000, 5_000];
 /** The pause after a failed attempt to renew the pass. */
 const AGAIN_MS = 20_000;
+/** The header Date has whole seconds, and an answer takes time. */
+const SKEW_MS = 5_000;
 const VIEWED = /^\/v1\/(cluster|events)/;
 
 /** The signed-in user; null if there is none, undefined while that is not known.
@@ -46,6 +48,10 @@ let renew_at = 0;
 let ends_at = 0;
 /** @type {Promise<void> | null} */
 let renewing = null;
+/** How far the peers' clock is ahead of the browser's; 0 within SKEW_MS. */
+let ahead_ms = 0;
+/** The time by the peers' clock, to compare with times that they tell. */
+export const peersNow = () => Date.now() + ahead_ms;
 
 /** A failed request. `code` is the API's error code, and `more` the whole error. If no peer answered, `code` is "" and
  * `status` is 0. */
@@ -75,6 +81,8 @@ async function once(url, path, options, silent_ms, stream, ended) {
   try {
     const answer = await fetch(url + path, { ...options, signal, credentials: "same-origin", cache: "no-store" });
     heard += 1;
+    const ahead = Date.parse(answer.headers.get("date") ?? "") - Date.now();
+    if (!Number.isNaN(ahead)) ahead_ms = Math.abs(ahead) < SKEW_MS ? 0 : ahead;
     return stream ? answer : await whole(answer, () => (heard += 1));
   } finally {
     heard += 1;
