@@ -4,6 +4,7 @@
 import { random } from "../core/random.js";
 import { ask, at, Problem, query, request } from "../link/api.js";
 import { isOlder } from "../link/older.js";
+import { sentence } from "../link/words.js";
 import { everything } from "./listing.js";
 import { spellings } from "../upload/names.js";
 import { folderAround } from "./names.js";
@@ -103,7 +104,7 @@ async function deleteTogether(bucket, objects, batch) {
     batch && isOlder(error) ? send({ objects }) : Promise.reject(error)
   );
   const wrong = results.find((/** @type {any} */ one) => one.error);
-  if (wrong) throw new Error(wrong.error.message);
+  if (wrong) throw new Error(sentence(wrong.error.message));
   return results;
 }
 

@@ -8,6 +8,7 @@ import { count, size } from "../core/format.js";
 import { ask, at } from "../link/api.js";
 import { cannot, isOlder } from "../link/older.js";
 import { versionPages } from "../link/versions.js";
+import { sentence } from "../link/words.js";
 import { dialog } from "../ui/dialog.js";
 import { progress } from "../ui/progress.js";
 import { toast } from "../ui/toast.js";
@@ -80,10 +81,10 @@ export class Removal {
       const results = await removeVersions(bucket, some);
       for (const [index, { key, size }] of some.entries()) {
         const { error } = results[index];
-        if (error?.retry) throw new Error(`“${key}”: ${error.message}`);
+        if (error?.retry) throw new Error(`“${key}”: ${sentence(error.message)}`);
         if (error) staying.set(key, error.code === "PreconditionFailed" || Boolean(staying.get(key)));
         if (error?.code === "PreconditionFailed") this.spared += 1;
-        else if (error) this.refuse(key, error.message);
+        else if (error) this.refuse(key, sentence(error.message));
         else if (size !== undefined) this.count(size);
       }
     }

@@ -60,13 +60,20 @@ async function stop(link) {
   return Boolean(done);
 }
 
+/** The day on which a link ends, with the time unless it lasts all that day. @param {string} expires */
+function endOf(expires) {
+  const ms = Date.parse(expires);
+  const [day, time] = [when(ms), when(ms, ms)];
+  return day === time || dayOf(ms + 1_000) !== dayOf(ms) ? day : `${day}, ${time}`;
+}
+
 /** The limits of a link, in words. @param {Link} link */
 function limits(link) {
   const ended = whyEnded(link);
   if (ended === "files gone") return "its files were deleted or moved";
   if (ended === "expired") return `expired ${when(Date.parse(/** @type {string} */ (link.expires)))}`;
   return [
-    ended || (link.expires ? `until ${when(Date.parse(link.expires))}` : "always"),
+    ended || (link.expires ? `until ${endOf(link.expires)}` : "always"),
     link.downloads
       ? `${count(link.used ?? 0)} of ${count(link.downloads)} downloads`
       : link.used && counted(link.used, "download"),
@@ -280,7 +287,7 @@ export function sharedNote(bucket, entry) {
       return note("link", `${count(more.length + 1)} links open this. `, button("Show", () => share(bucket, entry)));
     }
     const who = `Whoever has the link${one.user ? ` of ${one.user}` : ""}${one.password ? " and its password" : ""}`;
-    const until = one.expires ? ` until ${when(Date.parse(one.expires))}` : "";
+    const until = one.expires ? ` until ${endOf(one.expires)}` : "";
     return note("link", `${who} can see this${until}. `, !one.user && button("Change", () => change(one)));
   };
   return show(h("div", { class: "shared-notes" }), () => {
