@@ -130,8 +130,10 @@ def test_a_move_goes_on_by_itself_after_an_outage_and_can_be_taken_back_if_it_is
         rename(page, "Albums", "Films")
         until(page, "Only a part of “Albums” has moved", "body")
         assert not violations(page)
+        until(page, "Albums", "virtual-list")
         page.get_by_role("button", name="Continue").click()
         until(page, "moved back", ".toasts")
+        page.locator("virtual-list").get_by_text("Films").wait_for(state="detached", timeout=20_000)
         assert list(listed(owner)) == [f"Albums/{name}" for name in PHOTOS]
 
 
@@ -141,7 +143,7 @@ def test_a_folder_with_a_locked_file_is_not_moved_and_the_tree_is_in_natural_ord
 ) -> None:
     with page_of(browser, cluster.api_url()) as page:
         owner = Owner(cluster, page, "moves-dan")
-        store(owner, page, "Tax 1/a.txt", "Tax 10/a.txt", "Tax 2/a.txt")
+        store(owner, page, "Tax 1/a.txt", "Tax 10/a.txt", "Tax 2/a.txt", "Tax 3/a.txt")
         assert (
             owner.call("PUT", "/v1/buckets/<drive>/lock", b'{"mode": "governance", "days": 1}').status == 200
         )
@@ -151,7 +153,7 @@ def test_a_folder_with_a_locked_file_is_not_moved_and_the_tree_is_in_natural_ord
         page.keyboard.press("Control+k")
         page.keyboard.type("move")
         page.keyboard.press("Enter")
-        assert until(page, "Tax 10", ".tree").split("\n")[1:] == ["Tax 1", "Tax 2", "Tax 10"]
+        assert until(page, "Tax 10", ".tree").split("\n")[1:] == ["Tax 1", "Tax 3", "Tax 10"]
         page.locator(".tree").get_by_text("Tax 10").click()
         page.get_by_role("button", name="Move", exact=True).click()
         until(page, "“Tax 2/z.txt” is locked until", ".toasts")

@@ -161,7 +161,7 @@ def test_a_name_is_the_same_however_its_accents_are_encoded(page: Page, ann: Own
     ann.call("PUT", f"/v1/buckets/<drive>/objects/{quote('from/Été/more')}", b"moved")
     show(page, ann, "from/", "Été")
     page.locator("virtual-list").get_by_text("Été").drag_to(page.locator(".crumbs a").first)
-    until(page, "“Été” exists here", "dialog")
+    assert "Merge; only files of the same name" in until(page, "“Été” exists in ", "dialog")
     answer(page)
     wait_until(lambda: versions(ann, key[:2])[-1].endswith("/more"), "the file is in the stored folder")
     until(page, "“Été” moved")

@@ -43,12 +43,15 @@ async function unfold(one) {
 }
 
 /** `chosen`: at first the folder that is proposed, then the one that the user chooses.
- * @param {import("../core/signal.js").Signal<Target>} chosen @param {(error: unknown) => void} fail */
-export function folderTree(chosen, fail) {
+ * @param {import("../core/signal.js").Signal<Target>} chosen @param {(error: unknown) => void} fail @param {(one: Target) => boolean} isLeftOut */
+export function folderTree(chosen, fail, isLeftOut) {
   const roots = (drives.value ?? []).map((one) => node(one.name, "", one.title, 1));
   const here = (/** @type {Node} */ one) => one.bucket === chosen.value.bucket && one.prefix === chosen.value.prefix;
   /** @param {Node[]} nodes @returns {Node[]} */
-  const shown = (nodes) => nodes.flatMap((one) => [one, ...(one.open.value ? shown(one.inside.value ?? []) : [])]);
+  const shown = (nodes) =>
+    nodes.filter((one) => !isLeftOut(one)).flatMap((
+      one,
+    ) => [one, ...(one.open.value ? shown(one.inside.value ?? []) : [])]);
   const choose = (/** @type {Node | undefined} */ one) => {
     if (!one) return;
     chosen.value = { bucket: one.bucket, prefix: one.prefix };
@@ -68,7 +71,7 @@ export function folderTree(chosen, fail) {
     else if (event.key === "ArrowUp") choose(all[Math.max(0, at - 1)]);
     else if (event.key === "Home") choose(all[0]);
     else if (event.key === "End") choose(all.at(-1));
-    else if (event.key === "ArrowRight" && one) one.open.value ? choose(one.inside.value?.[0]) : fold(one);
+    else if (event.key === "ArrowRight" && one) one.open.value ? choose(shown(one.inside.value ?? [])[0]) : fold(one);
     else if (event.key === "ArrowLeft" && one) one.open.value ? fold(one) : choose(around);
     else if (event.key === "Enter") tree.closest("form")?.requestSubmit();
     else return;

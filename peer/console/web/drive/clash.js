@@ -30,17 +30,25 @@ export function choose(title, more, ways, first) {
 }
 
 /** Asks whether to replace existing files, keep both, or skip them; undefined if the dialog was closed.
- * @param {string[]} there The names that exist. @param {number} total How many names there are in all. @param {string} bucket Where they exist. @param {import("../core/dom.js").Child} [more] @param {Way} [first] @returns {Promise<Way | undefined>} */
-export async function clash(there, total, bucket, more = "", first = "replace") {
+ * @param {string[]} there The names that exist. @param {number} total How many names there are in all. @param {string} bucket Where they exist.
+ * @param {{more?: import("../core/dom.js").Child, first?: Way, where?: string, folders?: boolean}} [how] `folders`: whether some of the names are those of folders. @returns {Promise<Way | undefined>} */
+export async function clash(
+  there,
+  total,
+  bucket,
+  { more = "", first = "replace", where = "here", folders = false } = {},
+) {
   const drive = await freshDrive(bucket);
   const old = drive.versions ? "stay as versions" : drive.suspended ? "may be gone" : "are gone";
   const title = there.length === 1
-    ? `“${there[0]}” exists here`
-    : `${count(there.length)} of ${count(total)} names exist here`;
+    ? `“${there[0]}” exists ${where}`
+    : `${count(there.length)} of ${count(total)} names exist ${where}`;
   const ways = {
-    replace: `Replace; the old ones ${old}`,
+    replace: folders
+      ? `Merge; only files of the same name are replaced, and the old ones ${old}`
+      : `Replace; the old ones ${old}`,
     both: "Keep both",
-    skip: "Skip these",
+    skip: "Skip",
   };
   return choose(title, more, ways, first);
 }

@@ -78,6 +78,7 @@ function showChanges(reading, { bucket, prefix }) {
     if (name !== bucket) return;
     const change = { gone: gone.filter(inside), come: come.filter((one) => inside(one.key)) };
     if (change.gone.length + change.come.length) reading.change(change, work);
+    else if (!gone.length && !come.length) reading.change({}, work); // anything may change
     else if (come.some((one) => one.key.startsWith(prefix))) work.then(() => reading.again(), () => {}); // it may lie in a new folder
   });
 }

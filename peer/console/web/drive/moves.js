@@ -95,7 +95,7 @@ async function attempt(id, move, title, until) {
     const stayed = await progress(title, (tell, ended) => {
       const told = (/** @type {number} */ now, /** @type {number} */ of) => tell(done = now, of);
       return follow(bucket, to_bucket, steps, () => carry(bucket, to_bucket, steps, "move", told, ended, until));
-    });
+    }, "The move is stopped");
     forget(id);
     if (stayed.count) {
       const others = stayed.count > 1 ? ` and ${counted(stayed.count - 1, "other file")} were` : " was";
@@ -116,7 +116,7 @@ async function attempt(id, move, title, until) {
     } else {
       forget(id);
       if (!done && until === Infinity) throw error;
-      halfway(move, why).catch(fail);
+      halfway(move, done, why).catch(fail);
     }
     return false;
   } finally {
@@ -131,12 +131,19 @@ function shown({ bucket, to_bucket }, work) {
   return work;
 }
 
-/** Asks what to do with a move that was stopped or refused half way. @param {Move} move @param {string} why */
-async function halfway(move, why) {
+/** Asks what to do with a move that was stopped or refused half way. @param {Move} move @param {number} done @param {string} why */
+async function halfway(move, done, why) {
   const back = reversed(move);
   /** @type {Record<string, string>} */
   const ways = { rest: "Move the rest", ...(back ? { back: "Move everything back" } : {}), leave: "Leave it as it is" };
-  const told = h("p", {}, "Some files are in the new place, and the others in the old one. ", why);
+  const told = h(
+    "p",
+    {},
+    done ? `It stopped after ${counted(done, "file")}. ` : "",
+    "Some files are in the new place, and the others in the old one. ",
+    back ? "" : "They cannot be moved back, because they may have replaced or joined files there. ",
+    why,
+  );
   const way = await choose(`Only a part of ${move.what} has moved`, told, ways, why && back ? "back" : "rest");
   const next = way === "rest" ? move : way === "back" && back;
   if (next && await shown(next, run(next))) toast(`${move.what} moved${next === back ? " back" : ""}`);

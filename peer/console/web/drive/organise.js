@@ -30,6 +30,12 @@ import { stays } from "./retention.js";
 /** "“a.txt”" or "3 items". @param {Entry[]} entries */
 const told = (entries) => (entries.length === 1 ? `“${entries[0]?.name}”` : counted(entries.length, "item"));
 
+/** "Home / Papers". @param {Target} to */
+function pathOf({ bucket, prefix }) {
+  const title = drives.value?.find((one) => one.name === bucket)?.title ?? bucket;
+  return joined([title, ...prefix.split("/").slice(0, -1)]);
+}
+
 /** The entry as it will be in another folder or under another name.
  * @param {Entry} entry @param {string} prefix @param {string} name @returns {Entry} */
 const renamed = (entry, prefix, name) => ({ ...entry, name, key: prefix + name + (entry.folder ? "/" : "") });
@@ -118,16 +124,14 @@ export async function bring(here, entries, way) {
   const wrong = signal("");
   const name = signal("");
   const does = way === "move" ? "Move" : "Copy";
-  const where = () => {
-    const title = drives.value?.find((one) => one.name === to.value.bucket)?.title ?? to.value.bucket;
-    return joined([title, ...to.value.prefix.split("/").slice(0, -1)]);
-  };
+  const isBrought = (/** @type {Target} */ one) =>
+    one.bucket === here.bucket && entries.some(({ key }) => key === one.prefix);
   const chosen = await dialog(
     `${does} ${told(entries)}`,
     [
-      folderTree(to, (error) => (wrong.value = error instanceof Error ? error.message : String(error))),
+      folderTree(to, (error) => (wrong.value = error instanceof Error ? error.message : String(error)), isBrought),
       h("p", { class: "wrong", hidden: () => !wrong.value }, () => wrong.value),
-      h("p", { class: "soft", role: "status" }, () => `Into ${where()}`),
+      h("p", { class: "soft", role: "status" }, () => `Into ${pathOf(to.value)}`),
       field("New folder in it", name, { autocomplete: "off", placeholder: "None" }),
     ],
     () => {
@@ -187,7 +191,10 @@ export async function place(carried, to) {
   if (there.size) {
     const again = steps.every((one) => bucket === to.bucket && one.from.key === one.next.key); // copied into the folder where it is
     const names = steps.filter((one) => there.has(one)).map((one) => one.from.name);
-    const answer = again ? "both" : await clash(names, entries.length, to.bucket);
+    const folders = steps.some((one) => there.has(one) && one.from.folder);
+    const answer = again
+      ? "both"
+      : await clash(names, entries.length, to.bucket, { where: `in ${pathOf(to)}`, folders });
     if (!answer) return;
     if (answer === "skip") steps = steps.filter((one) => !there.has(one));
     for (const one of steps.filter((each) => there.has(each))) {

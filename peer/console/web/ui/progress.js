@@ -7,12 +7,13 @@ import { signal } from "../core/signal.js";
 import { messages, tasks, toast } from "./toast.js";
 
 const QUIET_MS = 500;
+const STOPPED = "Stopped. What was done so far stays. Repeat it to do the rest.";
 let running = 0;
 
 /** Runs `work`, which reports how many items are done, and of how many (0 if unknown). Shows nothing for work that takes
  * less than 0.5 s. Rejects with an AbortError if the user stops it.
- * @template T @param {string} title @param {(tell: (done: number, total: number) => void, ended: AbortSignal) => Promise<T>} work @returns {Promise<T>} */
-export async function progress(title, work) {
+ * @template T @param {string} title @param {(tell: (done: number, total: number) => void, ended: AbortSignal) => Promise<T>} work @param {string} [stopped] Said then. @returns {Promise<T>} */
+export async function progress(title, work, stopped = STOPPED) {
   const [done, total] = [signal(0), signal(0)];
   const stop = new AbortController();
   const tell = (/** @type {number} */ now, /** @type {number} */ of) => {
@@ -56,7 +57,7 @@ export async function progress(title, work) {
   try {
     return await work(tell, stop.signal);
   } catch (error) {
-    if (stop.signal.aborted) toast("Stopped. What was done so far stays. Repeat it to do the rest.");
+    if (stop.signal.aborted) toast(stopped);
     throw error;
   } finally {
     running -= 1;

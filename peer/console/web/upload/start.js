@@ -44,7 +44,7 @@ export async function upload(bucket, prefix, picked, { resumed = false, replace 
     const pairs = wanted.filter(found).map((one) => ({ one, old: /** @type {Found} */ (found(one)) }));
     const names = pairs.map(({ one }) => one.path);
     const table = compared(pairs, same, total - wanted.length);
-    const way = await clash(names, filesIn(wanted), bucket, table, same ? "skip" : "replace");
+    const way = await clash(names, filesIn(wanted), bucket, { more: table, first: same ? "skip" : "replace" });
     if (!way) return;
     replace = way === "replace";
     if (way === "skip") wanted = wanted.filter((one) => !found(one));
