@@ -10,6 +10,7 @@ from playwright.sync_api import Browser, Page, Route
 from tests.support.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import Owner, choose
+from tests.support.s3_world import boto
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
@@ -201,3 +202,20 @@ def test_a_folder_is_not_moved_up_over_its_own_files(cluster: ClusterWorld, brow
         page.get_by_role("button", name="Continue").click()
         until(page, "Rename it first", ".toasts")
         assert listed(owner) == before
+
+
+@pytest.mark.full
+def test_a_rename_asks_before_it_ends_what_an_acl_made_public(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "moves-gus")
+        key = owner.call("POST", "/v1/keys", b"{}").json
+        s3 = boto(cluster, key=(key["access_key"], key["secret_key"]))
+        s3.put_object(Bucket=owner.drive, Key="open.txt", Body=b"x", ACL="public-read")
+        store(owner, page, "other.txt")
+        rename(page, "open.txt", "new.txt")
+        until(page, "“open.txt” is no longer public afterwards")
+        page.get_by_role("button", name="Continue").click()
+        until(page, "is now called", ".toasts")
+        assert "public" not in listed(owner)["new.txt"]
