@@ -18,7 +18,7 @@ from tests.support.ports import free_base
 from tests.support.screens.__main__ import dev_cluster, kill
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
+pytestmark = [pytest.mark.skipif(not CHROMIUM, reason=MISSING), pytest.mark.full]
 PATIENCE_MS = PATIENCE_S * 1000
 LISTING = re.compile(r"/objects\?")
 SPILLS = """selector => [...document.querySelectorAll(selector)]
@@ -93,7 +93,6 @@ def test_only_a_silent_peer_has_stopped_answering_and_only_until_it_is_back(
     expect(drive.locator(".rail")).not_to_contain_text("peer-", timeout=PATIENCE_MS)
 
 
-@pytest.mark.full
 def test_a_message_does_not_cover_the_uploads(drive: Page, tmp_path: Path) -> None:
     (letter := tmp_path / "second.txt").write_text("Dear Ben")
     upload(drive, letter)
@@ -119,7 +118,6 @@ def test_a_message_does_not_cover_the_uploads(drive: Page, tmp_path: Path) -> No
             assert apart, (place, width, a, b)
 
 
-@pytest.mark.full
 def test_a_pasted_reset_link_is_taken_and_the_control_room_keeps_its_texts_apart(
     cluster: ClusterWorld, browser: Browser
 ) -> None:
@@ -145,7 +143,6 @@ def test_a_pasted_reset_link_is_taken_and_the_control_room_keeps_its_texts_apart
             assert not page.evaluate(BROKEN_PORTS)
 
 
-@pytest.mark.full
 def test_the_control_room_follows_peers_that_join_leave_and_die(browser: Browser, tmp_path: Path) -> None:
     """Goal: a peer that joins is not asked against the page's policy, and is used after the next change of place. A
     removed peer is no failure. The ring labels peers by their names. A second failure is not called harmless."""
@@ -179,7 +176,6 @@ def test_the_control_room_follows_peers_that_join_leave_and_die(browser: Browser
         assert "peer-4 removed from the ring" in (tmp_path / "dev.log").read_text()
 
 
-@pytest.mark.full
 def test_a_new_peer_costs_nobody_their_work_and_is_offered_if_no_other_answers(
     cluster: ClusterWorld, browser: Browser
 ) -> None:
