@@ -277,7 +277,6 @@ export function signIn({ wrong: first = "", challenge = "", told = "" } = {}) {
           ),
           codeField("letters"),
           ...end("Open my account"),
-          others(way("I have chosen one already", "in")),
           others(
             email.value ? act("Send again", mail_again) : way("Ask for another mail", "new"),
             way("Back", "in"),
@@ -302,6 +301,7 @@ export function signIn({ wrong: first = "", challenge = "", told = "" } = {}) {
       field("Name", name, { name: "username", autocomplete: "username", readonly: true }),
       newPasswordField("Password", password, "", { name: "password" }),
       ...end("Open my account"),
+      others(way("I have chosen one already", "in")),
     ],
     reset: () => [
       h("h1", {}, "Choose a new password"),
