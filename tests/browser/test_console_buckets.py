@@ -274,7 +274,7 @@ def test_the_page_notices_what_another_client_changes(
     run(atoll, f"atoll bucket versioning {owner.drive} --suspend")
     choose(page, "note.txt")
     page.keyboard.press("Delete")
-    until(page, "kept no old versions is gone")
+    until(page, "kept old versions, so you can restore it")
     page.keyboard.press("Escape")
     assert owner.call("GET", "/v1/buckets/<drive>/objects/note.txt").body == b"old"
     run(atoll, f"atoll bucket versioning {owner.drive} --enable")

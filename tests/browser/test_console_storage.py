@@ -121,9 +121,9 @@ def test_a_deleted_folder_comes_back_whole_and_deleted_files_make_room(
         assert page.locator(".kinds b").all_inner_texts() == ["8.0 KB", "2.0 KB", "322 KB", "40 KB"]
         ann.counted(372)
         for button, told, left_kb in (
-            ("Empty Deleted", "2 files go, which frees 322 KB", 50),
-            ("Delete all old versions", "1 old version goes, which frees 2.0 KB", 48),
-            ("Delete all unfinished uploads", "1 upload goes, which frees 40 KB", 8),
+            ("Empty Deleted", "Deleting 2 files frees 322 KB", 50),
+            ("Delete all old versions", "1 old version frees 2.0 KB", 48),
+            ("Delete all unfinished uploads", "1 upload frees 40 KB", 8),
         ):
             ann.click(button)
             ann.sure(told)
@@ -156,7 +156,7 @@ def test_emptying_leaves_what_was_restored_stored_or_deleted_meanwhile(
             route.continue_()
 
         bob.page.route("**/delete", restore_first, times=1)
-        bob.sure("4 files go")
+        bob.sure("4 files frees")
         until(bob.page, "7.0 KB freed. What was restored meanwhile stays")
         assert bob.versions() == [
             ("anew", 3), ("anew", None), ("anew", 2), ("anew", 1), ("later", None), ("later", 2), ("later", 1),
@@ -173,7 +173,7 @@ def test_locked_files_are_named_and_stay_deleted(cluster: ClusterWorld, browser:
         cy.delete("Books/free", "Books/locked")
         cy.go("~deleted", "2 files, 5.0 KB")
         cy.click("Delete forever: “Books”")
-        cy.sure("2 files go")
+        cy.sure("2 files frees")
         until(cy.page, "Books/locked")
         assert "retention" in until(cy.page, "2.0 KB freed", "dialog")
         assert not violations(cy.page)
@@ -230,10 +230,10 @@ def test_a_large_folder_and_odd_names_are_restored_found_and_freed(
         page.get_by_label("Search deleted files").fill("")
         until(page, "1,103 files")
         ed.click("Delete forever: “..”")
-        ed.sure("1 file goes")
+        ed.sure("1 file frees")
         until(page, "1,102 files")
         ed.click("Empty")
-        ed.sure("1,102 files go")
+        ed.sure("1,102 files frees")
         until(page, "no deleted files")
         assert ed.versions() == [("Many/1099", 1)]
         ed.go("~storage", "Unfinished uploads")
@@ -283,7 +283,7 @@ def test_phones_reach_storage_from_every_warning_and_look_into_folders(
         until(page, "71 KB", ".summed")
         flo.click("Delete: “larger”")
         flo.click("Empty Deleted")
-        flo.sure("1 file goes, which frees 41 KB")
+        flo.sure("1 file frees 41 KB")
         until(page, "30 KB", ".summed")
         assert flo.versions() == [("A/B/large", 30), ("top", 5)]
 
@@ -311,7 +311,7 @@ def test_an_older_peer_deletes_a_folder_and_refuses_to_delete_forever(
         until(gil.page, "“Docs” deleted")
         gil.go("~deleted", "2 files")
         gil.click("Empty")
-        gil.sure("2 files go")
+        gil.sure("2 files frees")
         until(gil.page, "earlier version")
         gil.click("Restore: “Docs”")
         until(gil.page, "is there again")
@@ -365,6 +365,6 @@ def test_the_sums_of_all_drives_are_what_the_quota_counts(cluster: ClusterWorld,
         assert "Quotas count" not in ida.go("~storage", "Largest files")
         assert ida.page.locator(".kinds b").all_inner_texts() == ["98 KB", "23 KB", "8.0 KB", "16 KB"]
         ida.click("Delete all old versions")
-        ida.sure("4 old versions go")
+        ida.sure("4 old versions frees")
         assert "whole" in until(ida.page, "7.0 KB freed")
         ida.counted(138)

@@ -17,6 +17,9 @@ import { same } from "./plan.js";
 /** `also`: a further sentence, which takes time to find out.
  * @typedef {{title: string, form: Child[], does?: string, danger?: boolean, also?: () => string}} Look */
 
+const NO_MASTER =
+  "Nothing was changed: the peers have no master key. Ask an operator to start them with --encryption-key-file.";
+
 /** Shows a form, and below it what `plan` makes of it. Resolves to what `run` returned; undefined if it was closed.
  * @template T @param {Look} look @param {() => Plan} plan @param {(change: Change) => Promise<T>} run */
 export async function planned({ title, form, does = "Save", danger = false, also = () => "" }, plan, run) {
@@ -60,7 +63,11 @@ export async function change({ known, reload }, name, look, plan) {
     if (!same(read, plan(known.value))) {
       throw new Error("The bucket was changed meanwhile, so nothing was saved. Read again what this will do.");
     }
-    await ask(at(bucket.name, name), read.json ? { method: "PUT", json: read.json } : { method: "DELETE" });
+    await ask(at(bucket.name, name), read.json ? { method: "PUT", json: read.json } : { method: "DELETE" }).catch(
+      (error) => {
+        throw error.code === "EncryptionKeyMissing" ? new Error(NO_MASTER) : error;
+      },
+    );
     await reload().catch(() => {});
     return true;
   });

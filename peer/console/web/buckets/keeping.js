@@ -111,9 +111,10 @@ function encrypt(shown) {
   const { held } = shown.known.value.bucket;
   const there = held ? `Its ${counted(held.objects, "object")} (${size(held.bytes)})` : "Its objects";
   const says = [
+    "This works only if the operators have given the cluster a master key.",
     "What is stored from now on is encrypted on the disks. Users and clients notice no difference.",
     held?.objects === 0 ? "" : `${there} will be encrypted in the background.`,
-    "A bucket cannot be decrypted. Its files are lost if the operators lose the cluster's master key.",
+    "A bucket cannot be decrypted. Its files are lost if the operators lose that key.",
   ];
   return change(
     shown,

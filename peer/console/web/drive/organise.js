@@ -13,6 +13,7 @@ import { carry, each, removeAll, removeMarkers, takenAs } from "./carry.js";
 import { changed } from "./changes.js";
 import { folderTree } from "./choose-folder.js";
 import { clash } from "./clash.js";
+import { described } from "./described.js";
 import { drives } from "./drives.js";
 import { beforeDelete, beforeMove, follow } from "./following.js";
 import { freshDrive } from "./fresh.js";
@@ -227,6 +228,15 @@ export async function place(carried, to) {
   toast(`${named} copied`, { undo: steps.some((one) => one.replace) ? undefined : undo });
 }
 
+/** What deleting does while versions are suspended, in words. @param {string} bucket @param {Entry[]} entries */
+async function whileSuspended(bucket, [first, second]) {
+  const known = first && !first.folder && !second && await described(bucket, first.key).catch(() => null);
+  if (!known) return "Whatever was stored while this drive kept no old versions is gone forever.";
+  return known.version === "null"
+    ? "It was stored while this drive kept no old versions, so this cannot be undone."
+    : "It was stored while this drive kept old versions, so you can restore it from Deleted.";
+}
+
 /** Deletes entries. Asks first only if the drive keeps no old versions, because then the page cannot undo it.
  * @param {Here} here @param {Entry[]} entries */
 export async function remove(here, entries) {
@@ -238,7 +248,7 @@ export async function remove(here, entries) {
     const never = !drive.suspended;
     const [title, text] = never
       ? [`Delete ${what} forever?`, "This drive keeps no old versions, so this cannot be undone."]
-      : [`Delete ${what}?`, "Whatever was stored while this drive kept no old versions is gone forever."];
+      : [`Delete ${what}?`, await whileSuspended(here.bucket, entries)];
     const sure = await dialog(title, [h("p", {}, text + folders)], () => true, { does: "Delete", danger: true });
     if (!sure) return;
   }

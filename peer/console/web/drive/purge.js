@@ -4,7 +4,7 @@
  * restored or stored anew meanwhile stays. A file's markers go after all its versions, so that none of these returns. */
 
 import { h } from "../core/dom.js";
-import { count, size } from "../core/format.js";
+import { count, counted, size } from "../core/format.js";
 import { ask, at } from "../link/api.js";
 import { cannot, isOlder } from "../link/older.js";
 import { versionPages } from "../link/versions.js";
@@ -196,8 +196,6 @@ export const empty = (until, prefix, files, bytes) =>
     },
   );
 
-/** "3 files, 12 MB." @param {number} number @param {string} noun @param {number} bytes */
+/** "Deleting 3 files frees 12 MB." @param {number} number @param {string} noun @param {number} bytes */
 export const frees = (number, noun, bytes) =>
-  number
-    ? `${count(number)} ${noun}${number === 1 ? " goes" : "s go"}, which frees ${size(bytes)}.`
-    : "Only empty folders go.";
+  number ? `Deleting ${counted(number, noun)} frees ${size(bytes)}.` : "Only empty folders are deleted.";

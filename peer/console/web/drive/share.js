@@ -276,7 +276,7 @@ export function sharedNote(bucket, entry) {
   /** @param {import("../core/icons.js").IconName} sign @param {...import("../core/dom.js").Child} words */
   const note = (sign, ...words) => h("p", { class: "shared-note" }, icon(sign), h("span", {}, ...words));
   const button = (/** @type {string} */ name, /** @type {() => Promise<unknown>} */ run) =>
-    h("button", { class: "link", onclick: () => void run().catch(fail) }, name);
+    h("button", { class: "bare link", onclick: () => void run().catch(fail) }, name);
   const byLink = () => {
     const [one, ...more] = linksTo(bucket, entry);
     if (!one) {

@@ -63,6 +63,7 @@ export const gauge = ({ part, told }, more) =>
 export function usageBar(name) {
   const [fullest] = quotas({ name });
   const [own] = usage.value?.tenants ?? [];
-  if (fullest) return gauge(fullest, toStorage());
+  const where = fullest?.of === quotas()[0]?.of ? "" : " in this drive";
+  if (fullest) return gauge({ ...fullest, told: fullest.told + where }, toStorage());
   return own ? h("span", { class: "usage" }, `${size(own.bytes)} used`) : "";
 }
