@@ -94,6 +94,10 @@ def test_only_a_silent_peer_has_stopped_answering_and_only_until_it_is_back(
 
 
 def test_a_message_does_not_cover_the_uploads(drive: Page, tmp_path: Path) -> None:
+    def hold_writes(route: Route) -> None:
+        if route.request.method == "GET":
+            route.continue_()
+
     (letter := tmp_path / "second.txt").write_text("Dear Ben")
     upload(drive, letter)
     until(drive, "1 file stored")
@@ -108,6 +112,10 @@ def test_a_message_does_not_cover_the_uploads(drive: Page, tmp_path: Path) -> No
         if place == "without panel":
             drive.get_by_role("button", name="Panel with details").click()
         elif place == "recent":
+            drive.context.route("**/v1/buckets/**", hold_writes)  # a finished list would go away
+            (letter := tmp_path / "third.txt").write_text("Dear Cy")
+            upload(drive, letter)
+            until(drive, "Uploading 1 file")
             drive.evaluate("location.hash = '#/~recent'")
             drive.get_by_role("heading", name="Recent").wait_for()
         for width in (1280, 1100, 900, 390):
