@@ -362,8 +362,10 @@ def test_the_sums_of_all_drives_are_what_the_quota_counts(cluster: ClusterWorld,
         ida.put("plain", 1, 64)
         ida.counted(145)
         ida.page.reload()
-        assert "Quotas count" not in ida.go("~storage", "Largest files")
-        assert ida.page.locator(".kinds b").all_inner_texts() == ["98 KB", "23 KB", "8.0 KB", "16 KB"]
+        ida.go("~storage", "Largest files")
+        sums = ida.page.locator(".kinds b").all_inner_texts
+        wait_until(lambda: sums() == ["98 KB", "23 KB", "8.0 KB", "16 KB"], "both drives are summed up")
+        assert "Quotas count" not in ida.page.inner_text(".sheet")
         ida.click("Delete all old versions")
         ida.sure("4 old versions frees")
         assert "whole" in until(ida.page, "7.0 KB freed")
