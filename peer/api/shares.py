@@ -122,8 +122,8 @@ class Share(Struct, kw_only=True):
 
     id: str
     """Names the link, and does not open it."""
-    url: str | UnsetType = UNSET
-    """Whoever has this address can open it. Only its user is told."""
+    url: str
+    """Whoever has this address can open it. Empty for the link of another user."""
     user: str | UnsetType = UNSET
     """Who made it, if not you."""
     bucket: str
@@ -361,7 +361,7 @@ async def _with_key(call: Call, until_us: int) -> int:
 def _share(call: Call, link: Link, other: str | None = None) -> Share:
     return Share(
         id=id_text(link),
-        url=f"{links_url(call)}/s/{call.context.accounts.links.token_of(link)}" if other is None else UNSET,
+        url=f"{links_url(call)}/s/{call.context.accounts.links.token_of(link)}" if other is None else "",
         user=UNSET if other is None else other,
         bucket=link.bucket,
         key=UNSET if link.is_prefix else text_of(link.key),

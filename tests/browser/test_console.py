@@ -168,7 +168,7 @@ def test_a_file_deleted_while_versioning_is_suspended_can_be_restored(
         page.get_by_role("button", name="Restore").click()
         until(page, "is there again")
         page.get_by_role("link", name="suspended-sue").first.click()
-        until(page, "1 file, 4 B", "aside")
+        until(page, "1 file (4 B)", "aside")
 
 
 def test_an_upload_completes_after_its_peer_is_killed_and_another_one_freezes(
@@ -199,7 +199,7 @@ def test_an_upload_completes_after_its_peer_is_killed_and_another_one_freezes(
             until(page, "Waiting for peers", ".tray")
             world.signal(1, signal.SIGCONT)
             until(page, "1 file stored")
-            assert "stopped answering" in page.inner_text("aside")
+            until(page, "peer-1 stopped answering", ".elsewhere")
             until(room, "with one peer down")
             until(room, "peer-1 is down")
             until(room, " dead", ".chart")

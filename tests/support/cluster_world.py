@@ -349,12 +349,11 @@ class ClusterWorld:
         if authorised:
             sent.setdefault("Authorization", self.authorization)
         idle = self._idle[peer]
-        while idle:
+        while idle and isinstance(body, bytes | None):  # an iterable could not be sent again
             try:
                 return self._exchange(idle.pop(), peer, method, path, body, sent)
             except (http.client.RemoteDisconnected, ConnectionResetError, BrokenPipeError):
-                if not isinstance(body, bytes | None):
-                    raise  # otherwise the peer had closed the idle connection: repeat on another one
+                continue  # the peer had closed the idle connection
         return self._exchange(self.connection(peer, timeout_s), peer, method, path, body, sent)
 
     def json_of(self, path: str, *, peer: int = 0) -> Any:

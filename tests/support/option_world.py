@@ -296,6 +296,8 @@ def _answer(path: str, body: bytes | None) -> dict[str, Any]:
     last = route.rpartition("/")[2]
     if last == "delete":
         return {"results": json.loads(body or b"")["objects"]}
+    if last == "moves":
+        return {"shares": []}
     if last in ("workers", "views", "epochs"):
         return {last: [], "members": []}
     if last == "locked":

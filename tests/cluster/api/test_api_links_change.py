@@ -152,7 +152,7 @@ def test_links_of_another_user_follow_a_folder_whose_mover_never_says_that_it_is
     assert team.open(file["url"]).body == b"Pics/a"
     listed = team.api.call("GET", "/v1/shares", by=team.bob, query=f"?bucket={team.bucket}").json["shares"]
     assert {one.get("prefix") or one["key"] for one in listed} <= {"Pics/", "Pics/in/", "Pics/a", "Photos2/"}
-    assert len(listed) == 4 and all(one["user"] == team.name and "url" not in one for one in listed)
+    assert len(listed) == 4 and all(one["user"] == team.name and one["url"] == "" for one in listed)
 
 
 def test_a_move_that_is_stopped_and_continued_takes_the_link_with_its_last_file(team: Team) -> None:

@@ -101,8 +101,7 @@ def test_a_repeated_put_sends_only_the_missing_and_damaged_parts(
     for peer in cluster.peers:
         peer.faults.clear()
     (upload,) = cluster.uploads.values()
-    there = set(upload.parts)
-    assert there
+    assert upload.parts
     sent(cluster)
     moved: list[int] = []
     with open_client(kind, cluster) as client:
@@ -116,6 +115,7 @@ def test_a_repeated_put_sends_only_the_missing_and_damaged_parts(
         times = Counter(sent(cluster))
         assert set(times) == set(range(1, 8)) and min(times.values()) >= 3
         assert len(client.uploads("box", "k")) == 1
+        there = set(upload.parts)
         upload.parts[max(there)] = b"damaged"
         client.put("box", "k", iter([BODY]), parts=2, metadata={"a": "b"}, progress=moved.append)
         assert set(sent(cluster)) == set(range(1, 8)) - there | {max(there)}

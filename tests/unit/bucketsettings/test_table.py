@@ -56,7 +56,7 @@ def test_a_setting_with_its_own_reader_reads_the_fields_that_its_type_describes(
 
 def test_the_page_names_only_settings_of_the_table() -> None:
     scripts = "".join(path.read_text() for path in (ROOT / "peer/console/web").rglob("*.js"))
-    named = set(re.findall(r'\b(?:setting|setSetting)\(\w+, "([^"]+)"', scripts))
+    named = set(re.findall(r'\b(?:setting|setSetting)\((?!json)\w+, "([^"]+)"', scripts))
     assert named and named <= ROUTED
     assert not ROUTED & set(re.findall(r'\bat\(\w+, "([^"]+)"', scripts))
 

@@ -23,7 +23,7 @@ class Objects:
     async def find(self, name: str, *, fresh: bool) -> None:
         assert fresh, "a bucket that is gone is told as such"
 
-    async def delete(self, bucket: str, key: bytes, *_: Any, bypass: bool) -> Deleted:
+    async def delete(self, bucket: str, key: bytes, *_: Any, **__: Any) -> Deleted:
         self.tried.append(key)
         self.now += 1
         self.most = max(self.most, self.now)

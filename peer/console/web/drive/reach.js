@@ -1,7 +1,7 @@
 /** Tells whether a share link still works, what it opens, and from where it can be opened. */
 
 /** A link as the API describes it. That of another `user` has no `url`.
- * @typedef {{id: string, url?: string, user?: string, files_gone?: boolean, bucket: string, key?: string, prefix?: string, version?: string | null, expires: string | null, password: boolean, downloads: number | null, used: number | null}} Link */
+ * @typedef {{id: string, url: string, user?: string, files_gone?: boolean, bucket: string, key?: string, prefix?: string, version?: string | null, expires: string | null, password: boolean, downloads: number | null, used: number | null}} Link */
 
 const PRIVATE = /^(10\.|192\.168\.|169\.254\.|172\.(1[6-9]|2\d|3[01])\.|\[f[cde])/;
 

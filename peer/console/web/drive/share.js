@@ -86,7 +86,7 @@ function limits(link) {
 /** Copies the address of a link, or shows it if the browser cannot copy. @param {Link} link */
 async function copy(link) {
   if (!navigator.clipboard) return void told(link);
-  await navigator.clipboard.writeText(link.url ?? "");
+  await navigator.clipboard.writeText(link.url);
   toast("Link copied");
 }
 
@@ -240,7 +240,7 @@ async function change(link) {
 
 /** Shows a link in a dialog, with its limits and a button that stops it. @param {Link} link */
 function told(link) {
-  const url = link.url ?? "";
+  const url = link.url;
   const where = reachOf(url);
   const end = (/** @type {Event} */ event) => {
     const box = /** @type {Element} */ (event.target).closest("dialog");
