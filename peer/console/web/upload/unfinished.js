@@ -34,13 +34,14 @@ effect(() => {
 export async function reload() {
   const name = user.value?.name;
   if (!name) return;
+  const over = rows.value.filter((row) => !isBusy(row)); // the others may end while the answers are on their way
   try {
     const [there, entries] = await Promise.all([begun(), kept(name)]);
     const folders = [...entries.values()].filter((one) => one.folder).map(ofFolder);
     const files = there
       .filter((one) => !folders.some((folder) => one.id.startsWith(folder.id)))
       .map((one) => ({ ...one, handles: entries.get(one.id)?.handles ?? [] }));
-    const running = new Set(rows.value.filter(isBusy).map(idOf));
+    const running = new Set(rows.value.filter((row) => isBusy(row) || !over.includes(row)).map(idOf));
     unfinished.value = [...folders, ...files].filter((one) => !running.has(one.id)).slice(0, SHOWN);
     for (const one of unfinished.value) if (one.upload) await count(one);
   } catch {
