@@ -14,7 +14,7 @@ from __future__ import annotations
 from datetime import UTC, date, datetime, timedelta
 from typing import Any, Final, NamedTuple
 
-from peer.base.times import DAY_US, SECOND_US
+from peer.base.times import DAY_US, SECOND_US, iso_time
 from peer.errors import Denied, Invalid
 from peer.objects.heads import Bucket, Head
 
@@ -54,7 +54,10 @@ class Lock(NamedTuple):
         if self.held:
             return Denied("the version has a legal hold; remove that first", code=LOCKED)
         if self.mode and self.until_us > now_us and not (bypass and self.mode == GOVERNANCE):
-            return Denied(f"the version is kept until its retention ends ({self.mode} mode)", code=LOCKED)
+            ends = iso_time(self.until_us)
+            return Denied(
+                f"the version is kept until its retention ends, at {ends} ({self.mode} mode)", code=LOCKED
+            )
         return None
 
     def change_refusal(self, wanted: Lock, now_us: int, *, bypass: bool) -> Denied | None:
