@@ -14,8 +14,8 @@ GATE-3  Nobody is locked out: the root key, and keys of the bucket's tenant with
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from contextlib import AbstractContextManager
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 
 from peer.access.actions import About, Action, Needs
@@ -49,6 +49,17 @@ def forbidden(action: Action, bucket: str, key: bytes, version: str | None, does
         f"the policy of bucket {bucket!r} denies {' or '.join(names)} for {what};"
         f" see `atoll bucket policy {bucket}`"
     )
+
+
+@contextmanager
+def apart() -> Iterator[None]:
+    """Within a `with` block, the request has only the permits that it gets there. For work on several keys at once, each
+    of which is judged again on its own when rights change (GATE-2)."""
+    token = JUDGED.set({})
+    try:
+        yield
+    finally:
+        JUDGED.reset(token)
 
 
 class Gate:

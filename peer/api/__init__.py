@@ -27,6 +27,8 @@ tenants       /v1/tenants
 keys          /v1/keys
 applied       /v1/applied
 versions      /v1/buckets/{bucket}/versions
+past          reads objects as they were at an earlier time
+rewind        /v1/buckets/{bucket}/rewind
 tags          /v1/buckets/{bucket}/tags
 details       /v1/buckets/{bucket}/details: all that is stored about an object
 archives      /v1/archives: many objects as one zip file

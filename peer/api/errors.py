@@ -23,6 +23,14 @@ class Problem(Struct, kw_only=True):
     request_id: str
 
 
+class KeyProblem(Struct):
+    """Why one of many keys has failed."""
+
+    code: str
+    message: str
+    retry: bool
+
+
 class Error(Struct):
     """The body of every answer with an error."""
 

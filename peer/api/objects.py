@@ -14,6 +14,7 @@ from peer.access.gate import Permit
 from peer.access.public import is_public_object
 from peer.api.context import Call
 from peer.api.declare import JSON, OPERATION, Answer, Header, Raw, Reply, route
+from peer.api.errors import KeyProblem, error_fields
 from peer.api.headers import (
     CACHING,
     CONDITIONS,
@@ -34,6 +35,7 @@ from peer.api.headers import (
     tags_of,
     version_header,
 )
+from peer.api.past import Past
 from peer.api.previews import NO_PREVIEW, PreviewSize, answer_preview
 from peer.base.filetimes import MTIME, changed_us
 from peer.base.shapes import Count, Time, about
@@ -88,6 +90,16 @@ class Stored(Struct):
     etag: ETag
 
 
+class PresentName(Struct):
+    bucket: str
+    key: str
+
+
+class MissingObject(Struct):
+    key: str
+    error: KeyProblem
+
+
 class Object(Struct, gc=False):
     key: str
     size: Count
@@ -104,6 +116,10 @@ class Object(Struct, gc=False):
     """As x-atoll-cut."""
     public: bool | UnsetType = UNSET
     """Only if its own ACL lets others read it through the S3 port. The bucket's `public` tells what a policy opens."""
+    version: str | UnsetType = UNSET
+    """Only with at: the id of the version."""
+    now: PresentName | UnsetType = UNSET
+    """Only with at: the name under which that version is read, if it was renamed since."""
 
 
 class Listing(Struct):
@@ -113,6 +129,10 @@ class Listing(Struct):
     prefixes: list[str]
     next: str | None
     """Send it as after to go on; null at the end."""
+    warnings: list[str] | UnsetType = UNSET
+    """Only with at: why the page may differ from what there was."""
+    missing: list[MissingObject] | UnsetType = UNSET
+    """Only with at: objects of that time whose version cannot be found, or lies under a name that you may not list."""
 
 
 @route(
@@ -205,14 +225,20 @@ async def delete_object(call: Call, bucket: str, key: bytes, *, version: Version
     return Reply(None, headers=told | ({_MARKER.name: "true"} if deleted.marker else {}))
 
 
-@route("GET /v1/buckets/{bucket}/objects", "list_objects", Action.ListBucket, by_handler=True)
+@route("GET /v1/buckets/{bucket}/objects", "list_objects", Action.ListBucket, by_handler=True, errors=[409])
 async def list_objects(
     call: Call, bucket: str, *, prefix: Prefix = b"", delimiter: Delimiter = b"", after: After = b"",
     limit: Limit = MAX_LIMIT, metadata: Annotated[bool, about("Each object comes with its user metadata.")] = False,
+    at: Annotated[str | None, about("The objects as they were at this time, such as 2027-01-31T12:00:00Z.")] = None,
 ) -> Reply[Listing]:  # fmt: skip
     """A page of a bucket's keys, in byte order.
 
-    A page holds every key of its range that was there throughout the request, and none that was absent throughout it."""
+    A page holds every key of its range that was there throughout the request, and none that was absent throughout it.
+    With at, the bucket must keep versions, you need the right to list them, and a page may be empty and have a next one."""
+    if at is not None:
+        return Reply(
+            await _listing_at(Past(call, at, "at"), bucket, prefix, delimiter, after, limit, metadata)
+        )
     permit, page = await permitted_page(call, bucket, prefix, delimiter, after, limit)
     told = listing_of(page)
     for entry, (key, head) in zip(told.objects, page.objects, strict=True):
@@ -224,6 +250,27 @@ async def list_objects(
             readable = permit.allows_all or await permit.allows(Action.GetObject, key, head)
             entry.metadata = split(head.metadata)[1] if readable else {}
     return Reply(told, headers={"Content-Type": JSON})
+
+
+async def _listing_at(
+    past: Past, bucket: str, prefix: bytes, delimiter: bytes, after: bytes, limit: int, metadata: bool
+) -> Listing:
+    page = await past.listing(bucket, prefix, delimiter, after, limit)
+    heads = [(key, one.head) for key, _, one in page.objects]
+    told = listing_of(listing.Listing(heads, page.prefixes, page.next))
+    for entry, (key, modified_us, (name, head)) in zip(told.objects, page.objects, strict=True):
+        entry.version, entry.modified = head.version, iso_time(modified_us)
+        if entry.stored == entry.modified:
+            entry.stored = UNSET
+        if name != (bucket, key):
+            entry.now = PresentName(name.bucket, text_of(name.key))
+        if metadata:
+            entry.metadata = split(head.metadata)[1] if await past.may_read(name, head) else {}
+    told.warnings = past.warnings
+    told.missing = [
+        MissingObject(text_of(key), KeyProblem(**error_fields(why, {}))) for key, why in page.missing
+    ]
+    return told
 
 
 async def permitted_page(

@@ -26,7 +26,7 @@ from peer.http.urls import decode_name, decode_segment
 MODULES: Final = """
     health
     buckets settings
-    objects versions tags details uploads forms copies bulk archives shares opening
+    objects versions tags details uploads forms copies bulk rewind archives shares opening
     auth users tenants keys applied targets usage audit console
     cluster admin events
     encryption dev

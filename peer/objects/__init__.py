@@ -17,6 +17,8 @@
     allowance    asks whether a write fits into the limits of its bucket, tenant and user
     copies       copies and moves objects, as a rule without moving bytes
     renames      gives a version another name, so that it counts once; any peer finishes that
+    past         what a key held at an earlier time
+    rewinding    the writes of a rewind
     deletions    deletes many objects in one call
     ciphers      how the bytes of an encrypted bucket are encrypted
     masters      the master keys, which seal the keys of buckets

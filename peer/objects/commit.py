@@ -35,6 +35,7 @@ from peer.objects.heads import (
     MOVED,
     NEVER,
     NULL_VERSION,
+    PAIRED,
     PLAIN_HEAD,
     WENT,
     Bucket,
@@ -83,6 +84,8 @@ class HeadChange:
     """A label for the delete marker."""
     went: Destination | None = None
     """For the delete marker of a rename."""
+    paired: tuple[str, bytes] | None = None
+    """For the delete marker of a rewind."""
     with_id: bool = False
     """Whether the new version or marker gets a version id also while versioning is suspended."""
     gains: Gains = "all"
@@ -277,6 +280,8 @@ class Commit:
         more: dict[str, Any] | None = {BATCH: change.batch} if change.batch else None
         if change.moves:
             more = {MOVED: True} if change.went is None else {MOVED: True, WENT: list(change.went)}
+        if change.paired is not None:
+            more = (more or {}) | {PAIRED: [now_us, *change.paired]}
         return Head(0, "", now_us, "", None, attempt, INLINE, b"", flags=DELETE_MARKER | null, more=more)
 
     async def _renew(self, head: Head, known: Bucket, above: bytes, attempts: contextlib.ExitStack) -> Head:

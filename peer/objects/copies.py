@@ -24,6 +24,7 @@ from peer.objects.heads import (
     NEVER,
     NULL_VERSION,
     ORIGIN,
+    PAIRED,
     SUMS,
     Bucket,
     Found,
@@ -136,7 +137,7 @@ class Copies:
         done = await self.commit(source, bucket, key, changes, conditions, operation, replaces=True)
         head = done.head
         assert head is not None
-        if not (done.accepted and _copied(head) == _copied(self._changed(source.head, changes, b""))):
+        if not (done.accepted and head.described == self._changed(source.head, changes, b"").described):
             # An earlier request with this operation id may have copied a source that was replaced since.
             return Moved(await self.made_by(bucket, key, operation) or head, False)
         same = Conditions(judged=source.head)
@@ -174,7 +175,7 @@ class Copies:
         more = {
             name: value
             for name, value in (head.more or {}).items()
-            if name not in (ACL, HOLDER, LOCK, ORIGIN)
+            if name not in (ACL, HOLDER, LOCK, ORIGIN, PAIRED)
         }
         if changes.sums:
             more[SUMS] = changes.sums
@@ -190,8 +191,3 @@ def check_move(source: Found, bucket: str, key: bytes) -> None:
     """Raise Invalid if source and target are the same."""
     if (source.bucket, source.key) == (bucket, key):
         raise Invalid("source and target of a move are the same object", code="InvalidArgument")
-
-
-def _copied(head: Head) -> tuple[object, ...]:
-    """What a move carries from the source to the target: ETag, size, content type, metadata and tags."""
-    return head.etag, head.size, head.content_type, head.metadata or None, head.tags or None

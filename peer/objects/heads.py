@@ -54,6 +54,9 @@ WENT = "went"
 """The optional field of a delete marker that a rename has left: a `Destination`."""
 ORIGIN = "origin"
 """The optional field of a head that a rename has made: an `Origin`."""
+PAIRED = "paired"
+"""The optional field of a head or delete marker that a rewind has written outside its range (REWIND-4): its own
+`modified_us`, as in an `Origin`, and the bucket and key in the range."""
 BATCH = "batch"
 """The optional field of a delete marker with the label that its client gave to the deletions that belong together."""
 LIMITS = "limits"
@@ -200,6 +203,17 @@ class Head(NamedTuple):
         if field is None or field[0] != self.modified_us:
             return None
         return Origin(field[0], field[1], field[2], field[3], [Former(*one[:4]) for one in field[4]])
+
+    @property
+    def paired(self) -> tuple[str, bytes] | None:
+        """The bucket and key for whose rewind this was written, if that is another name."""
+        field = (self.more or {}).get(PAIRED)
+        return None if field is None or field[0] != self.modified_us else (field[1], field[2])
+
+    @property
+    def described(self) -> tuple[object, ...]:
+        """What a copy takes from its source: ETag, size, content type, metadata and tags."""
+        return self.etag, self.size, self.content_type, self.metadata or None, self.tags or None
 
     @property
     def stored_us(self) -> int:

@@ -38,6 +38,7 @@ from peer.objects.notifications import ACL_SET, DELETE, PUT, TAGGED
 from peer.objects.pages import MAX_LIMIT
 from peer.objects.rekeying import Rekeying
 from peer.objects.renames import Renames
+from peer.objects.rewinding import Rewinding
 from peer.objects.rewriting import Rewriting
 from peer.objects.rights import Rights
 from peer.objects.settings import Settings
@@ -110,6 +111,7 @@ class Objects:
         self._writes = Writes(replica, chunks, self.buckets, rekeying, garbage)
         self.copies = Copies(self._writes)
         self.renames = Renames(self._writes, self.copies)
+        self.rewinding = Rewinding(self._writes, self.copies)
         self.rewriting = Rewriting(self._writes)
         self.in_bucket = self._writes.in_bucket
         self.history = self._writes.history

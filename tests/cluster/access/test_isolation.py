@@ -175,6 +175,10 @@ TABLE: dict[str, tuple[Try, ...]] = {
         contents(body={"key": "known", "to_bucket": "<own>", "to_key": "stolen"}),
         contents(body={"key": "k", "to_bucket": "<bucket>", "to_key": "known"}, path="/v1/buckets/<own>/move"),
     ),
+    "POST /v1/buckets/{bucket}/rewind": (
+        contents(body={"prefix": "", "to": "2020-01-01T00:00:00Z"}),
+        contents(body={"key": "known", "to": "2020-01-01T00:00:00Z", "as_of": "2025-01-01T00:00:00Z"}),
+    ),
     "POST /v1/buckets/{bucket}/delete": (contents(body={"objects": [{"key": "known"}]}),),
 }  # fmt: skip
 for _route in (one for methods in ROUTES.values() for one in methods.values() if one.in_tenant):

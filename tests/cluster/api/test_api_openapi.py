@@ -139,6 +139,8 @@ def calls(bucket: str) -> list[tuple[str, str, str, bytes | None, dict[str, str]
         ("GET", "/v1/buckets", "", None, {}, 200),
         ("GET", "/v1/buckets", "?x=1", None, {}, 400),
         ("GET", "/v1/buckets", "?tenant=operators", None, {}, 200),
+        ("POST", f"{one}/rewind", "", b'{"prefix": "", "to": "2020-01-01T00:00:00Z"}', {}, 409),
+        ("GET", many, "?at=2020-01-01T00:00:00Z", None, {}, 409),
         ("PATCH", one, "", b'{"limits": {"objects": 1000}}', {}, 200),
         ("PATCH", one, "", b'{"limits": {"objects": -1}}', {}, 400),
         ("PATCH", one, "", b'{"tenant": "nobody"}', {}, 404),

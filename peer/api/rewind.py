@@ -1,0 +1,334 @@
+"""POST /v1/buckets/{bucket}/rewind: make objects what they were at an earlier time (PAST-1).
+
+REWIND-1  A rewind only adds versions and delete markers, each with a version id, as the sender and through the gate.
+REWIND-2  A name is written only if it differs from its past, has no version from after the preview, and still has the
+    object that was judged. So a repeated request adds nothing, and what clients store meanwhile stays.
+REWIND-3  A name to which a file of that time was renamed is deleted only after the file's name of that time has it again.
+REWIND-4  A name outside the range is written only if nothing has happened to it since but renames that have passed through
+    the range, and rewinds of them. What is written there names its key in the range (`heads.PAIRED`), so that a rewind of
+    the same range can take it back.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import defaultdict
+from typing import Annotated, Final, Literal, TypeAlias
+
+from msgspec import UNSET, Struct, UnsetType
+
+from peer.access.actions import Action
+from peer.access.facts import Does
+from peer.access.public import is_public_object
+from peer.api.arguments import time_us
+from peer.api.context import Call
+from peer.api.declare import route
+from peer.api.errors import KeyProblem, error_fields, member_names
+from peer.api.objects import text_of
+from peer.api.past import Past
+from peer.base.shapes import Count, Time, about
+from peer.base.times import SECOND_US, iso_time
+from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
+from peer.objects.conditions import Conditions
+from peer.objects.heads import ENABLED, NEVER, Destination, Head
+from peer.objects.names import check_key
+from peer.objects.past import Lying, Name, Stop, Timeline, is_same
+
+AS_OF_SKEW_S: Final = 60
+_FREE: Final = Conditions(if_none_match=frozenset("*"))
+_PRIVATE: Final = "Some objects were public by their own ACL. They come back private."
+_UNVERSIONED: Final = "Some objects were moved to a bucket that keeps no versions. They also stay there."
+
+Kind: TypeAlias = Literal["returns", "changes", "goes"]
+
+
+class Rewind(Struct):
+    to: Time
+    """The time to go back to."""
+    prefix: str | None = None
+    """The keys that begin with this; "" for the whole bucket. Give this or key."""
+    key: str | None = None
+    after: str = ""
+    """next of the page before."""
+    as_of: Annotated[
+        str | None, about("Without it nothing changes. To act, send as_of of the preview's first page.")
+    ] = None
+
+
+class RewoundName(Struct):
+    bucket: str
+    key: str
+
+
+class RewoundKey(Struct):
+    bucket: str
+    key: str
+    change: Kind
+    size: Count
+    """Of the version that comes back, or that goes; 0 if that is not known."""
+    renamed: RewoundName | UnsetType = UNSET
+    """The other name, if this undoes a rename."""
+    error: KeyProblem | UnsetType = UNSET
+    """Why the key is left as it is."""
+
+
+class Rewound(Struct):
+    """A page of what a rewind would do, or has done."""
+
+    as_of: Time
+    """A rewind to the as_of of the first page takes this one back."""
+    changes: list[RewoundKey]
+    looked: Count
+    """How many keys of the range this page covers."""
+    warnings: list[str]
+    next: str | None
+    """Send it as after to go on; null at the end."""
+
+
+@route(
+    "POST /v1/buckets/{bucket}/rewind", "copy_object", Action.ListBucketVersions, by_handler=True, errors=[409]
+)  # fmt: skip
+async def rewind_objects(call: Call, bucket: str, body: Rewind) -> Rewound:
+    """Make objects what they were at an earlier time, or show what that would change; a page at a time.
+
+    It only adds versions, which count towards quotas, and delete markers. A version comes back without its ACL and lock,
+    as copies do. A rename is undone if either of its names is in the range. A key that was written after as_of is left
+    alone, with the error ChangedMeanwhile. One that equals its past is no change, so a request can be repeated. The status
+    is 200 also if keys have errors."""
+    if (body.prefix is None) == (body.key is None):
+        raise Invalid('give either key or prefix; the prefix "" is the whole bucket', code="InvalidArgument")
+    start = (body.prefix or "").encode() if body.key is None else check_key(body.key.encode())
+    past = Past(call, body.to, "to")
+    as_of_us = None if body.as_of is None else time_us(body.as_of, "as_of")
+    if as_of_us is not None and as_of_us > past.now_us + AS_OF_SKEW_S * SECOND_US:
+        raise Invalid("as_of is in the future; take it from the preview", code="InvalidArgument")
+    permit, known = await past.open(bucket, Does(prefix=start))
+    if as_of_us is not None and known.versioning != ENABLED:
+        raise Conflict(
+            f"versioning of bucket {bucket!r} is suspended; run `atoll bucket versioning {bucket} --enable` first",
+            code="InvalidBucketState", status=409,
+        )  # fmt: skip
+    if body.key is None:
+        lines, goes_on = await past.timelines(permit, start, body.after.encode())
+    else:
+        lines, goes_on = [await past.timeline(Name(bucket, start))], None
+        lines = [line for line in lines if line.newest is not None and start > body.after.encode()]
+    page = _Page(past, Name(bucket, start), body.key is None, as_of_us, lines)
+    if (looked := await past.each(lines, page.rewind)) < len(lines):
+        goes_on = lines[looked - 1].name.key
+    return Rewound(
+        iso_time(as_of_us or past.now_us), [change for _, change in sorted(page.changes.items())], looked,
+        past.warnings, None if goes_on is None else text_of(goes_on),
+    )  # fmt: skip
+
+
+class _Page:
+    """The work of one request."""
+
+    def __init__(
+        self, past: Past, start: Name, is_prefix: bool, as_of_us: int | None, lines: list[Timeline]
+    ) -> None:
+        self.changes: dict[Name, RewoundKey] = {}
+        self._past = past
+        self._call = past.call
+        self._start = start
+        self._is_prefix = is_prefix
+        self._as_of_us = as_of_us
+        self._lines = {line.name: line for line in lines}
+        self._turns: defaultdict[Name, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._settled: dict[Name, RewoundKey | None] = {}
+        self._followed: dict[Stop, Lying] = {}
+
+    def _covers(self, name: Name) -> bool:
+        start = self._start
+        return name == start or (
+            self._is_prefix and name.bucket == start.bucket and name.key.startswith(start.key)
+        )
+
+    async def rewind(self, line: Timeline) -> None:
+        """Rewind a key of the range, and the names outside it that renames connect with it."""
+        try:
+            stops, others = await self._connected(line)
+            self._tell(line.name, await self._settle(line, stops, line.name))
+            for name in others:
+                if (other := await self._outside(name, stops)) is not None:
+                    self._tell(name, await self._settle(other, stops, line.name))
+        except AtollError as error:
+            failed = self.changes.setdefault(line.name, _change(line, None))
+            failed.error = failed.error or self._problem(error)
+
+    def _tell(self, name: Name, change: RewoundKey | None) -> None:
+        if change is not None:
+            self.changes[name] = change
+
+    # --- renames
+
+    async def _connected(self, line: Timeline) -> tuple[set[Stop], list[Name]]:
+        """The stops of the files that were renamed from or to this key since, and the names outside the range to look at.
+        Of several keys on a file's way, the last one looks. Earlier renames lead to what a rewind has written."""
+        stops: set[Stop] = set()
+        others: dict[Name, None] = {}
+        for head in (*line.later, *line.earlier):
+            went = head.destination
+            try:
+                way = (Lying(line.name, head) if went is None else await self._follow(line, went)).stops()
+            except Invalid:  # reported if the key's past needs it
+                continue
+            if head.modified_us > line.at_us:
+                stops.update(way)
+            if next((one.name for one in way if self._covers(one.name)), line.name) == line.name:
+                others.update((one.name, None) for one in reversed(way) if not self._covers(one.name))
+        return stops, list(others)
+
+    async def _follow(self, line: Timeline, went: Destination) -> Lying:
+        stop = Stop(line.name, went.left)
+        if stop not in self._followed:
+            self._followed[stop] = await self._past.follow(line.name, went)
+        return self._followed[stop]
+
+    async def _line(self, name: Name) -> Timeline:
+        line = self._lines.get(name) or await self._past.timeline(name)
+        return self._lines.setdefault(name, line)
+
+    async def _outside(self, name: Name, stops: set[Stop]) -> Timeline | None:
+        """The timeline of a name outside the range, if it may be written (REWIND-4)."""
+        try:
+            line = await self._line(name)
+            permit = await self._call.need(Action.ListBucketVersions, name.bucket, does=Does(prefix=name.key))
+            known = await permit.objects.buckets.find(name.bucket)
+        except (Denied, NotFound):
+            return None
+        if line.was_written or line.is_cut or not line.later:
+            return None
+        for head in line.later:
+            paired = head.paired
+            if not (line.stop_of(head) in stops or (paired is not None and self._covers(Name(*paired)))):
+                return None
+        if known.versioning == NEVER:
+            self._past.warn(_UNVERSIONED)
+            return None
+        return line
+
+    async def _bring_home(self, line: Timeline, stops: set[Stop], key: Name) -> None:
+        """Rewind the names from which files of that time have come to this one; raise if that fails (REWIND-3)."""
+        for head in line.later:
+            if head.origin is None or head.stored_us > line.at_us:
+                continue
+            home = await self._home(Lying(line.name, head))
+            if self._covers(home.name) or await self._outside(home.name, stops):
+                change = await self._settle(home, stops, key)
+                is_back = change is None or not change.error
+                if is_back and self._as_of_us is not None:  # a preview tells it on its own page
+                    self._tell(home.name, change)
+            else:
+                is_back = is_same(home.now, head)
+            if not is_back:
+                raise _stays("which cannot get it back")
+
+    async def _home(self, renamed: Lying) -> Timeline:
+        """The name that a file had at the time."""
+        for stop in renamed.stops()[1:]:
+            with contextlib.suppress(Denied, NotFound):
+                if (line := await self._line(stop.name)).held(stop):
+                    return line
+        raise _stays("which is no longer known, or which you may not list")
+
+    # --- one name
+
+    async def _settle(self, line: Timeline, stops: set[Stop], key: Name) -> RewoundKey | None:
+        """Rewind a name, once in this request; None if it is as it was. `key`: the key in the range that has led here.
+
+        A name that goes waits for names that had an object, and these wait for none."""
+        async with self._turns[line.name]:
+            if line.name not in self._settled:
+                self._settled[line.name] = await self._rewound(line, stops, key)
+        return self._settled[line.name]
+
+    async def _rewound(self, line: Timeline, stops: set[Stop], key: Name) -> RewoundKey | None:
+        change = _change(line, None)
+        try:
+            went = line.then
+            then = await (
+                self._follow(line, went) if isinstance(went, Destination) else self._past.state(line)
+            )
+            if is_same(line.now, then and then.head):
+                return None
+            change = _change(line, then)
+            if other := await self._other_name(line, then, key):
+                change.renamed = RewoundName(other.bucket, text_of(other.key))
+            assert line.newest is not None
+            if self._as_of_us is not None and line.newest.modified_us > self._as_of_us:
+                raise _changed()
+            paired = None if self._covers(line.name) else key
+            if then is None:
+                await self._bring_home(line, stops, key)
+                await self._hide(line, paired)
+            else:
+                await self._restore(line, then, paired)
+        except AtollError as error:
+            change.error = self._problem(error)
+        return change
+
+    async def _other_name(self, line: Timeline, then: Lying | None, key: Name) -> Name | None:
+        if then is not None and then.name != line.name:
+            return then.name
+        for head in reversed(line.later):
+            if head.origin is not None:
+                with contextlib.suppress(Invalid):
+                    return (await self._home(Lying(line.name, head))).name
+        return None if key == line.name or self._covers(line.name) else key
+
+    async def _hide(self, line: Timeline, paired: Name | None) -> None:
+        permit = await self._call.need(Action.DeleteObject, *line.name)
+        if self._as_of_us is not None:
+            try:
+                await permit.objects.rewinding.hide(
+                    *line.name, Conditions(judged=line.now), f"rewind-{self._as_of_us}", paired
+                )
+            except (Conflict, NotFound) as error:
+                raise _meanwhile(error) from None
+
+    async def _restore(self, line: Timeline, then: Lying, paired: Name | None) -> None:
+        call, version = self._call, then.head.version
+        source = await call.need(Action.GetObject, *then.name, version)
+        if is_public_object(source.rights, then.name.bucket, then.head):
+            self._past.warn(_PRIVATE)
+        found = None if self._as_of_us is None else await source.objects.find(*then.name, version=version)
+        head = then.head if found is None else found.head
+        target = await call.need(
+            Action.PutObject, *line.name, does=Does(source=then.name, tags=head.tags or {})
+        )
+        if found is None:
+            return
+        if head.attempt != then.head.attempt:  # another null version
+            raise _changed()
+        try:
+            conditions = _FREE if line.now is None else Conditions(judged=line.now)
+            await target.objects.rewinding.restore(found, *line.name, conditions, paired)
+        except (Conflict, NotFound) as error:
+            raise _meanwhile(error) from None
+
+    def _problem(self, error: AtollError) -> KeyProblem:
+        return KeyProblem(**error_fields(error, member_names(self._call.context.replica)))
+
+
+def _change(line: Timeline, then: Lying | None) -> RewoundKey:
+    """`then`: None also if the key's past was not found."""
+    kind: Kind = "returns" if line.now is None else "changes"
+    head: Head | None = then and then.head
+    if line.then is None and not line.is_cut and line.now is not None:
+        kind, head = "goes", line.now
+    return RewoundKey(line.name.bucket, text_of(line.name.key), kind, 0 if head is None else head.size)
+
+
+def _stays(why: str) -> Conflict:
+    return Conflict(f"it stays, because it had another name then, {why}", code="RenameNotUndone")
+
+
+def _changed() -> Conflict:
+    return Conflict("it was changed after the preview, so it is left alone", code="ChangedMeanwhile")
+
+
+def _meanwhile(error: AtollError) -> AtollError:
+    return _changed() if error.code in (Conflict.code, "NoSuchKey") else error

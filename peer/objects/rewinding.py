@@ -1,0 +1,43 @@
+"""The two writes of a rewind (`peer.api.rewind`). Both get a version id also while versioning is suspended, so that they
+replace no null version (REWIND-1)."""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import replace
+
+from peer.objects.commit import HeadChange
+from peer.objects.conditions import Conditions
+from peer.objects.copies import UNCHANGED, Copies
+from peer.objects.heads import PAIRED, Found
+from peer.objects.writes import Writes
+
+
+class Rewinding:
+    """One for each peer. `paired`: see `heads.PAIRED`."""
+
+    def __init__(self, writes: Writes, copies: Copies) -> None:
+        self._writes = writes
+        self._copies = copies
+
+    async def restore(
+        self, source: Found, bucket: str, key: bytes, conditions: Conditions, paired: tuple[str, bytes] | None
+    ) -> None:
+        """Make a copy of a version current. Raises as `Copies.copy`."""
+
+        async def last(change: HeadChange) -> HeadChange:
+            head = change.head
+            assert head is not None
+            if paired is not None:
+                head = head._replace(more=(head.more or {}) | {PAIRED: [head.modified_us, *paired]})
+            return replace(change, head=head, with_id=True)
+
+        await self._copies.commit(source, bucket, key, UNCHANGED, conditions, last=last)
+
+    async def hide(
+        self, bucket: str, key: bytes, conditions: Conditions, batch: str, paired: tuple[str, bytes] | None
+    ) -> None:
+        """Add a delete marker, in a bucket that has versions. Raises as `Objects.delete`."""
+        change = HeadChange(None, None, conditions, batch=batch, paired=paired, with_id=True)
+        with contextlib.ExitStack() as attempts:
+            await self._writes.commit(bucket, key, change, attempts)
