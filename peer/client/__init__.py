@@ -17,7 +17,7 @@ them, go on at another peer when one dies, and verify uploads and downloads.
     bodies  transfer        where the bytes of a put come from; checks of what was transferred
     parts  pieces  assembly   large bodies in parts: the sizes, the parts of a body, and the state of an upload
     uploading  aio_uploading  send the parts, several at a time
-    deletions               deletes many objects with one request
+    deletions  past         deletes many objects with one request; rewinds them
     download  aio_download  files   reading an object, and the file that it is saved to
     following  aio_events   events of the cluster
     model  profile  trust   records for the caller; profiles; certificates
@@ -51,6 +51,7 @@ if TYPE_CHECKING:
         VersionInfo,
         name_of,
     )
+    from peer.client.past import Change, RewindPage
     from peer.client.people import Grant, KeyInfo, SignInLink, TargetInfo, TenantInfo, UserInfo
     from peer.client.profile import Profile, load_profile, load_profiles
     from peer.client.sync import Client
@@ -75,6 +76,7 @@ _HOMES = {
         *("BucketInfo", "ClusterInfo", "Deleted", "Moved", "NodeInfo", "ObjectInfo", "Page", "Prefix"),
         *("ShareInfo", "Stored", "UploadInfo", "UsageInfo", "VersionInfo", "name_of"),
     ),
+    "peer.client.past": ("Change", "RewindPage"),
     "peer.client.people": ("Grant", "KeyInfo", "SignInLink", "TargetInfo", "TenantInfo", "UserInfo"),
     "peer.client.profile": ("Profile", "load_profile", "load_profiles"),
     "peer.client.sync": ("Client",),
@@ -90,6 +92,7 @@ __all__ = [
     "AsyncDownload",
     "AtollError",
     "BucketInfo",
+    "Change",
     "Client",
     "ClusterInfo",
     "Conflict",
@@ -109,6 +112,7 @@ __all__ = [
     "Page",
     "Prefix",
     "Profile",
+    "RewindPage",
     "ShareInfo",
     "SignInLink",
     "Stored",

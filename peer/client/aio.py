@@ -13,6 +13,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
+from datetime import datetime
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
@@ -273,19 +274,23 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
         after: str | None = None,
         limit: int | None = None,
         metadata: bool = False,
+        at: datetime | None = None,
     ) -> Page:
         """One page of a listing, sorted by the keys' bytes. For the next page, pass the `next` of this one as `after`.
         A page may be short or empty although more follow.
 
         With `metadata`, objects have their user metadata. Peers of older versions leave it out.
+
+        With `at`, the objects are those of that time, in a bucket that keeps versions. To read one, `get` its `version`,
+        from the name in `now` if it has that. Peers of version 0.11.0 and earlier refuse it (Invalid).
         """
         if metadata:
             try:
-                return await self._run(objects.list_page(bucket, prefix, delimiter, after, limit, True))
+                return await self._run(objects.list_page(bucket, prefix, delimiter, after, limit, True, at))
             except AtollError as refused:
                 if not is_unknown(refused):
                     raise
-        return await self._run(objects.list_page(bucket, prefix, delimiter, after, limit, False))
+        return await self._run(objects.list_page(bucket, prefix, delimiter, after, limit, False, at))
 
     async def list(
         self,
@@ -296,18 +301,23 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
         after: str | None = None,
         page_limit: int | None = None,
         metadata: bool = False,
+        at: datetime | None = None,
     ) -> AsyncIterator[ObjectInfo | Prefix]:
         """Every object whose key begins with `prefix`, in the order of the keys, fetched page by page. `Client.list`
         describes the options."""
+        missing: AtollError | None = None
         while True:
             page = await self.list_page(
-                bucket, prefix, delimiter=delimiter, after=after, limit=page_limit, metadata=metadata
+                bucket, prefix, delimiter=delimiter, after=after, limit=page_limit, metadata=metadata, at=at
             )
             for entry in page.entries():
                 yield entry
+            missing = missing or next(iter(page.missing.values()), None)
             if page.next is None:
-                return
+                break
             after = page.next
+        if missing:
+            raise missing
 
     # cluster
 

@@ -48,11 +48,13 @@ class ObjectInfo:
     content_language: str | None = None
     expires: str | None = None
     version: str | None = None
-    """The id of this version, in a bucket that keeps versions."""
+    """The id of this version, in a bucket that keeps versions. Listings of an earlier time have it, too."""
     tags: Mapping[str, str] = field(default_factory=dict)
     cut: str | None = None
     """The name of the part sizes with which an Atoll client uploaded the object (`parts.RULE`); None if that was done
     otherwise."""
+    now: tuple[str, str] | None = None
+    """In a listing of an earlier time: the bucket and key that have `version` now, if it was renamed since."""
 
     @classmethod
     def from_json(cls, bucket: str, entry: Mapping[str, Any]) -> ObjectInfo:
@@ -65,7 +67,9 @@ class ObjectInfo:
             modified=parse_time(entry.get("modified")),
             content_type=str(entry.get("content_type") or "application/octet-stream"),
             metadata=dict(entry.get("metadata") or {}),
+            version=entry.get("version"),
             cut=entry.get("cut"),
+            now=name_in(entry.get("now")),
         )
 
     @classmethod
@@ -95,6 +99,7 @@ class ObjectInfo:
             version=headers.get(VERSION),
             tags=tags_in(headers.get(TAGS, "")),
             cut=headers.get(CUT),
+            now=None,
             **described,
         )
 
@@ -120,7 +125,14 @@ class ObjectInfo:
             entry["version"] = self.version
         if self.tags:
             entry["tags"] = dict(self.tags)
+        if self.now:
+            entry["now"] = {"bucket": self.now[0], "key": self.now[1]}
         return entry
+
+
+def name_in(entry: Mapping[str, Any] | None) -> tuple[str, str] | None:
+    """The bucket and key in a field of an answer; None if the field is missing."""
+    return (str(entry["bucket"]), str(entry["key"])) if entry else None
 
 
 def tags_in(text: str) -> dict[str, str]:
@@ -214,7 +226,6 @@ class VersionInfo:
     @classmethod
     def from_json(cls, bucket: str, entry: Mapping[str, Any]) -> VersionInfo:
         """Make it from an entry of a listing of versions."""
-        went = entry.get("moved_to")
         return cls(
             bucket=bucket,
             key=str(entry["key"]),
@@ -224,7 +235,7 @@ class VersionInfo:
             size=int(entry.get("size") or 0),
             etag=unquoted(str(entry.get("etag") or "")),
             modified=parse_time(entry.get("modified")),
-            moved_to=(str(went["bucket"]), str(went["key"])) if went else None,
+            moved_to=name_in(entry.get("moved_to")),
         )
 
     def to_json(self) -> dict[str, Any]:
@@ -274,6 +285,10 @@ class Page:
     objects: tuple[ObjectInfo, ...]
     prefixes: tuple[Prefix, ...]
     next: str | None
+    warnings: tuple[str, ...] = ()
+    """In a listing of an earlier time: why it may lack objects."""
+    missing: Mapping[str, AtollError] = field(default_factory=dict, hash=False)
+    """In a listing of an earlier time: the keys whose object cannot be found or read, each with the reason."""
 
     @classmethod
     def from_json(cls, bucket: str, answer: Mapping[str, Any]) -> Page:
@@ -282,6 +297,7 @@ class Page:
             objects=tuple(ObjectInfo.from_json(bucket, entry) for entry in answer.get("objects", ())),
             prefixes=tuple(Prefix(bucket, str(prefix)) for prefix in answer.get("prefixes", ())),
             next=answer.get("next"),
+            warnings=tuple(answer.get("warnings", ())),
         )
 
     def entries(self) -> list[ObjectInfo | Prefix]:

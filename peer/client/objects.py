@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, TypeVar
 from urllib.parse import quote
 
-from peer.client import wire
+from peer.client import past, wire
 from peer.client.calls import Call, Headers, Steps, Trace, given, json_request, nothing, read, revoke, send
 from peer.client.deletions import pages
 from peer.client.model import (
@@ -32,6 +33,7 @@ from peer.client.model import (
     unquoted,
 )
 from peer.client.operations import Operation
+from peer.client.past import RewindPage
 from peer.client.wire import Repeat, Request, is_unknown, parse_json
 from peer.errors import AtollError, Conflict, Invalid, UnknownOutcome
 
@@ -159,6 +161,26 @@ class ObjectOperations:
         conditions = wire.conditions(if_match, if_none_match)
         asked = given(if_match=source_if_match, rename=rename or None)
         return _copying("move", (bucket, key), (to_bucket, to_key), conditions, asked, parse)
+
+    @Operation
+    def rewind_page(
+        self,
+        bucket: str,
+        to: datetime,
+        *,
+        prefix: str = "",
+        key: str | None = None,
+        after: str | None = None,
+        as_of: datetime | None = None,
+    ) -> Call[RewindPage]:
+        """Make the keys that begin with `prefix`, or the one `key`, what they were at the time `to`: one page of them.
+        For the next page, pass the `next` of this one as `after`. A time without a zone is local.
+
+        Without `as_of` nothing changes: that is the preview. To act, go through the pages again with the `as_of` of the
+        preview's first page. Keys that were written after it are left alone; they and others that fail have an `error`.
+        Only versions and delete markers are added, and a repeated call adds none.
+        """
+        return past.rewind_page(bucket, to, prefix, key, after, as_of)
 
     @Operation
     def tags(self, bucket: str, key: str, *, version: str | None = None) -> Call[Mapping[str, str]]:
@@ -360,12 +382,19 @@ def list_page(
     after: str | None,
     limit: int | None,
     metadata: bool,
+    at: datetime | None = None,
 ) -> Call[Page]:
     """The call for one page of the listing of the bucket `name`. Raises Invalid if `limit` is below 1."""
     if limit is not None and limit < 1:
         raise Invalid(f"limit {limit}: a page has room for at least one name", code="InvalidArgument")
-    path = wire.list_path(name, prefix, delimiter, after, limit, metadata)
-    return read(path, f"list {name}/{prefix}", lambda answer: Page.from_json(name, answer))
+    path = wire.list_path(name, prefix, delimiter, after, limit, metadata, format_time(at) if at else None)
+
+    def parse(answer: dict[str, Any]) -> Page:
+        errors = ((one["key"], one["error"]) for one in answer.get("missing", ()))
+        missing = {key: wire.error_of_one(error, f"{name}/{key}") for key, error in errors}
+        return replace(Page.from_json(name, answer), missing=missing)
+
+    return read(path, f"list {name}/{prefix}", parse)
 
 
 def versions_page(

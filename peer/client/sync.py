@@ -6,6 +6,7 @@ import ssl
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import datetime
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
@@ -259,19 +260,23 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
         after: str | None = None,
         limit: int | None = None,
         metadata: bool = False,
+        at: datetime | None = None,
     ) -> Page:
         """One page of a listing, sorted by the keys' bytes. For the next page, pass the `next` of this one as `after`.
         A page may be short or empty although more follow. `limit`: the most entries, from 1 to 1,000.
 
         With `metadata`, objects have their user metadata. Peers of older versions leave it out.
+
+        With `at`, the objects are those of that time, in a bucket that keeps versions. To read one, `get` its `version`,
+        from the name in `now` if it has that. Peers of version 0.11.0 and earlier refuse it (Invalid).
         """
         if metadata:
             try:
-                return self._run(objects.list_page(bucket, prefix, delimiter, after, limit, True))
+                return self._run(objects.list_page(bucket, prefix, delimiter, after, limit, True, at))
             except AtollError as refused:
                 if not is_unknown(refused):
                     raise
-        return self._run(objects.list_page(bucket, prefix, delimiter, after, limit, False))
+        return self._run(objects.list_page(bucket, prefix, delimiter, after, limit, False, at))
 
     def list(
         self,
@@ -282,21 +287,28 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
         after: str | None = None,
         page_limit: int | None = None,
         metadata: bool = False,
+        at: datetime | None = None,
     ) -> Iterator[ObjectInfo | Prefix]:
         """Every object whose key begins with `prefix`, fetched page by page.
 
         Keys that contain `delimiter` after the prefix are grouped: one Prefix stands for all that are equal up to that
-        delimiter. `metadata` as for `list_page`. `after`: only keys that sort after this one. `page_limit`: the most
-        entries of one request, not of the whole listing.
+        delimiter. `metadata` and `at` as for `list_page`. `after`: only keys that sort after this one. `page_limit`:
+        the most entries of one request, not of the whole listing.
+
+        If objects of the time `at` cannot be found or read, the error of the first is raised after the last entry.
         """
+        missing: AtollError | None = None
         while True:
             page = self.list_page(
-                bucket, prefix, delimiter=delimiter, after=after, limit=page_limit, metadata=metadata
+                bucket, prefix, delimiter=delimiter, after=after, limit=page_limit, metadata=metadata, at=at
             )
             yield from page.entries()
+            missing = missing or next(iter(page.missing.values()), None)
             if page.next is None:
-                return
+                break
             after = page.next
+        if missing:
+            raise missing
 
     # cluster
 

@@ -148,12 +148,19 @@ def bucket_path(bucket: str) -> str:
 
 
 def list_path(
-    bucket: str, prefix: str, delimiter: str | None, after: str | None, limit: int | None, metadata: bool
+    bucket: str,
+    prefix: str,
+    delimiter: str | None,
+    after: str | None,
+    limit: int | None,
+    metadata: bool,
+    at: str | None = None,
 ) -> str:
     """The path of one page of a listing. `metadata` asks for the user metadata of each object, too. Raises Invalid for
     a malformed bucket name, or a parameter that is not UTF-8."""
     asked = {"prefix": prefix or None, "delimiter": delimiter or None, "after": after or None, "limit": limit}
-    return f"{bucket_path(bucket)}/objects{query(asked | ({'metadata': 'true'} if metadata else {}))}"
+    more = {"metadata": "true" if metadata else None, "at": at}
+    return f"{bucket_path(bucket)}/objects{query({**asked, **more})}"
 
 
 def query(asked: Mapping[str, object]) -> str:
@@ -304,6 +311,7 @@ _CODES: dict[str, type[AtollError]] = {
 }
 _OF_ONE: dict[str, type[AtollError]] = {
     "AccessDenied": Denied,
+    "ChangedMeanwhile": Conflict,
     "InsufficientStorage": Full,
     "NoSuchKey": NotFound,
     "NoSuchVersion": NotFound,

@@ -300,6 +300,8 @@ def _answer(path: str, body: bytes | None) -> dict[str, Any]:
         return {"shares": []}
     if last in ("workers", "views", "epochs"):
         return {last: [], "members": []}
+    if last == "rewind":
+        return {"as_of": LONG_AGO, "changes": [RECORD | {"change": "returns"}]}
     if last == "locked":
         return RECORD | {"lock": {"mode": "governance", "days": 1, "years": 0}}
     if last == "lookup":

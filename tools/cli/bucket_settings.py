@@ -74,9 +74,9 @@ def lifecycle(name: str, source: str | None, remove: bool) -> None:
 def versioning(name: str, enable: bool | None) -> None:
     """Show or change whether a bucket keeps old versions of objects that are replaced or deleted.
 
-    `atoll versions` lists old versions, `atoll restore` brings one back. They are kept when versioning is suspended,
-    with one exception: writing or deleting a key then destroys its version `null`, which was stored while versioning
-    was off or suspended.
+    `atoll versions` lists old versions, `atoll restore` and `atoll rewind` bring them back. They are kept when
+    versioning is suspended, with one exception: writing or deleting a key then destroys its version `null`, which was
+    stored while versioning was off or suspended.
     """
     with connect() as client:
         info = client.bucket(name) if enable is None else client.set_versioning(name, enabled=enable)

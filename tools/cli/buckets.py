@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 import sys
 from collections.abc import Iterable, Iterator
+from datetime import datetime
 from itertools import islice
 from typing import Any
 
@@ -14,10 +15,14 @@ from peer.client.model import ObjectInfo, Prefix, name_of, parse_time
 from peer.client.sync import Client
 from tools.cli.candidates import buckets, objects
 from tools.cli.common_options import connects, current, lists
+from tools.cli.earlier import Earlier, at_time
+from tools.cli.exits import PARTLY
 from tools.cli.limits import limits_text
 from tools.cli.output import Column, clean, emit, emit_json_array, shown, size_text, time_text, write
 from tools.cli.rules import Case, needs
 from tools.cli.session import BucketName, connect, note, split_target
+
+_A_BUCKET = Case("a bucket", lambda given: given["target"])
 
 
 @click.command()
@@ -46,7 +51,8 @@ def rb(bucket: str) -> None:
 
 
 @click.command()
-@needs("--recursive", Case("a bucket", lambda given: given["target"]))
+@needs("--recursive", _A_BUCKET)
+@needs("--at", _A_BUCKET)
 @click.argument("target", metavar="[BUCKET[/PREFIX]]", required=False, shell_complete=objects)
 @click.option("-r", "--recursive", is_flag=True, help="List every key, not only one level of folders.")
 @click.option("--limit", type=click.IntRange(min=1), help="List at most so many.")
@@ -55,16 +61,17 @@ def rb(bucket: str) -> None:
     metavar="KEY",
     help="Start after this name as it is listed: a whole key without its bucket (docs/a.txt), or a bucket.",
 )
+@at_time
 @lists
 @connects
-def ls(target: str | None, recursive: bool, limit: int | None, after: str | None) -> None:
+def ls(target: str | None, recursive: bool, limit: int | None, after: str | None, at: datetime | None) -> int:
     """List buckets, or the objects and folders whose keys begin with PREFIX. Objects inside those folders need -r."""
     with connect() as client:
         if not target:
             _buckets(client, after, limit)
-        else:
-            bucket, prefix = split_target(target)
-            _objects(client, bucket, prefix, None if recursive else "/", after, limit)
+            return 0
+        bucket, prefix = split_target(target)
+        return _objects(client, bucket, prefix, None if recursive else "/", after, limit, at)
 
 
 def _buckets(client: Client, after: str | None, limit: int | None) -> None:
@@ -81,12 +88,22 @@ def _buckets(client: Client, after: str | None, limit: int | None) -> None:
 
 
 def _objects(
-    client: Client, bucket: str, prefix: str, delimiter: str | None, after: str | None, limit: int | None
-) -> None:
+    client: Client,
+    bucket: str,
+    prefix: str,
+    delimiter: str | None,
+    after: str | None,
+    limit: int | None,
+    at: datetime | None,
+) -> int:
     """Print up to `limit` (None: all) objects and folders of a listing, and say if more follow. To find that out, the
-    peer is asked for one more."""
+    peer is asked for one more. Returns the exit code."""
     page_limit = limit + 1 if limit is not None and limit < 1000 else None
-    entries = client.list(bucket, prefix, delimiter=delimiter, after=after, page_limit=page_limit)
+    earlier = None if at is None else Earlier(client, bucket, at)
+    if earlier is None:
+        entries = client.list(bucket, prefix, delimiter=delimiter, after=after, page_limit=page_limit)
+    else:
+        entries = earlier.entries(prefix, delimiter, after, page_limit)
     last = ""
 
     def wanted() -> Iterator[ObjectInfo | Prefix]:
@@ -99,6 +116,7 @@ def _objects(
     _print(wanted())
     if next(entries, None) is not None:
         _more_follow(last)
+    return PARTLY if earlier and earlier.missing else 0
 
 
 def _more_follow(last: str) -> None:

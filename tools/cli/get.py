@@ -6,6 +6,8 @@ import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
@@ -21,6 +23,7 @@ from peer.errors import AtollError, NotFound
 from tools.cli.candidates import objects
 from tools.cli.common_options import connects
 from tools.cli.describing import of_version
+from tools.cli.earlier import Earlier, at_time
 from tools.cli.exits import PARTLY
 from tools.cli.localtree import LocalTree, Shadows, Unmappable, parts_of
 from tools.cli.measure import COUNT_S, measure
@@ -41,17 +44,22 @@ class Fetch:
     size: int | None
     folder: bool = False
     version: str | None = None
+    now: tuple[str, str] | None = None
+    """The bucket and key that have `version`, if it was renamed."""
 
 
 @click.command()
-@excludes("--version", "--recursive")
+@excludes("--version", "--recursive", "--at")
 @click.argument("source", metavar="BUCKET/KEY", shell_complete=objects)
 @click.argument("target", metavar="[PATH]", required=False)
 @click.option("-r", "--recursive", is_flag=True, help="Fetch everything below KEY/ into the folder PATH.")
 @click.option("--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Files at a time.")
 @of_version("This version of a single object")
+@at_time
 @connects
-def get(source: str, target: str | None, recursive: bool, jobs: int, version: str | None) -> int:
+def get(
+    source: str, target: str | None, recursive: bool, jobs: int, version: str | None, at: datetime | None
+) -> int:
     """Fetch an object into PATH. By default the file has the object's name; `-` is stdout.
 
     The data is verified in a temporary file, which is then renamed to PATH. Objects that were uploaded in parts through
@@ -63,17 +71,26 @@ def get(source: str, target: str | None, recursive: bool, jobs: int, version: st
     """
     with terminable():
         if recursive:
-            return _tree(source, target, jobs)
-        return _single(source, target, version)
+            return _tree(source, target, jobs, at)
+        return _single(source, target, version, at)
 
 
-def _single(source: str, target: str | None, version: str | None) -> int:
+def _single(source: str, target: str | None, version: str | None, at: datetime | None) -> int:
     """Fetch one object to `target`: a file, a device or pipe, or `-` for stdout. If `target` is a folder or None (the
     current folder), the file is named after the last part of the key. Returns 0; errors are raised."""
     bucket, key = need_key(source)
+
+    def locate(client: Client) -> tuple[tuple[str, str], str | None]:
+        """The name that has the object now, and its version."""
+        if at is None:
+            return (bucket, key), version
+        then = Earlier(client, bucket, at).find(key)
+        return then.now or (bucket, key), then.version
+
     if target == "-":
         with connect() as client, explain_folder(client, bucket, key), _explain_broken_pipe(source):
-            client.get(bucket, key, prefer_owner=True, version=version).write_to(sys.stdout.buffer)
+            name, wanted = locate(client)
+            client.get(*name, prefer_owner=True, version=wanted).write_to(sys.stdout.buffer)
             sys.stdout.buffer.flush()
         return 0
     path = _path_for(key, target)
@@ -86,10 +103,11 @@ def _single(source: str, target: str | None, version: str | None) -> int:
         Transfers("fetched") as transfers,
     ):
         client.on_trouble(transfers.say)
+        name, wanted = locate(client)
         if stream is None:
-            fetch(client, bucket, Fetch(key, [path.name], None, version=version), tree, transfers)
+            fetch(client, bucket, Fetch(key, [path.name], None, version=wanted, now=name), tree, transfers)
         else:
-            download = client.get(bucket, key, prefer_owner=True, version=version)
+            download = client.get(*name, prefer_owner=True, version=wanted)
             with _explain_broken_pipe(source), stream, download:
                 _receive(download, stream, key, transfers)
     transfers.summary()
@@ -118,7 +136,7 @@ def _path_for(key: str, target: str | None) -> Path:
     return Path(target or ".") / name
 
 
-def _tree(source: str, target: str | None, jobs: int) -> int:
+def _tree(source: str, target: str | None, jobs: int, at: datetime | None) -> int:
     """Fetch everything below a key into a folder. Returns the exit code. Raises UsageError if `target` is None or `-`,
     NotFound if there is nothing below the key."""
     if target is None or target == "-":
@@ -127,9 +145,13 @@ def _tree(source: str, target: str | None, jobs: int) -> int:
     bucket, prefix = place.bucket, place.prefix
     with connect() as client, LocalTree(Path(target)) as tree, Transfers("fetched") as transfers:
         client.on_trouble(transfers.say)
-        extent = measure(client.list(bucket, prefix), COUNT_S if has_terminal() else 0.0)
-        if prefix and not extent.objects:
-            raise NotFound(f"there is nothing below {place}")
+        earlier = None if at is None else Earlier(client, bucket, at, transfers.say)
+        listing = partial(client.list, bucket) if earlier is None else earlier.entries
+        extent = measure(listing(prefix), COUNT_S if has_terminal() else 0.0)
+        if prefix and not extent.objects and not (earlier and earlier.missing):
+            raise NotFound(
+                f"there was nothing below {place} then" if at else f"there is nothing below {place}"
+            )
         if extent.whole:
             transfers.expect(extent.objects, extent.size)
         tree.make()
@@ -141,7 +163,7 @@ def _tree(source: str, target: str | None, jobs: int) -> int:
             unmapped += 1
             tally.fail(f"{key}: not written", why)
 
-        entries = client.list(bucket, prefix)
+        entries = listing(prefix)
         fetches = _plan(entries, prefix, None if extent.whole else transfers, refuse)
 
         def work(job: Fetch) -> None:
@@ -154,8 +176,9 @@ def _tree(source: str, target: str | None, jobs: int) -> int:
                     refuse(outcome.job.key, outcome.error)
                 elif not tally.count(outcome.job.key, outcome.error):
                     break
-    transfers.summary(tally.failed)
-    return PARTLY if unmapped else tally.exit_code()
+    missing = earlier.missing if earlier else 0
+    transfers.summary(tally.failed + missing)
+    return PARTLY if unmapped or missing else tally.exit_code()
 
 
 def _plan(
@@ -182,7 +205,7 @@ def _plan(
             continue
         if growing is not None:
             growing.expect(1, entry.size)
-        yield Fetch(entry.key, parts, entry.size, folder)
+        yield Fetch(entry.key, parts, entry.size, folder, entry.version, entry.now)
 
 
 def fetch(client: Client, bucket: str, job: Fetch, tree: LocalTree, transfers: Transfers) -> None:
@@ -198,7 +221,8 @@ def fetch(client: Client, bucket: str, job: Fetch, tree: LocalTree, transfers: T
         return
     single = job.size is None
     owner = True if single else None
-    known = client.get(bucket, job.key, size_hint=job.size, prefer_owner=owner, version=job.version)
+    name = job.now or (bucket, job.key)
+    known = client.get(*name, size_hint=job.size, prefer_owner=owner, version=job.version)
     with known as download:
         part = tree.create(job.parts)
         try:

@@ -48,6 +48,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "mv": ("tools.cli.copy:mv", "Move or rename objects."),
     "versions": ("tools.cli.versions:versions", "Old versions of an object."),
     "restore": ("tools.cli.versions:restore", "Restore deleted objects or old versions."),
+    "rewind": ("tools.cli.rewind:rewind", "Go back to an earlier time."),
     "tag": ("tools.cli.tag:tag", "Tags of an object."),
     "share": ("tools.cli.share:share", "Links for people without an account."),
     "rm": ("tools.cli.objects:rm", "Remove objects."),

@@ -32,6 +32,7 @@ LINES = {
     "cat": "box/a | box/a box/b", "put": "secret box/a | -r tree box", "get": "box/a new | -r box new",
     "rm": "box/a | box/a box/b | -r box", "cp": "box/a box/b | box/a box/b bucket | -r box bucket",
     "mv": "box/a box/b | box/a box/b bucket | -r box bucket", "versions": "box/a", "restore": "box/a | -r box",
+    "rewind": "box --to 2020-02-02 | box/a --to 2020-02-02",
     "tag": "box/a | box/a --remove", "uploads": "box | box --abort",
     "sync": "./tree box | box ./tree | box bucket | ./empty box --delete", "import": "box --from http://source.invalid",
     "share create": "box/a | box/", "share revoke": "1", "key revoke": "k", "apply": "wishes.toml",
@@ -61,6 +62,7 @@ VALUES = {
     "--depth": "2", "--to": "hook", "peer --tls": "auto", "init --tls": "auto", "serve --tls": "auto",
     "doctor --tls": "auto", "bucket cors --set": "cors.json", "--secrets": "tree", "--prefix": "a",
     "--suffix": "z", "serve --code": "auto", "--secret-file": "more/a",
+    "--at": "2020-03-03", "rewind --to": "2020-03-03",
 }  # fmt: skip
 """By default: a number, another choice, the file "secret", the folder "more" or a word."""
 ALWAYS_HOLD = {
