@@ -267,8 +267,18 @@ class _Page:
             else:
                 await self._restore(line, then, paired)
         except AtollError as error:
+            if error.code == _changed().code and await self._is_back(line.name):
+                return None
             change.error = self._problem(error)
         return change
+
+    async def _is_back(self, name: Name) -> bool:
+        """Whether a name equals its past by now. The request of an interrupted rewind may still be at work on it."""
+        with contextlib.suppress(AtollError):
+            line = await self._past.timeline(name)
+            then = await self._past.state(line)
+            return is_same(line.now, then and then.head)
+        return False
 
     async def _other_name(self, line: Timeline, then: Lying | None, key: Name) -> Name | None:
         if then is not None and then.name != line.name:
