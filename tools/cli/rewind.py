@@ -150,8 +150,11 @@ def rewind(target: str, to: datetime, dry_run: bool) -> int:
         if not plan.changed:
             note("nothing can be rewound" if plan.failed else "nothing to rewind: it is as it was then")
         if dry_run or not plan.changed:
-            if not dry_run:
-                Records().end()
+            if not dry_run and current().output != "table":  # programs get the errors as records, or none
+                if plan.failed:
+                    _preview(client, place, to, dry_run=True)
+                else:
+                    Records().end()
             return PARTLY if plan.failed else 0
         confirm(f"Rewind {count_text(plan.changed, 'object')}?")
         return _act(client, place, to, as_of, plan.changed, pages)

@@ -164,6 +164,8 @@ def test_an_object_that_is_lost_is_named(atoll: Atoll, api: Client, bucket: str,
         list(api.list(bucket, at=datetime.fromisoformat(then)))
     assert atoll("rewind", bucket, "--to", then, "--yes").code == 7
     assert _held(api, bucket).keys() == THEN.keys() - {"2026/same"}
+    rest = atoll("rewind", bucket, "--to", then, "--yes", "-o", "json")
+    assert rest.code == 7 and [row["error"]["code"] for row in rest.json] == ["NoSuchVersion"]
 
 
 def test_suspended_versioning_refuses_a_rewind(atoll: Atoll, api: Client, bucket: str, then: str) -> None:
