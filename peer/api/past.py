@@ -55,6 +55,7 @@ class Past:
         self.now_us = self._env.wall_us()
         self.at_us = time_us(time, what)
         self.warnings: list[str] = []
+        self._followed: dict[Stop, Lying] = {}
         if self.at_us > self.now_us + SKEW_S * SECOND_US:
             raise Invalid(
                 f"{time} is in the future; the cluster's time is {iso_time(self.now_us)[:19]}Z",
@@ -156,6 +157,12 @@ class Past:
 
     async def follow(self, name: Name, went: Destination) -> Lying:
         """Find the version that a rename has taken from `name`. Errors do not tell where it went."""
+        stop = Stop(name, went.left)
+        if stop not in self._followed:
+            self._followed[stop] = await self._follow(name, went)
+        return self._followed[stop]
+
+    async def _follow(self, name: Name, went: Destination) -> Lying:
         try:
             for _ in range(RENAMES_MOST):
                 left, name = Stop(name, went.left), Name(went.bucket, went.key)

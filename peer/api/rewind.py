@@ -31,7 +31,7 @@ from peer.base.shapes import Count, Time, about
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
 from peer.objects.conditions import Conditions
-from peer.objects.heads import ENABLED, NEVER, Destination, Head
+from peer.objects.heads import ENABLED, NEVER, Head
 from peer.objects.names import check_key
 from peer.objects.past import Lying, Name, Stop, Timeline, is_same
 
@@ -138,7 +138,6 @@ class _Page:
         self._lines = {line.name: line for line in lines}
         self._turns: defaultdict[Name, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._settled: dict[Name, RewoundKey | None] = {}
-        self._followed: dict[Stop, Lying] = {}
 
     def _covers(self, name: Name) -> bool:
         start = self._start
@@ -149,11 +148,10 @@ class _Page:
     async def rewind(self, line: Timeline) -> None:
         """Rewind a key of the range, and the names outside it that renames connect with it."""
         try:
-            stops, others = await self._connected(line)
-            self._tell(line.name, await self._settle(line, stops, line.name))
-            for name in others:
-                if (other := await self._outside(name, stops)) is not None:
-                    self._tell(name, await self._settle(other, stops, line.name))
+            self._tell(line.name, await self._settle(line, line.name))
+            for name in await self._connected(line):
+                if (other := await self._outside(name)) is not None:
+                    self._tell(name, await self._settle(other, line.name))
         except AtollError as error:
             failed = self.changes.setdefault(line.name, _change(line, None))
             failed.error = failed.error or self._problem(error)
@@ -164,34 +162,42 @@ class _Page:
 
     # --- renames
 
-    async def _connected(self, line: Timeline) -> tuple[set[Stop], list[Name]]:
-        """The stops of the files that were renamed from or to this key since, and the names outside the range to look at.
-        Of several keys on a file's way, the last one looks. Earlier renames lead to what a rewind has written."""
-        stops: set[Stop] = set()
+    async def _connected(self, line: Timeline) -> list[Name]:
+        """The names outside the range that files of this key had before or afterwards. Of several keys on a file's way,
+        the last one has them. Renames from before the time lead to what an earlier rewind has written."""
         others: dict[Name, None] = {}
         for head in (*line.later, *line.earlier):
-            went = head.destination
-            try:
-                way = (Lying(line.name, head) if went is None else await self._follow(line, went)).stops()
-            except Invalid:  # reported if the key's past needs it
-                continue
-            if head.modified_us > line.at_us:
-                stops.update(way)
-            if next((one.name for one in way if self._covers(one.name)), line.name) == line.name:
-                others.update((one.name, None) for one in reversed(way) if not self._covers(one.name))
-        return stops, list(others)
+            names = [stop.name for stop in await self._way(line, head)]
+            if next(filter(self._covers, names), line.name) == line.name:
+                others.update((name, None) for name in reversed(names) if not self._covers(name))
+        return list(others)
 
-    async def _follow(self, line: Timeline, went: Destination) -> Lying:
-        stop = Stop(line.name, went.left)
-        if stop not in self._followed:
-            self._followed[stop] = await self._past.follow(line.name, went)
-        return self._followed[stop]
+    async def _way(self, line: Timeline, head: Head) -> list[Stop]:
+        """The stops of the file that a version or marker is about, the latest first; none if it cannot be found."""
+        try:
+            went = head.destination
+            return (
+                Lying(line.name, head) if went is None else await self._past.follow(line.name, went)
+            ).stops()
+        except Invalid:  # reported if a key's past needs it
+            return []
+
+    async def _is_of_range(self, line: Timeline, head: Head) -> bool:
+        """Whether a version is from a rewind of the range, or about a file that has entered or left it since."""
+        if head.paired is not None:
+            return self._covers(Name(*head.paired))
+        for stop in await self._way(line, head):
+            if self._covers(stop.name):
+                inside = await self._line(stop.name)
+                if stop in map(inside.stop_of, inside.later):
+                    return True
+        return False
 
     async def _line(self, name: Name) -> Timeline:
         line = self._lines.get(name) or await self._past.timeline(name)
         return self._lines.setdefault(name, line)
 
-    async def _outside(self, name: Name, stops: set[Stop]) -> Timeline | None:
+    async def _outside(self, name: Name) -> Timeline | None:
         """The timeline of a name outside the range, if it may be written (REWIND-4)."""
         try:
             line = await self._line(name)
@@ -202,22 +208,21 @@ class _Page:
         if line.was_written or line.is_cut or not line.later:
             return None
         for head in line.later:
-            paired = head.paired
-            if not (line.stop_of(head) in stops or (paired is not None and self._covers(Name(*paired)))):
+            if not await self._is_of_range(line, head):
                 return None
         if known.versioning == NEVER:
             self._past.warn(_UNVERSIONED)
             return None
         return line
 
-    async def _bring_home(self, line: Timeline, stops: set[Stop], key: Name) -> None:
+    async def _bring_home(self, line: Timeline, key: Name) -> None:
         """Rewind the names from which files of that time have come to this one; raise if that fails (REWIND-3)."""
         for head in line.later:
             if head.origin is None or head.stored_us > line.at_us:
                 continue
             home = await self._home(Lying(line.name, head))
-            if self._covers(home.name) or await self._outside(home.name, stops):
-                change = await self._settle(home, stops, key)
+            if self._covers(home.name) or await self._outside(home.name):
+                change = await self._settle(home, key)
                 is_back = change is None or not change.error
                 if is_back and self._as_of_us is not None:  # a preview tells it on its own page
                     self._tell(home.name, change)
@@ -236,22 +241,19 @@ class _Page:
 
     # --- one name
 
-    async def _settle(self, line: Timeline, stops: set[Stop], key: Name) -> RewoundKey | None:
+    async def _settle(self, line: Timeline, key: Name) -> RewoundKey | None:
         """Rewind a name, once in this request; None if it is as it was. `key`: the key in the range that has led here.
 
         A name that goes waits for names that had an object, and these wait for none."""
         async with self._turns[line.name]:
             if line.name not in self._settled:
-                self._settled[line.name] = await self._rewound(line, stops, key)
+                self._settled[line.name] = await self._rewound(line, key)
         return self._settled[line.name]
 
-    async def _rewound(self, line: Timeline, stops: set[Stop], key: Name) -> RewoundKey | None:
+    async def _rewound(self, line: Timeline, key: Name) -> RewoundKey | None:
         change = _change(line, None)
         try:
-            went = line.then
-            then = await (
-                self._follow(line, went) if isinstance(went, Destination) else self._past.state(line)
-            )
+            then = await self._past.state(line)
             if is_same(line.now, then and then.head):
                 return None
             change = _change(line, then)
@@ -262,7 +264,7 @@ class _Page:
                 raise _changed()
             paired = None if self._covers(line.name) else key
             if then is None:
-                await self._bring_home(line, stops, key)
+                await self._bring_home(line, key)
                 await self._hide(line, paired)
             else:
                 await self._restore(line, then, paired)

@@ -1,0 +1,116 @@
+"""Random histories with rewinds, against a model that remembers every state of the bucket."""
+
+from __future__ import annotations
+
+from collections import Counter
+from random import Random
+from typing import Any
+
+import pytest
+
+from peer.objects.renames import FORMER_MOST
+from tests.support.cluster_world import ClusterWorld
+from tests.support.rewinds import Drive, now, told
+
+KEYS = ("a/", "a/1", "a/2", "a/b/1", "a-old", "b//%2F", "b/2", "c")
+RANGES = [{"prefix": one} for one in ("", "", "a/", "a", "a/b/", "b/")] + [
+    {"key": one} for one in ("a/", "a/1", "c")
+]
+
+
+class Story:
+    def __init__(self, drive: Drive, seed: int) -> None:
+        self.drive, self.random = drive, Random(seed)
+        self.files: dict[str, str] = {}
+        self.states: list[tuple[str, dict[str, str]]] = [(now(), {})]
+        self.renames: list[tuple[str, str, str, str]] = []
+        """Time, old name, new name, ETag."""
+
+    def note(self) -> None:
+        self.states.append((now(), dict(self.files)))
+
+    def rename(self, key: str, to_key: str) -> None:
+        self.drive.rename(key, to_key)
+        self.files[to_key] = self.files.pop(key)
+        self.renames.append((now(), key, to_key, self.files[to_key]))
+        self.note()
+
+    def step(self) -> None:
+        dice, there = self.random.random(), sorted(self.files)
+        key = self.random.choice(KEYS)
+        if dice < 0.35 or len(there) < 2:
+            self.files[key] = self.drive.put(key, self.random.randbytes(8))
+        elif dice < 0.45:
+            self.drive.delete(key)
+            self.files.pop(key, None)
+        elif dice < 0.7:
+            self.rename(self.random.choice([one for one in there if one != key]), key)
+        elif dice < 0.78:
+            one, other = self.random.sample(there, 2)
+            for step in ((one, "swap"), (other, one), ("swap", other)):
+                self.rename(*step)
+        elif dice < 0.85:
+            self.check_listing()
+        else:
+            self.check_rewind()
+        self.note()
+
+    def check_listing(self) -> None:
+        time, files = self.random.choice(self.states)
+        prefix, limit = self.random.choice(("", "a", "a/", "b/")), self.random.choice((1, 2, 1000))
+        files = {key: etag for key, etag in files.items() if key.startswith(prefix)}
+        assert self.drive.etags(at=time, prefix=prefix, limit=limit) == files
+        pages = self.drive.pages(at=time, prefix=prefix, limit=limit, delimiter="/")
+        names = [one for page in pages for one in page["prefixes"] + [it["key"] for it in page["objects"]]]
+        assert sorted(names) == sorted(
+            {prefix + "".join(key[len(prefix) :].partition("/")[:2]) for key in files}
+        )
+
+    def check_rewind(self) -> None:
+        drive, (time, then), scope = (
+            self.drive,
+            self.random.choice(self.states[-25:]),
+            self.random.choice(RANGES),
+        )
+        before, versions = self.files, drive.versions()
+        as_of, preview = drive.run(time, **scope)
+        assert drive.versions() == versions
+        changes = told(drive.run(time, as_of=as_of, **scope)[1])
+        assert changes == told(preview)
+        self.files = after = drive.etags()
+        stuck = {key for key, what in changes.items() if what == "RenameNotUndone"}
+        since = [one for one in self.renames if one[0] > time]
+        for key in (*KEYS, "swap"):
+            if key in stuck:
+                homes = [old for old, etag in then.items() if any(one[2:] == (key, etag) for one in since)]
+                is_long = max(Counter(one[3] for one in since).values()) > FORMER_MOST
+                assert is_long or any(not covers(scope, old) and after.get(old) != then[old] for old in homes)
+                assert after.get(key) == before.get(key)
+            elif covers(scope, key) or key in changes:
+                assert after.get(key) == then.get(key), (key, scope, changes)
+                assert covers(scope, key) or any(key in one[1:3] for one in self.renames)
+            else:
+                assert after.get(key) == before.get(key), (key, scope)
+        written = drive.versions()
+        assert written >= versions and len(written - versions) == len(changes) - len(stuck)
+        for again in (as_of, now()):
+            assert set(told(drive.run(time, as_of=again, **scope)[1])) == stuck
+        assert drive.versions() == written
+        self.note()
+        if self.random.random() < 0.5:
+            drive.rewind(as_of, **scope)
+            self.files = drive.etags()
+            assert self.files == before, (scope, changes)
+
+
+def covers(scope: dict[str, Any], key: str) -> bool:
+    return key == scope["key"] if "key" in scope else key.startswith(scope["prefix"])
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(one, marks=pytest.mark.full) for one in range(1, 17))])
+def test_a_rewind_makes_its_range_what_the_model_had(cluster: ClusterWorld, bucket: str, seed: int) -> None:
+    """Goal: listings and rewinds agree with the model (PAST-1). A rewind does what its preview has said, removes no
+    version, adds nothing when repeated, and can be taken back, also outside its range (REWIND-1 to REWIND-4)."""
+    story = Story(Drive.versioned(cluster, bucket), seed)
+    for _ in range(100 if seed else 60):
+        story.step()
