@@ -48,6 +48,12 @@ def test_at_an_older_peer_the_page_does_without_or_says_so_and_changes_nothing_e
             assert len(owner.call("GET", "/v1/shares").json["shares"]) == 1
             assert not [name for name in page.evaluate("Object.keys(localStorage)") if "mov" in name]
 
+            page.keyboard.press("Shift+F10")
+            page.get_by_role("menuitem", name="Go back to…").click()
+            page.get_by_role("button", name="An hour ago").click()
+            until(page, "cannot go back in time", "dialog")
+            page.keyboard.press("Escape")
+
             choose(page, "Gone")
             page.keyboard.press("Delete")
             until(page, "“Gone” deleted", ".toasts")

@@ -119,6 +119,13 @@ def sooner(page: Page) -> None:
     until(page, "that old yet")
 
 
+def go_back(page: Page) -> None:
+    """Look at what a rewind would do."""
+    click("More of this folder", "Go back to")(page)
+    page.get_by_role("menuitem", name="Go back to").click()
+    click("An hour ago", "The same in a shell")(page)
+
+
 def new_user(page: Page) -> None:
     click("New user", "Invite by link")(page)
     page.get_by_label("Name", exact=True).fill("zoe")
@@ -179,6 +186,7 @@ SCENES: Final = (
         choose(SUNRISE, keys("Shift+F10", "m", "Enter", seen="Into photos / ")),
         costly=True,
     ),
+    Scene("drive-rewind", USER, LOFOTEN, SUNRISE, go_back, costly=True),
     Scene("drive-palette", USER, LOFOTEN, SUNRISE, keys("Control+k", seen="New folder")),
     Scene("drive-keys", USER, LOFOTEN, SUNRISE, keys("?", seen="Go to a name"), costly=True),
     Scene("drives", USER, "~drives", "New drive", costly=True),

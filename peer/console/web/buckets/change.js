@@ -14,15 +14,15 @@ import { same } from "./plan.js";
 /** @typedef {import("./plan.js").Change} Change */
 /** The bucket that is shown. `reload` reads all of it again.
  * @typedef {{known: import("../core/signal.js").Signal<Known>, reload: () => Promise<void>}} Shown */
-/** `also`: a further sentence, which takes time to find out.
- * @typedef {{title: string, form: Child[], does?: string, danger?: boolean, also?: () => string}} Look */
+/** `also`: a further sentence, which takes time to find out. `below`: shown after the sentences.
+ * @typedef {{title: string, form: Child[], does?: string, danger?: boolean, also?: () => string, below?: Child}} Look */
 
 const NO_MASTER =
   "Nothing was changed: the peers have no master key. Ask an operator to start them with --encryption-key-file.";
 
 /** Shows a form, and below it what `plan` makes of it. Resolves to what `run` returned; undefined if it was closed.
  * @template T @param {Look} look @param {() => Plan} plan @param {(change: Change) => Promise<T>} run */
-export async function planned({ title, form, does = "Save", danger = false, also = () => "" }, plan, run) {
+export async function planned({ title, form, does = "Save", danger = false, also = () => "", below }, plan, run) {
   const [done, end] = scope(() => {
     const now = derived(plan);
     const change = () => ("wrong" in now.value ? null : now.value);
@@ -39,6 +39,7 @@ export async function planned({ title, form, does = "Save", danger = false, also
       [
         h("div", { class: "setting-form", hidden: !form.length }, ...form),
         show(h("div", { class: look, role: "status" }), words),
+        below,
         h("div", { hidden: () => !grave() }, tick("I understand that this cannot be undone", agreed)),
         show(
           h("div", { class: "same", hidden: () => !command.value }),

@@ -1,10 +1,18 @@
 /** The actions for selected files. Menus, the bar, keys and the palette offer the same ones. */
 
 import { fail } from "../ui/toast.js";
-import { bring, download, remove, rename, share } from "./later.js";
+import { driveNamed } from "./drives.js";
+import { bring, download, remove, rename, rewind, share } from "./later.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
 /** `first`: shown even where there is little room. @typedef {import("../ui/menu.js").Item & {first?: boolean}} Act */
+
+/** "Go back to…" for a folder, if its drive keeps or has kept versions. @param {string} bucket @param {string} prefix @returns {Act[]} */
+export function backItems(bucket, prefix) {
+  const drive = driveNamed(bucket);
+  const run = () => void rewind(bucket, prefix).catch(fail);
+  return drive?.versions || drive?.suspended ? [{ name: "Go back to…", icon: "clock", run }] : [];
+}
 
 /** The actions for these entries. Some exist only for a single one.
  * @param {import("./organise.js").Here} here @param {Entry[]} entries @param {{open: (entry: Entry) => void, details?: (entry: Entry) => void}} page `details`: if the page shows none by itself. @returns {Act[]} */
@@ -22,6 +30,7 @@ export function actsOf(here, entries, { open, details }) {
     alone && { name: "Rename", icon: "edit", key: "F2", run: run(() => rename(here, one)) },
     { name: "Move to…", icon: "out", run: run(() => bring(here, entries, "move")) },
     { name: "Copy to…", icon: "copy", run: run(() => bring(here, entries, "copy")) },
+    ...(alone && one.folder ? backItems(here.bucket, one.key) : []),
     alone && details !== undefined && { name: "Details", icon: "text", run: () => details(one) },
     { name: "Delete", icon: "bin", key: "Delete", danger: true, first: true, run: run(() => remove(here, entries)) },
   ];

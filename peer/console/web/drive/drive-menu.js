@@ -7,6 +7,7 @@ import { dialog, field } from "../ui/dialog.js";
 import { progress } from "../ui/progress.js";
 import { fail, toast } from "../ui/toast.js";
 import { renameDrive } from "../you/drives.js";
+import { backItems } from "./acts.js";
 import { removeDrive } from "./carry.js";
 import { loadDrives } from "./drives.js";
 
@@ -33,6 +34,7 @@ export async function askAndRemove({ name, title }) {
 
 /** @param {Drive} drive @returns {import("../ui/menu.js").Item[]} */
 export const driveItems = (drive) => [
+  ...backItems(drive.name, ""),
   { name: "Settings", icon: "settings", run: () => go("~buckets", drive.name) },
   { name: "Rename the drive", icon: "edit", run: () => void renameDrive(drive).catch(fail) },
   { name: "Delete the drive", icon: "bin", danger: true, run: () => void askAndRemove(drive).catch(fail) },

@@ -13,6 +13,7 @@ import { toStorage } from "../ui/to-storage.js";
 import { fail } from "../ui/toast.js";
 import { chosen, droppedFiles } from "../upload/pick.js";
 import { stored } from "../upload/queue.js";
+import { backItems } from "./acts.js";
 import { cut, dropTarget, filesIn } from "./carried.js";
 import { follow } from "./changes.js";
 import { order, sortItems } from "./columns.js";
@@ -220,13 +221,15 @@ export function folderPage(bucket, prefix) {
       { name: "Upload a folder", icon: /** @type {const} */ ("folder"), run: pick(true) },
     ]),
   ];
-  const all = async () => [...more(), ...sortItems(), ...(drive && !prefix ? await driveItems(drive) : [])];
+  const back = () => backItems(bucket, prefix);
+  const all = async () => [...more(), ...sortItems(), ...(drive && !prefix ? await driveItems(drive) : back())];
   const open = (/** @type {() => Item[] | Promise<Item[]>} */ items) => async (/** @type {Event} */ event) =>
     menu(/** @type {Element} */ (event.currentTarget), await items());
   for (
     const end of [
       shortcut("Escape", "Back", () => prefix && go(bucket, ...folderAround(prefix).split("/"))),
       addCommands(() => more().map((one) => ({ ...one, group: "Do", told: name }))),
+      addCommands(() => back().map((one) => ({ ...one, group: "Do", told: name, words: "rewind restore time" }))),
       addCommands((text) => {
         const run = () => go("~find", bucket, text);
         return text ? [{ name: `Find “${text}” in ${title}`, icon: "search", group: "Find", run }] : [];

@@ -100,16 +100,20 @@ async function crossings(bucket, to_bucket, steps) {
   return [...lines].map(([text, sign]) => [sign, text]);
 }
 
-/** @param {string} title @param {Line[]} lines @param {string} more @param {import("../ui/dialog.js").Look} look */
-async function agreed(title, lines, more, look) {
-  const rest = lines.length - LINES_MOST;
-  const list = h(
+/** The first of these lines, as a list. @param {Line[]} lines */
+export function consequences(lines, most = LINES_MOST) {
+  const rest = lines.length - most;
+  return h(
     "ul",
     { class: "consequences" },
-    ...lines.slice(0, LINES_MOST).map(([sign, text]) => h("li", {}, icon(sign), h("span", {}, text))),
+    ...lines.slice(0, most).map(([sign, text]) => h("li", {}, icon(sign), h("span", {}, text))),
     rest > 0 ? h("li", { class: "soft" }, h("span", {}, `And ${count(rest)} more.`)) : "",
   );
-  return Boolean(await dialog(title, [list, more && h("p", { class: "soft" }, more)], () => true, look));
+}
+
+/** @param {string} title @param {Line[]} lines @param {string} more @param {import("../ui/dialog.js").Look} look */
+async function agreed(title, lines, more, look) {
+  return Boolean(await dialog(title, [consequences(lines), more && h("p", { class: "soft" }, more)], () => true, look));
 }
 
 /** Asks whether to move, if a link cannot follow, or others will see more or less than before.

@@ -47,6 +47,7 @@ const facts = part(() => import("./details.js"));
 const saving = part(() => import("./download.js"));
 const all = part(() => import("./all.js"));
 const whole = part(() => import("./drive-menu.js"));
+const past = part(() => import("./rewind.js"));
 
 export function rest() {
   wake();
@@ -85,6 +86,8 @@ export function preview(...given) {
 export const share = (...given) => sharing.run((its) => its.share(...given));
 /** @type {typeof import("./download.js").download} */
 export const download = (...given) => saving.run((its) => its.download(...given));
+/** @type {typeof import("./rewind.js").rewind} */
+export const rewind = (...given) => past.run((its) => its.rewind(...given));
 /** The menu of a drive; empty if its module cannot be loaded. @param {import("./drives.js").Drive} drive */
 export const driveItems = (drive) => whole.run((its) => its.driveItems(drive)).catch(() => []);
 
