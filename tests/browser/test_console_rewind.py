@@ -59,7 +59,7 @@ def share(owner: Owner, **what: str) -> str:
 def test_a_folder_goes_back_after_a_preview_and_that_is_undone(
     cluster: ClusterWorld, browser: Browser
 ) -> None:
-    with page_of(browser, cluster.api_url()) as page:
+    with page_of(browser, cluster.api_url(), 900) as page:
         owner = Owner(cluster, page, "rewind-ann")
         owner.store("Trip/lost.txt", "Trip/plan.txt", "Trip/same.txt", body=b"then")
         then, second = files(owner), moment()
