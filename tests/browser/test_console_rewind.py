@@ -166,7 +166,7 @@ def test_the_page_says_why_it_cannot_go_back(cluster: ClusterWorld, browser: Bro
         visit(page, owner, "", "Trip")
 
         def refused(at: int, why: str) -> None:
-            preview(page, at, why)
+            assert "Z is" not in preview(page, at, why)
             expect(page.get_by_role("button", name="Go back", exact=True)).to_be_disabled()
             page.keyboard.press("Escape")
 

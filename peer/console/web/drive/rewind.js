@@ -34,6 +34,8 @@ const zoned = new Intl.DateTimeFormat(undefined, { dateStyle: "full", timeStyle:
 /** The last rewind of this page, and the time just before it. */
 let last = { path: "", as_of: "" };
 
+/** A sentence of the peer, with its times as local ones. @param {string} text */
+const local = (text) => sentence(text).replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, (time) => exactly(Date.parse(time)));
 const pathOf = (/** @type {Range} */ { bucket, prefix }) => (prefix ? `${bucket}/${prefix}` : bucket);
 const titleOf = (/** @type {Range} */ { bucket, prefix }) => `“${nameAt(bucket, prefix)}”`;
 
@@ -92,7 +94,7 @@ const refusals = (/** @type {Sum} */ sum) => names(sum.range, sum.refusals, sum.
 
 /** The peer's warnings, what lies outside, and whether there is room. @param {Sum} sum @returns {Line[]} */
 function cautions(sum) {
-  const texts = [...sum.warnings].map(sentence);
+  const texts = [...sum.warnings].map(local);
   if (sum.outside) texts.push(`Undoing renames changes ${counted(sum.outside, "name")} outside ${titleOf(sum.range)}.`);
   for (const [bucket, bytes] of sum.added) {
     const room = usage.value && roomIn(usage.value, bucket, { bytes: 0, files: 0 });
@@ -184,7 +186,7 @@ async function agreed(range, undone) {
     const look = () =>
       preview(range, to, (looked) => say(`Comparing… ${counted(looked, "name")} so far`), ended).then(
         (whole) => ended.aborted || (found.value = whole),
-        (error) => say(error.message),
+        (error) => say(local(error.message)),
       );
     if (to) timer = setTimeout(look, wait_ms);
   };
