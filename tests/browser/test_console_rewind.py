@@ -172,6 +172,8 @@ def test_the_page_says_why_it_cannot_go_back(cluster: ClusterWorld, browser: Bro
 
         refused(second, "Nothing in “My files” differs")
         refused(second + 86_400, "future")
+        preview(page, second - 86_400, "The drive was made")
+        page.keyboard.press("Escape")
         owner.store("Trip/a.txt")
         limit = json.dumps({"limits": {"bytes": 1500}}).encode()
         assert cluster.call("PATCH", f"/v1/buckets/{owner.drive}", limit).status == 200

@@ -34,8 +34,12 @@ const zoned = new Intl.DateTimeFormat(undefined, { dateStyle: "full", timeStyle:
 /** The last rewind of this page, and the time just before it. */
 let last = { path: "", as_of: "" };
 
-/** A sentence of the peer, with its times as local ones. @param {string} text */
-const local = (text) => sentence(text).replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, (time) => exactly(Date.parse(time)));
+/** A sentence of the peer, with local times, and about a drive. @param {string} text */
+const local = (text) =>
+  sentence(text).replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, (time) => exactly(Date.parse(time))).replace(
+    /\b(the|this) bucket\b/gi,
+    "$1 drive",
+  );
 const pathOf = (/** @type {Range} */ { bucket, prefix }) => (prefix ? `${bucket}/${prefix}` : bucket);
 const titleOf = (/** @type {Range} */ { bucket, prefix }) => `“${nameAt(bucket, prefix)}”`;
 
