@@ -121,6 +121,22 @@ def test_a_rename_between_buckets_is_undone_from_either_side(cluster: ClusterWor
     assert (drive.contents(), plain.contents()) == ({"a": b"a", "p": b"p"}, {"q": b"p"})
 
 
+def test_no_null_version_is_replaced_in_a_suspended_bucket_outside_the_range(
+    cluster: ClusterWorld, drive: Drive
+) -> None:
+    other = Drive.versioned(cluster, f"{drive.name}-other")
+    other.ok("PUT", "/versioning", {"versioning": "suspended"})
+    other.put("x", b"null")
+    drive.put("a", b"a")
+    drive.put("b", b"b")
+    then = now()
+    drive.rename("a", "x", other.name)
+    drive.rename("b", "y", other.name)
+    versions = other.versions()
+    assert drive.rewind(then) == {"a": "returns", "b": "returns", "x": "changes", "y": "goes"}
+    assert [version != "null" for _, version in other.versions() - versions] == [True, True]
+
+
 def test_a_name_outside_the_range_that_was_written_since_is_not_touched(drive: Drive) -> None:
     drive.put("in/a", b"a")
     drive.put("out/b", b"b")
