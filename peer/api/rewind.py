@@ -7,6 +7,7 @@ REWIND-3  A name to which a file of that time was renamed is deleted only after 
 REWIND-4  A name outside the range is written only if nothing has happened to it since but renames that have passed through
     the range, and rewinds of them. What is written there names its key in the range (`heads.PAIRED`), so that a rewind of
     the same range can take it back.
+REWIND-5  A key is not deleted if it has got a null version since, which may have replaced the one of that time.
 """
 
 from __future__ import annotations
@@ -39,6 +40,7 @@ AS_OF_SKEW_S: Final = 60
 _FREE: Final = Conditions(if_none_match=frozenset("*"))
 _PRIVATE: Final = "Some objects were public by their own ACL. They come back private."
 _UNVERSIONED: Final = "Some objects were moved to a bucket that keeps no versions. They also stay there."
+_EDITED: Final = "Some renamed objects have been changed under their new names. Those stay, too."
 
 Kind: TypeAlias = Literal["returns", "changes", "goes"]
 
@@ -229,7 +231,10 @@ class _Page:
             else:
                 is_back = is_same(home.now, head)
             if not is_back:
-                raise _stays("which cannot get it back")
+                there = f"{home.name.bucket}/{text_of(home.name.key)}"
+                raise _stays(
+                    f"{there!r}, which has been written since or cannot be restored; rewind that name first"
+                )
 
     async def _home(self, renamed: Lying) -> Timeline:
         """The name that a file had at the time."""
@@ -263,16 +268,28 @@ class _Page:
             if self._as_of_us is not None and line.newest.modified_us > self._as_of_us:
                 raise _changed()
             paired = None if self._covers(line.name) else key
+            if then is None and line.has_gap:
+                raise Conflict(
+                    "it stays, because it was stored while no versions were kept, and may have existed then",
+                    code="PastUnknown",
+                )
             if then is None:
                 await self._bring_home(line, key)
                 await self._hide(line, paired)
             else:
                 await self._restore(line, then, paired)
+                await self._warn_if_it_stays(then.name)
         except AtollError as error:
             if error.code == _changed().code and await self._is_back(line.name):
                 return None
             change.error = self._problem(error)
         return change
+
+    async def _warn_if_it_stays(self, source: Name) -> None:
+        if not self._covers(source):
+            with contextlib.suppress(AtollError):
+                if (line := await self._line(source)).was_written and line.now is not None:
+                    self._past.warn(_EDITED)
 
     async def _is_back(self, name: Name) -> bool:
         """Whether a name equals its past by now. The request of an interrupted rewind may still be at work on it."""

@@ -145,6 +145,8 @@ def test_a_name_outside_the_range_that_was_written_since_is_not_touched(drive: D
     drive.rename("out/b", "in/b")
     drive.put("out/a", b"edited")
     drive.put("out/b", b"another")
+    page = drive.ok("POST", "/rewind", {"prefix": "in/", "to": then})
+    assert "new names" in page["warnings"][0] and "/out/b'" in page["changes"][1]["error"]["message"]
     assert drive.rewind(then, prefix="in/") == {"in/a": "returns", "in/b": "RenameNotUndone"}
     assert drive.contents() == {"in/a": b"a", "in/b": b"b", "out/a": b"edited", "out/b": b"another"}
 
@@ -265,8 +267,10 @@ def test_null_versions_survive_and_doubts_are_told(cluster: ClusterWorld, bucket
     assert drive.call("POST", "/rewind", {"prefix": "", "to": then, "as_of": now()}).status == 409
     drive.ok("PUT", "/versioning", {"versioning": "enabled"})
     versions = drive.versions()
-    assert drive.rewind(then) == {"a": "changes", "b": "goes"}
-    assert drive.versions() > versions and drive.contents() == {"a": b"null"}
+    assert drive.rewind(then) == {"a": "changes", "b": "PastUnknown"} and told(drive.run(then)[1]) == {
+        "b": "PastUnknown"
+    }
+    assert drive.versions() > versions and drive.contents() == {"a": b"null", "b": b"null"}
     drive.ok("PUT", "/lifecycle", {"rules": [{"filter": {"prefix": "logs/"}, "expire_old": {"days": 3}}]})
     made, rules = drive.pages(at="2020-01-01T00:00:00Z", prefix="l")[0]["warnings"]
     assert "was made" in made and "Lifecycle" in rules
