@@ -282,7 +282,7 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
         With `metadata`, objects have their user metadata. Peers of older versions leave it out.
 
         With `at`, the objects are those of that time, in a bucket that keeps versions. To read one, `get` its `version`,
-        from the name in `now` if it has that. Peers of version 0.11.0 and earlier refuse it (Invalid).
+        from the name in `now` if it has that. Peers of version 0.10.0 and earlier refuse it (Invalid).
         """
         if metadata:
             try:

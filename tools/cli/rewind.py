@@ -249,7 +249,8 @@ def _name(change: Change) -> str:
     name = f"{change.bucket}/{change.key}"
     if change.renamed is None:
         return name
-    return f"{name}  (renamed {'from' if change.change == 'goes' else 'to'} {'/'.join(change.renamed)})"
+    how = {"goes": "renamed from", "returns": "renamed to"}.get(change.change, "renamed to or from")
+    return f"{name}  ({how} {'/'.join(change.renamed)})"
 
 
 def _quoted(word: str) -> str:
