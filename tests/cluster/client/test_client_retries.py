@@ -10,6 +10,7 @@ import itertools
 import secrets
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
@@ -166,6 +167,19 @@ def test_removing_a_version_spares_the_next_one_with_its_id(s: Stage) -> None:
     version = s.other.put(box, "k", b"4").version
     assert s.lose("delete", box, "k", version=version, then=s.puts("k", b"5")).version == version
     assert s.content() == {"k": b"5"}
+
+
+@writes("rewind_page")
+def test_a_rewind_leaves_what_was_stored_since_and_adds_nothing_twice(s: Stage) -> None:
+    box = s.bucket(versions=True)
+    for key in "ab":
+        s.other.put(box, key, b"then")
+    to = datetime.now(UTC)
+    for key in "ab":
+        s.other.put(box, key, b"later")
+    s.lose("rewind_page", box, to, as_of=s.other.rewind_page(box, to).as_of, then=s.puts("b", b"theirs"))
+    assert s.content() == {"a": b"then", "b": b"theirs"}
+    assert len(list(s.other.versions(box))) == 7
 
 
 @writes("copy", "move")
