@@ -80,6 +80,20 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.bucketsettings": peer_rooms(
         "bucketsettings", "access", "notifications", "accounts", "objects", "replication"
     ),
+    "peer.offsite": peer_rooms("offsite"),
+    "peer.backup": (
+        *peer_rooms(
+            "backup",
+            "offsite",
+            "bucketsettings",
+            "access",
+            "notifications",
+            "accounts",
+            "objects",
+            "replication",
+        ),
+        "ring",
+    ),
     "peer.http": peer_rooms("http", "tls", "access", "objects", "accounts", "replication.replica"),
     "peer.status": (
         *peer_rooms("status", "membership", "objects", "replication", "storage", "tls"),
@@ -91,6 +105,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         *peer_rooms(
             "api",
             "http",
+            "backup",
+            "offsite",
             "bucketsettings",
             "access",
             "status",
