@@ -1,0 +1,150 @@
+"""What a backup needs of its target, where that is, and how it fails."""
+
+from __future__ import annotations
+
+import builtins
+import posixpath
+import re
+from collections.abc import AsyncGenerator, AsyncIterator
+from dataclasses import dataclass, field
+from typing import Final, Literal, NamedTuple, Protocol
+from urllib.parse import quote, unquote, urlsplit
+
+from peer.errors import AtollError, Invalid
+
+Cause = Literal[
+    "unreachable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "missing", "damaged", "other"
+]  # fmt: skip
+PREFIX_BYTES: Final = 200
+"""The longest prefix of an address. S3 allows 1,024 bytes for it and a name together."""
+_PORTS: Final = {"http": 80, "https": 443}
+
+
+class TargetError(AtollError):
+    """The target did not do what it was asked. `no-bucket` is also a folder that is not there, `missing` one name, and
+    `damaged` bytes that are not those that were written."""
+
+    code = "BackupTargetFailed"
+    status = 424
+
+    def __init__(
+        self, message: str, cause: Cause = "other", *, code: str | None = None, status: int | None = None
+    ) -> None:
+        super().__init__(message, code=code, status=status)
+        self.cause: Cause = cause
+
+
+class Entry(NamedTuple):
+    name: str
+    size: int
+    modified_us: int
+    """By the target's clock."""
+
+
+class Store(Protocol):
+    """Files at a target, by names that are relative to its address. A name has no empty part, and no part `.` or `..`;
+    a `prefix` is "" or ends with a slash. Failures are TargetError, and every wait has a deadline."""
+
+    async def put(self, name: str, data: bytes) -> None:
+        """Store a file durably, in place of any of that name. Nobody sees a part of it."""
+
+    async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_about: int) -> None:
+        """As `put`, in flat memory. What `blocks` raises is passed on, and nothing is left behind."""
+
+    def get(self, name: str) -> AsyncIterator[bytes]:
+        """The bytes of a file. It raises if they end early."""
+
+    async def read(self, name: str, most: int) -> bytes:
+        """A whole file. One of more than `most` bytes is `damaged`."""
+
+    def list(self, prefix: str) -> AsyncIterator[builtins.list[Entry]]:
+        """All files below `prefix`, in no promised order, but the files of a folder without subfolders are adjacent."""
+
+    async def folders(self, prefix: str) -> builtins.list[str]:
+        """The folders directly below `prefix`, sorted, each with `prefix` and a final slash."""
+
+    async def delete(self, name: str) -> None:
+        """A file that is not there is no error."""
+
+    async def now_us(self) -> int:
+        """The time by the clock that `Entry.modified_us` comes from."""
+
+    async def probe(self) -> None:
+        """Make a new target ready, or raise why it cannot hold a backup. Nothing else creates a folder's root."""
+
+    async def close(self) -> None: ...
+
+
+async def whole(blocks: AsyncGenerator[bytes, None], most: int, name: str) -> bytes:
+    """`Store.read` by means of `get`."""
+    found, size = [], 0
+    try:
+        async for block in blocks:
+            found.append(block)
+            if (size := size + len(block)) > most:
+                raise TargetError(f"{name} has more than {most:,} bytes; Atoll did not write that", "damaged")
+    finally:
+        await blocks.aclose()
+    return b"".join(found)
+
+
+@dataclass(frozen=True, slots=True)
+class Credentials:
+    access_key: str = ""
+    secret_key: str = field(default="", repr=False)
+    region: str = ""
+    """If it is empty, the store is asked."""
+    ca: str = field(default="", repr=False)
+    """Certificate authorities as PEM, trusted in place of the system's."""
+
+
+@dataclass(frozen=True, slots=True)
+class Address:
+    """A folder, or a place in a bucket of an S3 store. `str` gives the same text for all ways to write it."""
+
+    folder: str = ""
+    endpoint: str = ""
+    """Scheme, host, and the port unless it is the usual one."""
+    bucket: str = ""
+    prefix: str = ""
+    """Empty, or with a final slash."""
+
+    @staticmethod
+    def parse(text: str) -> Address:
+        """Read `https://host/bucket[/prefix]` or `/folder`. Raises Invalid."""
+        text = text.strip()
+        if not text.isprintable() or len(text) > 2048:
+            raise _wrong("the address is too long, or has characters that cannot be printed")
+        if text.startswith("/"):
+            return Address(folder=posixpath.normpath("/" + text.lstrip("/")))
+        try:
+            parts = urlsplit(text)
+            host, port = (parts.hostname or "").encode("idna").decode(), parts.port
+            path = unquote(parts.path, errors="strict")
+        except ValueError:
+            raise _wrong("the address is malformed") from None  # it may hold a password
+        if "@" in parts.netloc or parts.query or parts.fragment:
+            raise _wrong("an address has no keys, no ? and no # in it; the keys go into a credentials file")
+        if parts.scheme not in _PORTS or not re.fullmatch(r"[a-z0-9._:-]+", host) or port == 0:
+            raise _wrong("the address is neither a URL with http or https nor an absolute path")
+        endpoint = f"{parts.scheme}://{f'[{host}]' if ':' in host else host}"
+        endpoint += "" if port in (None, _PORTS[parts.scheme]) else f":{port}"
+        bucket, *below = [part for part in path.split("/") if part] or [""]
+        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,254}", bucket):
+            raise _wrong(f"{endpoint} must be followed by the name of a bucket")
+        prefix = "".join(f"{part}/" for part in below)
+        if {".", ".."} & set(below) or not prefix.isprintable() or len(prefix.encode()) > PREFIX_BYTES:
+            raise _wrong(
+                f"what follows the bucket must be at most {PREFIX_BYTES} bytes of text, without . or .."
+            )
+        return Address(endpoint=endpoint, bucket=bucket, prefix=prefix)
+
+    def __str__(self) -> str:
+        return self.folder or f"{self.endpoint}/{self.bucket}/{quote(self.prefix)}".removesuffix("/")
+
+
+def _wrong(why: str) -> Invalid:
+    return Invalid(
+        f"{why}; write the target like https://s3.example.org/BUCKET[/PREFIX] or /mnt/disk/FOLDER",
+        code="InvalidArgument",
+    )
