@@ -52,4 +52,5 @@ What a peer gets in place of a machine:
     object_store     what a whole peer has besides its registers
     expiry           its worker that lets objects expire, with its deletions recorded
     notified         the target of its notifications
+    target           the target of a backup, in memory
 """
