@@ -228,23 +228,20 @@ class Past:
         async def look(line: Timeline) -> None:
             try:
                 found[line.name.key] = await self.state(line)
-            except Invalid as error:
-                found[line.name.key] = error
             except AtollError as error:
-                failures.append(error)
+                found[line.name.key] = error
 
-        failures: list[AtollError] = []
         lines, prefixes = page.entries, page.prefixes
         if (done := await self.each(lines, look)) < len(lines):
             lines, goes_on = lines[:done], lines[done - 1].name.key
             prefixes = [one for one in prefixes if one < goes_on]
-        if failures:
-            raise failures[0]
         told = Earlier([], prefixes, [], goes_on)
         for line in lines:
             key, then = line.name.key, line.then
-            if isinstance(state := found[key], AtollError):
+            if isinstance(state := found[key], Invalid):
                 told.missing.append((key, state))
+            elif isinstance(state, AtollError):
+                raise state
             elif state is not None:
                 stored_us = then.left_us if isinstance(then, Destination) else state.head.modified_us
                 told.objects.append((key, stored_us, state))

@@ -31,13 +31,15 @@ from peer.api.past import Past
 from peer.base.shapes import Count, Time, about
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
-from peer.objects.conditions import Conditions
+from peer.objects.conditions import Conditions, undecided
 from peer.objects.heads import ENABLED, NEVER, Head
 from peer.objects.names import check_key
 from peer.objects.past import Lying, Name, Stop, Timeline, is_same
 
 AS_OF_SKEW_S: Final = 60
 _FREE: Final = Conditions(if_none_match=frozenset("*"))
+_OVERTAKEN: Final = ("ChangedMeanwhile", Conflict.code, "NoSuchKey")
+"""The codes of errors which mean that another request has written the name."""
 _PRIVATE: Final = "Some objects were public by their own ACL. They come back private."
 _UNVERSIONED: Final = "Some objects were moved to a bucket that keeps no versions. They also stay there."
 _EDITED: Final = "Some renamed objects have been changed under their new names. Those stay, too."
@@ -280,9 +282,10 @@ class _Page:
                 await self._restore(line, then, paired)
                 await self._warn_if_it_stays(then.name)
         except AtollError as error:
-            if error.code == _changed().code and await self._is_back(line.name):
+            is_overtaken = error.code in _OVERTAKEN
+            if (is_overtaken or error.code == undecided().code) and await self._is_back(line.name):
                 return None
-            change.error = self._problem(error)
+            change.error = self._problem(_changed() if is_overtaken else error)
         return change
 
     async def _warn_if_it_stays(self, source: Name) -> None:
@@ -311,12 +314,8 @@ class _Page:
     async def _hide(self, line: Timeline, paired: Name | None) -> None:
         permit = await self._call.need(Action.DeleteObject, *line.name)
         if self._as_of_us is not None:
-            try:
-                await permit.objects.rewinding.hide(
-                    *line.name, Conditions(judged=line.now), f"rewind-{self._as_of_us}", paired
-                )
-            except (Conflict, NotFound) as error:
-                raise _meanwhile(error) from None
+            batch = f"rewind-{self._as_of_us}"
+            await permit.objects.rewinding.hide(*line.name, Conditions(judged=line.now), batch, paired)
 
     async def _restore(self, line: Timeline, then: Lying, paired: Name | None) -> None:
         call, version = self._call, then.head.version
@@ -332,11 +331,8 @@ class _Page:
             return
         if head.attempt != then.head.attempt:  # another null version
             raise _changed()
-        try:
-            conditions = _FREE if line.now is None else Conditions(judged=line.now)
-            await target.objects.rewinding.restore(found, *line.name, conditions, paired)
-        except (Conflict, NotFound) as error:
-            raise _meanwhile(error) from None
+        conditions = _FREE if line.now is None else Conditions(judged=line.now)
+        await target.objects.rewinding.restore(found, *line.name, conditions, paired)
 
     def _problem(self, error: AtollError) -> KeyProblem:
         return KeyProblem(**error_fields(error, member_names(self._call.context.replica)))
@@ -357,7 +353,3 @@ def _stays(why: str) -> Conflict:
 
 def _changed() -> Conflict:
     return Conflict("it was changed after the preview, so it is left alone", code="ChangedMeanwhile")
-
-
-def _meanwhile(error: AtollError) -> AtollError:
-    return _changed() if error.code in (Conflict.code, "NoSuchKey") else error

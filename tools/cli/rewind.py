@@ -7,12 +7,14 @@ import shlex
 import sys
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 
 import click
 
-from peer.client.model import format_time
+from peer.client.model import UsageInfo, format_time
 from peer.client.past import Change, RewindPage
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, Invalid, NotFound
@@ -78,6 +80,8 @@ class Summary:
         self._counts = Counter[str]()
         self._bytes = Counter[str]()
         self._outsiders = 0
+        self._added_bytes = Counter[str]()  # by bucket
+        self._added_objects = Counter[str]()
 
     @property
     def failed(self) -> int:
@@ -98,6 +102,9 @@ class Summary:
             first.append(change)
         if not change.error and not self._place.holds(change):
             self._outsiders += 1
+        if not change.error and change.change != "goes":
+            self._added_bytes[change.bucket] += change.size
+            self._added_objects[change.bucket] += 1
 
     def lines(self, *, names: bool) -> Iterator[str]:
         """The preview for people."""
@@ -115,8 +122,27 @@ class Summary:
                         yield f"  and {count - len(first):,} more; --dry-run lists all"
         if self._outsiders:
             yield f"renames are undone, which reaches {count_text(self._outsiders, 'object')} outside {self._place}"
-        if added := self._bytes[KINDS["returns"]] + self._bytes[KINDS["changes"]]:
+        if added := self._added_bytes.total():
             yield f"the new versions count as {size_text(added)} towards quotas"
+
+    def overruns(self, client: Client) -> Iterator[str]:
+        """A warning for each quota that has no room for the new versions, as far as the sender may see quotas."""
+        usage: list[UsageInfo] = []
+        if self._added_objects:
+            with suppress(AtollError):
+                usage = client.usage()
+        own = [one.name for one in usage if one.kind == "bucket"]
+        for one in usage:
+            buckets = [one.name] if one.kind == "bucket" else own
+            for added, held, most, text in (
+                (self._added_bytes, one.bytes, one.max_bytes, size_text),
+                (self._added_objects, one.objects, one.max_objects, partial(count_text, thing="object")),
+            ):
+                if most and (needed := sum(added[name] for name in buckets)) > (left := max(0, most - held)):
+                    yield (
+                        f"warning: this needs {text(needed)}, but the quota of {one.kind} {one.name} leaves"
+                        f" {text(left)}; what does not fit stays as it is"
+                    )
 
 
 @click.command()
@@ -145,7 +171,7 @@ def rewind(target: str, to: datetime, dry_run: bool) -> int:
         note(clean(f"{place} as of {moment_text(to)}:"))
         plan, as_of, pages = _preview(client, place, to, dry_run)
         sys.stdout.flush()
-        for line in plan.lines(names=not dry_run):
+        for line in (*plan.lines(names=not dry_run), *plan.overruns(client)):
             note(clean(line))
         if not plan.changed:
             note("nothing can be rewound" if plan.failed else "nothing to rewind: it is as it was then")
@@ -231,7 +257,8 @@ def _act(client: Client, place: Range, to: datetime, as_of: datetime, total: int
                 records.end()
     except (AtollError, KeyboardInterrupt) as problem:
         if done.changed or not isinstance(problem, Invalid):  # otherwise nothing has changed
-            note(f"stopped after {done.changed:,} or more of {count_text(total, 'object')}")
+            known = f" after {done.changed:,} of {count_text(total, 'object')}" if done.changed else ""
+            note(f"stopped{known}; the peer may still rewind those that it was working on")
             note(f"to finish: {place.command(to)}\n{undo}")
         raise
     steps.summary(done.failed)

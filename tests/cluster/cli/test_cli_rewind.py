@@ -20,6 +20,7 @@ from peer.client import Client, NotFound, ObjectInfo
 from peer.client.model import format_time
 from peer.client.wire import error_of
 from tests.support.cli_runner import Atoll, Ran
+from tests.support.cli_watching import interruptible
 from tests.support.cluster_world import ClusterWorld
 from tools.cli import rewind
 
@@ -186,6 +187,25 @@ def test_warnings_are_shown_once(atoll: Atoll, api: Client, bucket: str, then: s
         assert any("ifecycle" in one for one in warnings) and len(set(warnings)) == len(warnings)
 
 
+def test_the_preview_names_a_quota_without_room(atoll: Atoll, api: Client, bucket: str, then: str) -> None:
+    line = "rewind", f"{bucket}/2026/", "--to", then, "-n"
+    api.change_bucket(bucket, max_bytes=1000, max_objects=1000)
+    assert "warning" not in atoll(*line).err
+    api.change_bucket(bucket, max_bytes=8, max_objects=1)
+    said = atoll(*line).err
+    for needed in ("9 B", "2 objects"):
+        assert f"warning: this needs {needed}, but the quota of bucket {bucket} leaves " in said
+
+
+def test_an_interruption_within_the_first_page_names_no_number(
+    atoll: Atoll, bucket: str, then: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    interrupted = Mock(side_effect=KeyboardInterrupt)
+    monkeypatch.setattr(rewind, "confirm", lambda _: monkeypatch.setattr(Client, "rewind_page", interrupted))
+    ran = atoll("rewind", bucket, "--to", then)
+    assert ran.code == 130 and "stopped; the peer may still" in ran.err and "to finish: " in ran.err
+
+
 def test_refusals_name_their_cause(atoll: Atoll, bucket: str) -> None:
     for line in (("rewind", bucket, "--yes", "--to"), ("ls", bucket, "--at")):
         assert "version" in (unversioned := atoll(*line, "1s ago")).err and unversioned.code
@@ -225,7 +245,8 @@ def test_a_killed_rewind_is_finished_by_the_next(
         list(pool.map(lambda key: api.put(bucket, key, key.encode()), keys))
     line = "rewind", bucket, "--to", _now(), "--yes"
     api.delete_many(bucket, keys)
-    with subprocess.Popen([sys.executable, "-m", "atoll", *line], stderr=subprocess.PIPE, text=True) as first:
+    command = [sys.executable, "-m", "atoll", *line]
+    with interruptible(), subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as first:
         while first.poll() is None and not api.list_page(bucket, limit=1).objects:
             time.sleep(0.02)
         first.send_signal(number)
