@@ -17,6 +17,7 @@ from peer.accounts.usage import lacks_of
 from peer.api.context import OPERATIONS, ApiContext
 from peer.api.ringadmin import RingAdmin
 from peer.api.server import ApiServer
+from peer.backup.service import Backups
 from peer.base import erasure, logs
 from peer.base.buffers import BufferPool
 from peer.base.machine import API, S3, Fitness, Shared
@@ -308,6 +309,7 @@ class Assembly:
         targets = Targets(self.replica, self.accounts.sealer, Webhooks())
         self.sender = Sender(self.replica, self.rows, objects, targets)
         self.running.notifications = self.sender.info
+        self.backups = Backups(self.replica)
         note = partial(self.reporter.process, "client_hidden", level=WARNING)
         proxies = Proxies(parse_networks(config.trusted_proxies), note, self.env.now)
         context = ApiContext(

@@ -1,0 +1,155 @@
+"""The rows of backups, in space 20 of the table SYSTEM. The first byte of a key says what it holds, and decides its shard.
+
+| key | record |
+| `b`, name | Backup |
+| `p`, name | Progress |
+| `r` | Restored |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
+
+import msgpack
+
+from peer.accounts.sealing import Sealer
+from peer.accounts.tables import Change, Table
+from peer.errors import NotFound
+from peer.offsite.store import Credentials
+from peer.replication.replica import Replica
+
+SPACE: Final = 20
+LEVEL: Final = 1
+"""No format level is needed: an earlier peer stores these rows, and never looks at them."""
+ROWS_MOST: Final = 1000
+_BACKUP, _PROGRESS, _RESTORED = b"b", b"p", b"r"
+
+
+class Backup(NamedTuple):
+    """What an operator has set up."""
+
+    name: str
+    id: str
+    """As in the target's marker."""
+    address: str
+    machine: str
+    """For a folder, the zone whose peers write it; else ""."""
+    sealed: bytes
+    """Its `Secrets`."""
+    local: bool
+    """Whether the target may have a loopback or link-local address."""
+    recipient: str
+    """Empty if the backup is plain."""
+    keep_s: int
+    buckets: tuple[str, ...]
+    """Empty: all."""
+    bytes_per_s: int
+    """For the cluster as a whole; 0: no limit."""
+    created_us: int
+    """Differs each time that the name is added."""
+    generation: int
+    """The last generation of the ring that an operator has confirmed (BACKUP-3)."""
+    removed: bool = False
+    """The row of a removed backup stays for its salt, which the cluster cannot read at an encrypted target."""
+    more: dict[str, Any] | None = None
+
+
+class Secrets(NamedTuple):
+    credentials: Credentials | None
+    salt: bytes
+
+
+def seal(sealer: Sealer, backup_id: str, secrets: Secrets) -> bytes:
+    """The field `sealed` of a backup."""
+    keys = secrets.credentials
+    fields = None if keys is None else (keys.access_key, keys.secret_key, keys.region, keys.ca)
+    return sealer.seal(msgpack.packb((fields, secrets.salt)), b"backup " + backup_id.encode())
+
+
+def unseal(sealer: Sealer, backup: Backup) -> Secrets:
+    fields, salt = msgpack.unpackb(sealer.open(backup.sealed, b"backup " + backup.id.encode()))
+    return Secrets(None if fields is None else Credentials(*fields), salt)
+
+
+class Progress(NamedTuple):
+    """How far a backup is. Its leader writes it; others only ask for a check."""
+
+    term: int = 0
+    """Raised by each new leader. An earlier one then writes no more."""
+    scope: str = ""
+    """What the claim is about: a digest of the backup's identity, buckets and generation."""
+    complete_us: int = 0
+    """The claim (BACKUP-1); 0: none."""
+    tag: int = 0
+    replicas: int = 0
+    members: tuple[str, ...] = ()
+    """With `tag` and `replicas`: the ring at the time of the claim."""
+    cursors: tuple[Any, ...] = ()
+    """(member, id of its journal, number of entries): how far the claim has used each journal."""
+    compared_us: int = 0
+    asked_us: int = 0
+    """When a check was last asked for. It is open while this is above `Progress.checked["asked_us"]`."""
+    asked_all: bool = False
+    checked: dict[str, Any] | None = None
+    """The last check that has ended, as `peer.state.backups.CheckReport`."""
+    more: dict[str, Any] | None = None
+
+
+class Restored(NamedTuple):
+    """The restore of everything that this cluster has begun."""
+
+    backup_id: str
+    at_us: int
+    sealed: bytes
+    """The target's salt, with which this cluster can take it over."""
+    complete: bool = False
+    more: dict[str, Any] | None = None
+
+
+class BackupTable:
+    """Reads and changes the rows. Nothing is cached."""
+
+    def __init__(self, replica: Replica) -> None:
+        self._backups = Table(replica, SPACE, Backup, 1, LEVEL)
+        self._progress = Table(replica, SPACE, Progress, 1, LEVEL)
+        self._restored = Table(replica, SPACE, Restored, 1, LEVEL)
+
+    @property
+    def prefix(self) -> bytes:
+        """How the row keys of all `Backup` records begin."""
+        space = self._backups.space
+        return space.prefix(space.shard_of(_BACKUP)) + _BACKUP
+
+    async def all(self, *, removed: bool = False) -> list[Backup]:
+        """The backups, by name; with `removed` also those."""
+        return [one for one in await self._backups.all(_BACKUP, ROWS_MOST) if removed or not one.removed]
+
+    async def get(self, name: str) -> Backup | None:
+        """The row of this name, even if the backup was removed."""
+        return await self._backups.get(_BACKUP + name.encode())
+
+    async def find(self, name: str) -> Backup:
+        backup = await self.get(name)
+        if backup is None or backup.removed:
+            raise NotFound(
+                f"there is no backup {name[:80]!r}; `atoll backup list` shows all", code="NoSuchBackup"
+            )
+        return backup
+
+    async def change(self, name: str, change: Change[Backup]) -> Backup | None:
+        """As `Table.change`. Call `Backups.wake` afterwards."""
+        return await self._backups.change(_BACKUP + name.encode(), change)
+
+    async def progress(self, name: str) -> Progress:
+        return await self._progress.get(_PROGRESS + name.encode()) or Progress()
+
+    async def change_progress(self, name: str, change: Callable[[Progress], Progress]) -> Progress:
+        found = await self._progress.change(_PROGRESS + name.encode(), lambda now: change(now or Progress()))
+        return found or Progress()
+
+    async def restored(self) -> Restored | None:
+        return await self._restored.get(_RESTORED)
+
+    async def change_restored(self, change: Change[Restored]) -> Restored | None:
+        return await self._restored.change(_RESTORED, change)

@@ -1,0 +1,71 @@
+"""What a peer knows of a backup. The report of its leader is fresh; the others repeat what was last stored."""
+
+from typing import TypedDict
+
+
+class CheckReport(TypedDict):
+    all: bool
+    asked_us: int
+    """The request that it answers; for a weekly check, the last one before it."""
+    began_us: int
+    ended_us: int
+    """0 while it runs."""
+    keys: int
+    """Keys that were compared."""
+    read: int
+    """Keys that were read back."""
+    read_bytes: int
+    found: int
+    """Keys of which something was lost or damaged."""
+    mended: int
+    """Those of them that the cluster could copy again."""
+    findings: list[str]
+    """The first twenty, in words."""
+
+
+class ComparisonReport(TypedDict):
+    why: str
+    """first, gap (changes were missed), daily or check."""
+    began_us: int
+    looked: int
+    """Keys of the cluster that were listed so far."""
+    bytes: int
+    """Their size."""
+    listed: bool
+    """Whether that listing has ended, and what differs is being copied."""
+    done: int
+    """Of `looked`, the keys that are at the target now."""
+    done_bytes: int
+
+
+class BackupReport(TypedDict):
+    name: str
+    id: str
+    created_us: int
+    leads: bool
+    machine: str
+    complete_us: int
+    """The claim (BACKUP-1); 0: there is none yet, or it was withdrawn."""
+    left_out: list[str]
+    problem: str
+    """Why the claim does not advance, in words; "" if nothing fails."""
+    cause: str
+    """One of a `TargetError`, or: marker, writer (another cluster's), peers (too few), paused, key (it cannot be read)."""
+    failing_since_us: int
+    held: bool
+    """Deletions and pruning wait for an operator, after `recover epoch` (BACKUP-3)."""
+    waiting: int
+    """Keys that wait to be copied."""
+    oldest: str
+    """Of these, the one that the claim has waited for longest, as BUCKET/KEY."""
+    copied: int
+    copied_bytes: int
+    """Keys and bytes that this peer has written since its start."""
+    comparing: ComparisonReport | None
+    compared_us: int
+    pruning_refused: str
+    """Why the target refused to delete, during the last comparison."""
+    asked_us: int
+    """When a check was last asked for. It has ended once `checked["asked_us"]` is as high."""
+    checking: CheckReport | None
+    checked: CheckReport | None
