@@ -2,7 +2,7 @@
 
 PROOF-1  A code works once. The register change that removes or marks its row decides, even if several peers get the code
     at the same moment.
-PROOF-2  A row holds an HMAC of its code under a key of the cluster. So disks and backups reveal no code, and the possible
+PROOF-2  A row holds an HMAC of its code under a key of the cluster. So disks reveal no code, and the possible
     codes of six digits cannot be tried against the HMAC.
 
 A *ticket* names a row for a client. Its 32 letters and digits contain the user's id and random bytes.
@@ -30,6 +30,8 @@ SIGN_IN, SETUP, RESET, CONFIRM, LINK = "sign-in", "setup", "reset", "confirm", "
 address, a link that signs in."""
 APP, RECOVERY = "app", "recovery"
 """Kinds that stay: the secret shared with an authenticator app, and the recovery codes."""
+MARKING: Final = "marking"
+"""In `Proof.more` of restored recovery codes: the key of their HMACs, sealed."""
 TICKET_BYTES: Final = 20
 TRIES: Final = 5
 """Codes that may be tried for one row."""
@@ -62,7 +64,7 @@ class Proofs:
 
     def mark(self, proof: Proof, code: str) -> bytes:
         """Return the HMAC that stands for this code in this row (PROOF-2). Nothing is stored."""
-        return self._sealer.mark(code, proof.key)
+        return self._sealer.mark(code, proof.key, marking_of(proof, self._sealer))
 
     def matches(self, proof: Proof, code: str) -> bool:
         """Whether this is one of a row's codes. Expiry and tries are not checked (`count`)."""
@@ -152,6 +154,12 @@ class Proofs:
     async def remove(self, user: bytes, kind: str, id: bytes = b"") -> None:
         """Delete a row. Unlike `use`, it is no error if there is none."""
         await self._table.delete(Proof(user, kind, id).key)
+
+
+def marking_of(proof: Proof, sealer: Sealer) -> bytes:
+    """The key of a row's HMACs."""
+    sealed = (proof.more or {}).get(MARKING)
+    return sealer.marking if sealed is None else sealer.open(sealed, proof.key)
 
 
 def expired() -> Denied:

@@ -1,6 +1,6 @@
 """Encrypts secrets that a peer must be able to read again. All peers derive the key from the cluster key.
 
-So the rows of accounts, their copies and backups reveal no secret without the cluster key. Passwords and the tokens of
+So the rows of accounts, and copies of disks, reveal no secret without the cluster key. Passwords and the tokens of
 sessions are never needed in clear, and are stored as hashes instead.
 """
 
@@ -28,7 +28,7 @@ class Sealer:
     def __init__(self, cluster_key: bytes, label: bytes = LABEL) -> None:
         """Derive two keys from the cluster key and `label`: one for `seal` and `open`, one for `mark`."""
         self._cipher = AESGCM(HKDF(hashes.SHA256(), 32, salt=None, info=label).derive(cluster_key))
-        self._marking = HKDF(hashes.SHA256(), 32, salt=None, info=label + b", marks").derive(cluster_key)
+        self.marking = HKDF(hashes.SHA256(), 32, salt=None, info=label + b", marks").derive(cluster_key)
 
     def seal(self, secret: bytes, about: bytes) -> bytes:
         """Encrypt a secret. `about` names what it belongs to. `open` needs the same value, so a sealed secret cannot be
@@ -36,10 +36,10 @@ class Sealer:
         nonce = os.urandom(NONCE_BYTES)
         return FORMAT + nonce + self._cipher.encrypt(nonce, secret, about)
 
-    def mark(self, code: str, about: bytes) -> bytes:
+    def mark(self, code: str, about: bytes, marking: bytes = b"") -> bytes:
         """Return an HMAC of a code, which is stored in place of the code. Without the cluster key, codes cannot be tried
-        against it."""
-        return hmac.digest(self._marking, about + b"\0" + code.encode(), "sha256")
+        against it. `marking`: that of another cluster."""
+        return hmac.digest(marking or self.marking, about + b"\0" + code.encode(), "sha256")
 
     def open(self, sealed: bytes, about: bytes) -> bytes:
         """Decrypt a secret. Raises Corrupt if it was sealed with another key or another `about`, or was changed."""

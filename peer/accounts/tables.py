@@ -93,7 +93,7 @@ class Table(Generic[R]):
 
     async def get(self, key: bytes) -> R | None:
         """Return a record; None if there is none. Raises Unavailable, Corrupt."""
-        current = await self._replica.registers.read(self._row(key))
+        current = await self._replica.registers.read(self.row(key))
         return None if current.payload is None else decode(self.kind, current.payload)
 
     async def change(self, key: bytes, change: Change[R]) -> R | None:
@@ -110,7 +110,7 @@ class Table(Generic[R]):
                 return wanted
             return Keep if wanted == known else Assign(None if wanted is None else encode(wanted))
 
-        stands = await self._replica.registers.change(self._row(key), judge)
+        stands = await self._replica.registers.change(self.row(key), judge)
         return None if stands.payload is None else decode(self.kind, stands.payload)
 
     async def delete(self, key: bytes) -> None:
@@ -155,7 +155,7 @@ class Table(Generic[R]):
         """The shards in which the rows are stored."""
         return Space(SYSTEM, self._id, SHARDS, self._replica.epoch.partition_power)
 
-    def _row(self, key: bytes) -> bytes:
+    def row(self, key: bytes) -> bytes:
         """The row key of a record, given its key."""
         space = self.space
         return space.prefix(space.shard_of(key[: self._first])) + key

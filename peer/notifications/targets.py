@@ -67,7 +67,12 @@ class Targets:
         await check_target(url, local, self._webhooks.resolver())
         secret = new_secret()
         target = Target(
-            name, url, self._sealer.seal(secret.encode(), _about(name)), local, tenant, self._env.wall_us()
+            name,
+            url,
+            self._sealer.seal(secret.encode(), sealed_about(name)),
+            local,
+            tenant,
+            self._env.wall_us(),
         )
         taken = Conflict(
             f"there is a target {name!r} already; delete it first", code="TargetExists", status=409
@@ -123,11 +128,11 @@ class Targets:
     async def send(self, target: Target, id: str, body: bytes) -> str:
         """Sign and send a body once, with `id` as its `webhook-id`. Return "" if the target accepted it, otherwise the
         problem. Raises Corrupt if the target's secret cannot be unsealed."""
-        secret = self._sealer.open(target.sealed, _about(target.name)).decode()
+        secret = self._sealer.open(target.sealed, sealed_about(target.name)).decode()
         time_s = self._env.wall_us() // 1_000_000
         return await self._webhooks.send(target.url, secret, id, time_s, body, local=target.local)
 
 
-def _about(name: str) -> bytes:
+def sealed_about(name: str) -> bytes:
     """Return the context that the secret of a target is sealed with, so that it opens for this target only."""
     return b"target " + name.encode()

@@ -398,6 +398,11 @@ def key_row(key: KeyId, partition_power: int) -> bytes:
     return space.prefix(space.shard_of(key.bucket)) + column_of(key)
 
 
+def policy_row(partition_power: int) -> bytes:
+    """Return the row key of the policy."""
+    return key_row(_key_in(_POLICY), partition_power)
+
+
 def column_of(key: KeyId) -> bytes:
     """Return the end of a key's row key. It is also the associated data with which the key is sealed."""
     return key.bucket + key.number.to_bytes(2, "big")

@@ -167,6 +167,19 @@ class Buckets:
         )
         if self._keys is not None and (number := await self._keys.number_for_new(bucket.id)):
             bucket = replace(bucket, key_number=number, gates=bucket.generation)
+        return await self._add(bucket, operation)
+
+    async def create_like(self, like: Bucket, *, encrypted: bool) -> Bucket:
+        """Create a bucket with the tenant, creation time and settings of `like`, under a new id. Return the bucket that
+        has the name then, which may be another one."""
+        bucket = replace(like, id=self._new_id(), generation=1, gates=1, key_number=0)
+        if self._keys is not None and encrypted:
+            await self._keys.make(KeyId(bucket.id, 1))
+            bucket = replace(bucket, key_number=1)
+        return (await self._add(bucket, b""))[0]
+
+    async def _add(self, bucket: Bucket, operation: bytes) -> tuple[Bucket, bool]:
+        name = bucket.name
         await self._index(bucket)
         await self._set_gates(bucket, OPEN, bucket.generation)
 

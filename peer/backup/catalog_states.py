@@ -1,0 +1,131 @@
+"""What the states of `.accounts` and `.buckets` share: the list of what is carried, JSON for stored values, and reads."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator, Iterator, Mapping
+from typing import Any, Final, Literal, NamedTuple, TypeVar
+
+import msgspec
+
+from peer.errors import Invalid
+from peer.objects.heads import Bucket, bucket_names
+from peer.replication.ballot import counter_of
+from peer.replication.keys import Space, prefix_end
+from peer.replication.messages import NO_GATE
+from peer.replication.registers.coordinator import Current
+from peer.replication.replica import Replica
+
+ACCOUNTS, BUCKETS = ".accounts", ".buckets"
+ROWS_A_PAGE: Final = 500
+
+LEFT_OUT: Final = {
+    4: "index of e-mail addresses: rebuilt",
+    6: "sessions",
+    8: "index of a tenant's buckets: rebuilt",
+    11: "audit log",
+    12: "index of names: rebuilt",
+    14: "counts of tries",
+    16: "events that wait for a webhook",
+    18: "notes of applied files: HMACs under the cluster key",
+    19: "intents of renames",
+    20: "the backups' own rows",
+}
+"""The system spaces that no backup carries. A test fails for a space that is neither here nor in `catalog.CARRIED`."""
+
+State = dict[str, Any]
+T = TypeVar("T")
+
+
+class Outcome(NamedTuple):
+    """What a step of a restore did. `note`: what the user should know, if anything."""
+
+    result: Literal["restored", "there", "left"]
+    note: str = ""
+
+
+def to_json(value: Any) -> Any:
+    """Turn a msgpack value into JSON, reversibly."""
+    if isinstance(value, bytes):
+        return {"$hex": value.hex()}
+    if isinstance(value, list | tuple):
+        return [to_json(one) for one in value]
+    if not isinstance(value, Mapping):
+        return value
+    if all(isinstance(name, str) and not name.startswith("$") for name in value):
+        return {name: to_json(one) for name, one in value.items()}
+    return {"$map": to_json(list(value.items()))}
+
+
+def from_json(value: Any) -> Any:
+    if isinstance(value, list):
+        return [from_json(one) for one in value]
+    if not isinstance(value, dict):
+        return value
+    if "$hex" in value:
+        return bytes.fromhex(value["$hex"])
+    return (
+        dict(from_json(value["$map"])) if "$map" in value else {n: from_json(one) for n, one in value.items()}
+    )
+
+
+def typed(value: Any, kind: type[T]) -> T:
+    """Check the types of a value from a backup, so that no row is stored on which a peer would fail later."""
+    return msgspec.convert(value, kind, builtin_types=(bytes,))
+
+
+@contextlib.contextmanager
+def understanding(what: str) -> Iterator[None]:
+    """Turn the errors of a malformed state into Invalid. Their texts are not shown, as they may quote a secret."""
+    try:
+        yield
+    except (AttributeError, LookupError, TypeError, ValueError, msgspec.ValidationError):
+        raise Invalid(
+            f"the backup describes {what} in a way that this version does not know; upgrade this cluster",
+            code="InvalidArgument",
+        ) from None
+
+
+def without(more: Mapping[str, T] | None, *names: str) -> dict[str, T]:
+    return {name: value for name, value in (more or {}).items() if name not in names}
+
+
+class Reading:
+    """Reads the rows behind one key, and remembers when the last of them changed."""
+
+    def __init__(self, replica: Replica) -> None:
+        self.replica = replica
+        self._latest_us = 0
+
+    @property
+    def changed_us(self) -> int:
+        return self._latest_us or self.replica.env.wall_us()
+
+    async def settle(self, noted: Mapping[bytes, bytes]) -> None:
+        """See `Area.read`."""
+        for row, ballot in noted.items():
+            if (await self.row(row)).ballot < ballot:
+                await self.replica.registers.settle(row, gate=NO_GATE, above=ballot)
+
+    async def row(self, row: bytes) -> Current:
+        current = await self.replica.registers.read(row, want_side=True)
+        self._latest_us = max(self._latest_us, counter_of(current.ballot))
+        return current
+
+    async def bucket(self, name: str) -> Bucket | None:
+        """The record of any tenant's bucket. One whose deletion is not decided yet still counts."""
+        row = bucket_names(self.replica.epoch.partition_power).row_key(name.encode())
+        payload = (await self.row(row)).payload
+        return None if payload is None else Bucket.decode(payload)
+
+
+async def rows_in(
+    replica: Replica, space: Space, prefix: bytes = b"", shard: int | None = None
+) -> AsyncIterator[tuple[bytes, bytes]]:
+    """Yield (key, payload) of the rows whose keys begin with `prefix`."""
+    start: bytes | None = prefix
+    while start is not None:
+        page = await replica.scans.page(space, start, prefix_end(prefix), ROWS_A_PAGE, NO_GATE, shard=shard)
+        for entry in page.entries:
+            yield entry
+        start = None if page.bound is None else page.bound + b"\0"
