@@ -9,6 +9,7 @@ accepting, addresses     listening sockets; hosts and networks
 machine              the sockets and the memory that the peers of one machine share
 caches, durations    dicts with a limit; histograms
 etag, times, textfile    formats: ETags, times, the files that people write
+sigv4                the arithmetic of AWS's signatures
 filetimes            a file's own time, in the metadata of its object
 shapes               types that the API's requests and answers share
 remedies             what an operator can do about each health code

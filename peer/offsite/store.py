@@ -75,6 +75,14 @@ class Store(Protocol):
     async def close(self) -> None: ...
 
 
+def parts_of(name: str) -> list[str]:
+    """The parts of a name. One that could lead out of the target is refused."""
+    parts = name.split("/")
+    if not {"", ".", ".."}.isdisjoint(parts) or "\0" in name:
+        raise TargetError(f"{name[:200]!r} is not a name that a backup can have")
+    return parts
+
+
 async def whole(blocks: AsyncGenerator[bytes, None], most: int, name: str) -> bytes:
     """`Store.read` by means of `get`."""
     found, size = [], 0

@@ -11,13 +11,14 @@ from multidict import CIMultiDict
 from peer.access.facts import PAYLOAD_KEY
 from peer.access.policy import COPY_SOURCE, OF_LISTINGS, REQUEST_TAG, spelled
 from peer.access.rules import owner_of
+from peer.base.sigv4 import UNSIGNED
 from peer.http import context
 from peer.http.urls import parse_query
 from peer.notifications.targets import Targets
 from peer.s3.checksums import HEADER_PREFIX
 from peer.s3.errors import S3Error
 from peer.s3.payload import S3Body
-from peer.s3.signature import UNSIGNED, Headers, Signed
+from peer.s3.signature import Headers, Signed
 from peer.s3.xml import MAX_BYTES, Node, read
 
 REGION = "us-east-1"

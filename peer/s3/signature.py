@@ -23,6 +23,7 @@ from urllib.parse import quote, unquote, unquote_to_bytes
 from aiohttp import hdrs
 from multidict import CIMultiDict, CIMultiDictProxy, istr
 
+from peer.base.sigv4 import UNSIGNED, V4, signature_of, signing_key, text_to_sign
 from peer.http.context import Call
 from peer.s3.errors import S3Error
 
@@ -31,11 +32,9 @@ SecretOf = Callable[[str], str | None]
 Headers = CIMultiDict[str] | CIMultiDictProxy[str]
 Arguments = list[tuple[str, str]]
 
-V4 = "AWS4-HMAC-SHA256"
 MAX_SKEW_S = 15 * 60
 MAX_EXPIRES_S = 7 * 24 * 3600
 EMPTY_SHA256 = hashlib.sha256().hexdigest()
-UNSIGNED = "UNSIGNED-PAYLOAD"
 SIGNED_CHUNKS = ("STREAMING-AWS4-HMAC-SHA256-PAYLOAD", "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER")
 USUAL_HEADERS = frozenset(
     (
@@ -52,13 +51,6 @@ _DECODED_LENGTH = istr("x-amz-decoded-content-length")
 
 
 # --- what a signature says
-
-
-def _signature(key: hmac.HMAC, text: str) -> str:
-    """Return the HMAC of a text in hex. `key` is a keyed HMAC from `_signing_key`; it is copied, not changed."""
-    digest = key.copy()
-    digest.update(text.encode("utf-8", "surrogateescape"))
-    return digest.hexdigest()
 
 
 class Seed(NamedTuple):
@@ -81,7 +73,7 @@ class Seed(NamedTuple):
     def _of(self, kind: str, rest: str) -> str:
         """Sign a chunk or trailer. `kind`: PAYLOAD or TRAILER. `rest`: the lines after the scope in the string to
         sign."""
-        return _signature(self.key, f"{V4}-{kind}\n{self.date}\n{self.scope}\n{rest}")
+        return signature_of(self.key, f"{V4}-{kind}\n{self.date}\n{self.scope}\n{rest}")
 
 
 class Payload(NamedTuple):
@@ -202,12 +194,12 @@ class _SignedRequest:
         secret = secret_of(claim.access_key)
         if secret is None:
             raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=claim.access_key)
-        key = _signing_key(secret, claim.day, claim.region)
+        key = signing_key(secret, claim.day, claim.region)
         text, canonical = self._texts(self.path, claim, date, payload)
-        if not is_same_signature(_signature(key, text), signature):
+        if not is_same_signature(signature_of(key, text), signature):
             # Some clients, such as curl, sign a path that is encoded further than the one they send.
             other, _ = self._texts(quote(unquote_to_bytes(_bytes(self.path)), safe="/"), claim, date, payload)
-            if not is_same_signature(_signature(key, other), signature):
+            if not is_same_signature(signature_of(key, other), signature):
                 raise _mismatch(claim.access_key, signature, text, canonical)
         seed = Seed(key, date, claim.scope, signature) if payload in SIGNED_CHUNKS else None
         return _payload(self.headers, payload, seed)
@@ -227,8 +219,7 @@ class _SignedRequest:
                 value = _canonical_value(values_of(name))
             lines += f"{name}:{value}\n"
         canonical = f"{self.method}\n{path}\n{query}\n{lines}\n{claim.signed_headers}\n{payload}"
-        digest = hashlib.sha256(canonical.encode("utf-8", "surrogateescape")).hexdigest()
-        return f"{V4}\n{date}\n{claim.scope}\n{digest}", canonical
+        return text_to_sign(date, claim.scope, canonical), canonical
 
     def _all_signed(self, names: Sequence[str]) -> None:
         """Raise S3Error if the signature does not cover the Host header and all `x-amz-` headers."""
@@ -376,15 +367,6 @@ def _payload(headers: Headers, said: str, seed: Seed | None = None) -> Payload:
         ArgumentName="x-amz-content-sha256",
         ArgumentValue=said,
     )
-
-
-@lru_cache(1024)
-def _signing_key(secret: str, day: str, region: str) -> hmac.HMAC:
-    """An HMAC keyed with the signing key of version 4 for a day and a region. It is cached, so copy it before use."""
-    key = _bytes("AWS4" + secret)
-    for part in (day, region, "s3", "aws4_request"):
-        key = hmac.digest(key, _bytes(part), "sha256")
-    return hmac.new(key, digestmod=hashlib.sha256)
 
 
 # --- version 2
@@ -543,7 +525,7 @@ def authenticate_form(fields: Mapping[str, str], secret_of: SecretOf) -> str | N
     if secret is None:
         raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=access_key)
     if claim is not None:
-        expected = _signature(_signing_key(secret, claim.day, claim.region), policy)
+        expected = signature_of(signing_key(secret, claim.day, claim.region), policy)
     else:
         expected = _old_signature(secret, policy)
     if not is_same_signature(expected, given):

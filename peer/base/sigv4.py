@@ -1,0 +1,31 @@
+"""The arithmetic of AWS's signature version 4, for those who sign and those who check."""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+from functools import lru_cache
+
+V4 = "AWS4-HMAC-SHA256"
+UNSIGNED = "UNSIGNED-PAYLOAD"
+
+
+@lru_cache(1024)
+def signing_key(secret: str, day: str, region: str) -> hmac.HMAC:
+    """An HMAC keyed with the signing key for a day and a region. It is cached, so copy it before use."""
+    key = ("AWS4" + secret).encode("utf-8", "surrogateescape")
+    for part in (day, region, "s3", "aws4_request"):
+        key = hmac.digest(key, part.encode("utf-8", "surrogateescape"), "sha256")
+    return hmac.new(key, digestmod=hashlib.sha256)
+
+
+def text_to_sign(date: str, scope: str, canonical_request: str) -> str:
+    digest = hashlib.sha256(canonical_request.encode("utf-8", "surrogateescape")).hexdigest()
+    return f"{V4}\n{date}\n{scope}\n{digest}"
+
+
+def signature_of(key: hmac.HMAC, text: str) -> str:
+    """The HMAC of a text in hex, with a key from `signing_key`."""
+    digest = key.copy()
+    digest.update(text.encode("utf-8", "surrogateescape"))
+    return digest.hexdigest()
