@@ -30,7 +30,8 @@ class Described(NamedTuple):
     null: bool
     state: dict[str, Any]
     hash: str | None = None
-    """BLAKE3 of the plain content, in 64 hex digits; None without content."""
+    """BLAKE3 of the plain content, in 64 hex digits. None without content, and in a record that shares the content of an
+    earlier one, which the cluster cannot read; the hash as sent always counts."""
     size: int | None = None
 
 

@@ -1,0 +1,349 @@
+"""Brings the folder of one key at a target into line with the cluster, prunes it, and reads it back.
+
+COPY-1  The folder is listed before the cluster is read. So a `Gone` is written only for a version that existed before a
+    reading that did not find it.
+COPY-2  A record is written after its whole content, and a `Gone` after all records of that reading.
+COPY-3  A new file's time is above all listed ones of its slot. A slower writer can thereby hide a newer state, so a writer
+    reads the cluster again afterwards, and begins anew if the key has changed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
+from typing import Final, NamedTuple
+
+from peer.backup.items import NOTHING_NOTED, Area, Changed, Item
+from peer.base.times import SECOND_US
+from peer.errors import Corrupt
+from peer.offsite.ciphers import Cipher
+from peer.offsite.folders import Folder, read_folder, summand_of
+from peer.offsite.marks import Pruning
+from peer.offsite.names import LAST_US, Content, Gone, Record, Sent, folder_of, key_of, slot_of
+from peer.offsite.records import (
+    Described,
+    Tally,
+    close,
+    digest_of,
+    fetch_content,
+    fetch_record,
+    seal_record,
+)
+from peer.offsite.store import Store, TargetError
+from peer.replication.env import Env
+
+PASSES: Final = 4
+"""How often one sync begins anew for a key that keeps changing."""
+
+Pace = Callable[[int], Awaitable[None]]
+"""Waits until so many more bytes may be transferred."""
+
+
+class Synced(NamedTuple):
+    files: int = 0
+    """How many were written; `size` has their bytes."""
+    size: int = 0
+    settled: bool = True
+    """False if the key kept changing. A state from after the call began is at the target, but the key must be synced
+    again (COPY-3)."""
+
+
+class Damage(NamedTuple):
+    name: str
+    why: str
+    current: bool
+    """Whether it is of a version that the cluster had last, so that a sync with `damaged` copies it anew."""
+
+
+class Verified(NamedTuple):
+    files: int
+    size: int
+    damaged: list[Damage]
+
+
+class _Job:
+    """The terms of one call of `sync` or `sync_folders`, and what it has written."""
+
+    def __init__(self, area: Area, deletions: bool, after_us: int, damaged: Collection[str]) -> None:
+        self.area = area
+        self.deletions = deletions
+        self.after_us = after_us
+        self.damaged = damaged
+        self.files = self.size = 0
+
+    def wrote(self, size: int) -> None:
+        self.files += 1
+        self.size += size
+
+
+class Copier:
+    """It keeps no state, and any number of them may work on the same key."""
+
+    def __init__(self, env: Env, store: Store, cipher: Cipher, salt: bytes, pace: Pace | None = None) -> None:
+        """`salt` has 32 bytes."""
+        self._env = env
+        self._store = store
+        self._cipher = cipher
+        self._salt = salt
+        self._pace = pace
+
+    def summand(self, area: str, key: bytes, item: Item) -> int:
+        """Added up over a key's items, this equals `Folder.summand` exactly if a sync would write nothing."""
+        return summand_of(folder_of(area, key), self._digest(area, key, item))
+
+    async def sync(
+        self,
+        area: Area,
+        key: bytes,
+        noted: Mapping[bytes, bytes] = NOTHING_NOTED,
+        *,
+        deletions: bool,
+        after_us: int = 0,
+    ) -> Synced:
+        """Write what the target lacks of a key. Raises Changed if it never held still long enough to be copied.
+
+        Without `deletions` no removal is recorded. `after_us`: the last claim. A change that is found only now was made
+        after it, whatever time it bears, and so it cannot alter what a restore to an earlier time brings back."""
+        job = _Job(area, deletions, after_us, ())
+        settled = await self._sync(job, key, noted)
+        return Synced(job.files, job.size, settled)
+
+    async def sync_folders(
+        self,
+        area: Area,
+        folders: Iterable[str],
+        *,
+        deletions: bool,
+        after_us: int = 0,
+        damaged: Collection[str] = (),
+    ) -> Synced:
+        """As `sync`, by the names of folders. Shortened ones cost a scan of the keys that begin so, which they
+        share. The files named in `damaged` count as missing."""
+        job = _Job(area, deletions, after_us, damaged)
+        keys, shortened = [], {}
+        for name in folders:
+            _, key, whole = key_of(name)
+            if whole:
+                keys.append(key)
+            else:
+                shortened[name] = await read_folder(self._store, name)  # COPY-1
+        keys += await self._keys_of(area, shortened)
+        orphaned = [folder for folder in shortened.values() if deletions and folder.at()]
+        for folder in orphaned:
+            for record in folder.at():
+                await self._remove(job, folder, record, self._env.wall_us(), deleted=True)
+        keys += await self._keys_of(area, {folder.name: folder for folder in orphaned})  # COPY-3
+        settled = [await self._sync(job, key, NOTHING_NOTED) for key in keys]
+        return Synced(job.files, job.size, all(settled))
+
+    async def prune(self, folder: Folder, pruning: Pruning) -> int:
+        """Delete what has been superseded for long enough, and return how many files. `folder` may be an old listing."""
+        runs = folder.prunable(pruning.horizon)
+        if pruning.goes_on and (orphans := folder.orphans(pruning.horizon)):
+            still = (await read_folder(self._store, folder.name)).orphans(pruning.horizon)
+            runs += [[name] for name in orphans if name in still]
+        return sum([await pruning.delete(run) for run in runs])
+
+    async def verify(self, folder: Folder) -> Verified:
+        """Read a folder's records and contents back, and compare them with what was sent. Damage that a later record
+        has made good, and files that were pruned meanwhile, are not reported."""
+        current = set(folder.at())
+        found: dict[str, tuple[Record, TargetError]] = {}
+        read: set[str] = set()
+        size = 0
+        for record in sorted(_unrepeated(folder), key=lambda one: one not in current):
+            for name in (record.name, *([record.content.name] if record.content else [])):
+                if name in read:
+                    continue
+                read.add(name)
+                try:
+                    size += await self._read_back(record, name)
+                except TargetError as error:
+                    if error.cause not in ("missing", "damaged"):
+                        raise
+                    found[name] = record, error
+        listed = (await read_folder(self._store, folder.name)).entries if found else {}
+        damaged = [
+            Damage(name, str(error), record in current)
+            for name, (record, error) in found.items()
+            if record in listed or record in current
+        ]
+        return Verified(len(read), size, damaged)
+
+    async def _sync(self, job: _Job, key: bytes, noted: Mapping[bytes, bytes]) -> bool:
+        """Return whether the key has settled."""
+        name, copied = folder_of(job.area.name, key), False
+        for _ in range(PASSES):
+            folder = await read_folder(self._store, name)  # COPY-1
+            items = self._by_digest(job.area, key, await job.area.read(key, noted))
+            files = job.files
+            try:
+                await self._write(job, key, folder, items)
+            except Changed:
+                continue
+            if job.files == files:
+                return True
+            if self._by_digest(job.area, key, await job.area.read(key)).keys() == items.keys():  # COPY-3
+                return True
+            copied = True
+        if not copied:
+            raise Changed
+        return False
+
+    async def _write(self, job: _Job, key: bytes, folder: Folder, items: dict[str, Item]) -> None:
+        latest = {record.slot: record for record in folder.at()}
+        for digest, item in items.items():
+            last = latest.pop(slot_of(item.version, item.null), None)
+            if last is None or last.digest != digest or not _is_sound(job, folder, last):
+                await self._copy(job, key, folder, item, digest, last)
+        if job.deletions:  # COPY-2
+            newest = max(items.values(), key=lambda item: item.version, default=None)
+            deleted = newest is None or (newest.size is None and bool(newest.version))
+            for record in latest.values():
+                gone_us = await job.area.gone_us(key, record.version, record.null)
+                await self._remove(job, folder, record, gone_us, deleted=deleted)
+
+    async def _copy(
+        self, job: _Job, key: bytes, folder: Folder, item: Item, digest: str, last: Record | None
+    ) -> None:
+        """Write the record of an item. `last`: the latest record of its slot."""
+        slot = slot_of(item.version, item.null)
+        if last is not None and last.digest == digest:
+            time_us = _above(folder, slot)  # it stands in for a damaged one, from the start
+        elif slot in folder.slots or not item.version:
+            time_us = await self._time(job, folder, slot, item.changed_us)
+        else:
+            time_us = await self._time(job, folder, slot, item.modified_us)
+        described = Described(job.area.name, key, item.version, item.null, item.state, None, item.size)
+        content = sent = None
+        if item.size is not None:
+            if last is not None and _shares_content(job, folder, last, item):
+                content, sent, plain = last.content, last.content_sent, None
+            else:
+                content, sent, plain = await self._send(job, folder.name, item)
+            described = described._replace(hash=plain)
+        suffix = self._cipher.suffix
+        record = Record(
+            folder.name, time_us, item.version, item.null, digest, content, sent, Sent(0, ""), suffix
+        )
+        record, data = seal_record(self._cipher, record, described)
+        await self._wait_for(len(data))
+        await self._store.put(record.name, data)  # COPY-2
+        job.wrote(len(data))
+
+    async def _send(self, job: _Job, folder: str, item: Item) -> tuple[Content, Sent, str]:
+        """Write an item's content. Return its name, what was sent, and the hash of the plain bytes."""
+        assert item.size is not None
+        nonce = f"{self._env.rng.getrandbits(64):016x}"
+        content = Content(folder, min(max(item.modified_us, 0), LAST_US), nonce, self._cipher.suffix)
+        plain = sent = Tally()
+        blocks = read = plain.through(self._paced(item))
+        if self._cipher.suffix:
+            sent = Tally()
+            blocks = sent.through(self._cipher.seal_stream(read))
+        try:
+            await self._store.put_stream(content.name, blocks, item.size)
+        finally:
+            await close(blocks)
+            await close(read)
+        job.wrote(sent.size)
+        return content, sent.sent, plain.hash
+
+    async def _paced(self, item: Item) -> AsyncIterator[bytes]:
+        assert item.content is not None
+        size, blocks = 0, item.content()
+        try:
+            async for block in blocks:
+                size += len(block)
+                await self._wait_for(len(block))
+                yield block
+        finally:
+            await close(blocks)
+        if size != item.size:
+            raise Corrupt(f"an object of {item.size:,} bytes was read with {size:,}; it was not copied")
+
+    async def _remove(
+        self, job: _Job, folder: Folder, record: Record, gone_us: int, *, deleted: bool
+    ) -> None:
+        time_us = await self._time(job, folder, record.slot, gone_us)
+        await self._store.put(Gone(folder.name, time_us, record.slot, deleted).name, b"")
+        job.wrote(0)
+
+    async def _time(self, job: _Job, folder: Folder, slot: str, changed_us: int) -> int:
+        """The time for a new file (COPY-3). One that lies in the future, by this peer's clock and by the target's, would
+        hide the change from every restore to a time."""
+        time_us = max(changed_us, job.after_us + 1)
+        if time_us > (now_us := self._env.wall_us()) + SECOND_US:
+            time_us = min(time_us, max(now_us, await self._store.now_us()) + SECOND_US)
+        return max(time_us, _above(folder, slot))
+
+    async def _keys_of(self, area: Area, folders: dict[str, Folder]) -> list[bytes]:
+        """Find the keys of shortened folders, and take those folders out of the dictionary."""
+        keys: list[bytes] = []
+        scanned = None
+        for beginning in sorted({key_of(name)[1] for name in folders}):
+            if scanned is not None and beginning.startswith(scanned):
+                continue
+            scanned = beginning
+            async for key, _ in area.scan(beginning):
+                if folders.pop(folder_of(area.name, key), None) is not None:
+                    keys.append(key)
+        return keys
+
+    async def _read_back(self, record: Record, name: str) -> int:
+        if name == record.name:
+            await self._wait_for(record.sent.size)
+            return len(await fetch_record(self._store, record))
+        size, blocks = 0, fetch_content(self._store, record)
+        try:
+            async for block in blocks:
+                size += len(block)
+                await self._wait_for(len(block))
+        finally:
+            await close(blocks)
+        return size
+
+    async def _wait_for(self, size: int) -> None:
+        if self._pace is not None:
+            await self._pace(size)
+
+    def _by_digest(self, area: Area, key: bytes, items: list[Item]) -> dict[str, Item]:
+        return {self._digest(area.name, key, item): item for item in items}
+
+    def _digest(self, area: str, key: bytes, item: Item) -> str:
+        return digest_of(
+            self._salt, Described(area, key, item.version, item.null, item.state, None, item.size)
+        )
+
+
+def _above(folder: Folder, slot: str) -> int:
+    files = folder.slots.get(slot)
+    return files[-1].time_us + 1 if files else 0
+
+
+def _is_sound(job: _Job, folder: Folder, record: Record) -> bool:
+    if job.damaged and (
+        record.name in job.damaged or (record.content and record.content.name in job.damaged)
+    ):
+        return False
+    return folder.holds(record)
+
+
+def _shares_content(job: _Job, folder: Folder, last: Record, item: Item) -> bool:
+    """Whether an item's content is at the target already. Only that of the latest record is safe from pruning."""
+    return (
+        last.content is not None
+        and last.version == item.version != ""
+        and last.content.modified_us == item.modified_us
+        and last.content.name not in job.damaged
+        and folder.holds_content(last)
+    )
+
+
+def _unrepeated(folder: Folder) -> Iterable[Record]:
+    """All records but those that are followed by one of the same state."""
+    for files in folder.slots.values():
+        for file, following in zip(files, [*files[1:], None], strict=True):
+            if isinstance(file, Record) and not (
+                isinstance(following, Record) and following.digest == file.digest
+            ):
+                yield file
