@@ -29,7 +29,7 @@ MODULES: Final = """
     objects versions tags details uploads forms copies bulk rewind archives shares opening
     auth users tenants keys applied targets usage audit console
     cluster admin events
-    encryption dev
+    encryption restore dev
 """.split()  # noqa: SIM905
 """The modules of this package that declare routes, in the order of the document."""
 for _name in MODULES:

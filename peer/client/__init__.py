@@ -18,6 +18,7 @@ them, go on at another peer when one dies, and verify uploads and downloads.
     parts  pieces  assembly   large bodies in parts: the sizes, the parts of a body, and the state of an upload
     uploading  aio_uploading  send the parts, several at a time
     deletions  past         deletes many objects with one request; rewinds them
+    restoring               the steps of a restore from a backup
     download  aio_download  files   reading an object, and the file that it is saved to
     following  aio_events   events of the cluster
     model  profile  trust   records for the caller; profiles; certificates

@@ -10,7 +10,7 @@ from datetime import datetime
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
-from peer.client import cluster, objects
+from peer.client import cluster, objects, restoring
 from peer.client.assembly import Assembly
 from peer.client.attempts import PATIENCE_S, AttemptError
 from peer.client.bodies import BodyError, Data, MemorySource, Progress, source_of
@@ -311,6 +311,20 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
             raise missing
 
     # cluster
+
+    def restore_step(
+        self,
+        step: str,
+        entries: Sequence[Mapping[str, Any]] = (),
+        *,
+        dry: bool = False,
+        content: Callable[[], Iterator[bytes]] | None = None,
+        note: Mapping[str, Any] | None = None,
+    ) -> restoring.Restored:
+        """Send one step of a restore from a backup, as `atoll backup restore` does. For operators. `content` opens the
+        bytes of the only entry, anew for each attempt; if they raise, nothing is stored."""
+        call, source = restoring.step(step, entries, dry, note, content)
+        return self._run(call, Metered(source, self._core.chunk_bytes, None) if source else None)
 
     def cluster(self) -> ClusterInfo:
         """The state of the cluster, as one peer sees it. For operators and viewers. Also updates the client's list of

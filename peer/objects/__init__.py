@@ -19,6 +19,7 @@
     renames      gives a version another name, so that it counts once; any peer finishes that
     past         what a key held at an earlier time
     rewinding    the writes of a rewind
+    restoring    puts a version from a backup back at its place
     deletions    deletes many objects in one call
     ciphers      how the bytes of an encrypted bucket are encrypted
     masters      the master keys, which seal the keys of buckets

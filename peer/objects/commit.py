@@ -89,6 +89,8 @@ class HeadChange:
     with_id: bool = False
     """Whether the new version or marker gets a version id also while versioning is suspended."""
     gains: Gains = "all"
+    restores: bool = False
+    """Whether it brings back a version from a backup, which makes no event and gets no default retention."""
 
 
 class Cancelled(Conflict):
@@ -148,7 +150,8 @@ class Commit:
         NotFound if a condition does not hold, Cancelled, Invalid for a lock in a bucket without locks, and as
         `Registers.change`."""
         how = COMPLETE if self._head is not None and self._head.upload else self._head_change.how
-        self._announcement = self._events.of(known, self._key, self._head_change.operation, how)
+        if not self._head_change.restores:
+            self._announcement = self._events.of(known, self._key, self._head_change.operation, how)
         if self._announcement is None:
             return await self._run(known, attempts)
         return await self._announcement.around(partial(self._run, known, attempts))
@@ -271,7 +274,7 @@ class Commit:
             else NULL_VERSION
         )
         if self._head is not None:
-            head = locked_as_due(known, self._head)
+            head = self._head if change.restores else locked_as_due(known, self._head)
             return head if head.flags == null else head._replace(flags=null)
         if known.versioning == NEVER:
             return None

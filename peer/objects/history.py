@@ -122,7 +122,7 @@ class History:
         self._power = replica.epoch.partition_power
         self.row = known.objects(self._power).row_key(key)
         """The row key of the head."""
-        self._head_ballot = NONE
+        self.head_ballot = NONE
         """The ballot of the head when `current` last read it."""
 
     @property
@@ -140,7 +140,7 @@ class History:
         removal will make current."""
         for _ in range(TRIES):
             read = await self._registers.read(self.row, gate=self._known.generation, want_side=want_side)
-            head, self._head_ballot = decoded(read), read.ballot
+            head, self.head_ballot = decoded(read), read.ballot
             if not isinstance(head, Unsettled):
                 return None if head is None else Version(head, read.side)
             try:
@@ -161,7 +161,7 @@ class History:
             current = await self.current(want_side=want_side)
             if current is not None and row.holds(current.head):
                 return current
-            since = self._head_ballot
+            since = self.head_ballot
             old = await self._registers.read(
                 self.row_of(row), gate=self._known.generation, want_side=want_side
             )
@@ -170,7 +170,7 @@ class History:
             if version != NULL:
                 return None
             await self.current()
-            if self._head_ballot == since:
+            if self.head_ballot == since:
                 return None
             # Meanwhile a null version may have come into the head, and the older one in history may have been tidied away.
         raise contended()

@@ -13,11 +13,9 @@ import contextlib
 from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
 from functools import partial
-from hashlib import md5
 from typing import Any
 
 from peer.base.buffers import BufferPool, Lease
-from peer.base.etag import etag_of
 from peer.errors import AtollError, Corrupt, NotFound, Unavailable
 from peer.objects import callers
 from peer.objects.allowance import Quotas, metered
@@ -38,6 +36,7 @@ from peer.objects.notifications import ACL_SET, DELETE, PUT, TAGGED
 from peer.objects.pages import MAX_LIMIT
 from peer.objects.rekeying import Rekeying
 from peer.objects.renames import Renames
+from peer.objects.restoring import Restoring
 from peer.objects.rewinding import Rewinding
 from peer.objects.rewriting import Rewriting
 from peer.objects.rights import Rights
@@ -50,6 +49,7 @@ from peer.objects.upload import (
     Upload,
     Uploads,
     incomplete,
+    is_etag_of,
     read_all,
     stored_inline,
 )
@@ -112,6 +112,7 @@ class Objects:
         self.copies = Copies(self._writes)
         self.renames = Renames(self._writes, self.copies)
         self.rewinding = Rewinding(self._writes, self.copies)
+        self.restoring = Restoring(self._writes, self.uploads, self.copies)
         self.rewriting = Rewriting(self._writes)
         self.in_bucket = self._writes.in_bucket
         self.history = self._writes.history
@@ -330,14 +331,18 @@ class Objects:
         bucket_id, there = await self.in_bucket(bucket, read)
         head, side = self._present(there, bucket, key, version)
         if head.kind == INLINE and inline:
-            side = side or b""
-            if head.key_number and (cipher := await self.keys.cipher(KeyId(bucket_id, head.key_number))):
-                side = cipher.opened(side, head.salt)
-            if len(side) != head.size or (head.size and not _is_of(head.etag, side)):
-                raise Corrupt(
-                    "the object's inline bytes on this peer do not match its ETag; get it through another peer"
-                )
+            side = await self.opened(bucket_id, head, side or b"")
         return Found(head, side, bucket, key, bucket_id)
+
+    async def opened(self, bucket_id: bytes, head: Head, side: bytes) -> bytes:
+        """Return the inline bytes of a version, decrypted and verified."""
+        if head.key_number and (cipher := await self.keys.cipher(KeyId(bucket_id, head.key_number))):
+            side = cipher.opened(side, head.salt)
+        if len(side) != head.size or (head.size and not is_etag_of(head.etag, side)):
+            raise Corrupt(
+                "the object's inline bytes on this peer do not match its ETag; get it through another peer"
+            )
+        return side
 
     async def current(self, known: Bucket, key: bytes) -> Head | None:
         """Return the version in the head of a key, which may be a delete marker; None if the head is empty. An
@@ -451,8 +456,3 @@ class Objects:
 def _release_unused(ahead: asyncio.Task[Lease]) -> None:
     if not ahead.cancelled() and ahead.exception() is None and ahead.result().held:
         ahead.result().release()
-
-
-def _is_of(etag: str, data: bytes) -> bool:
-    """Whether an ETag belongs to these bytes. One with a hyphen is checked as Atoll's own, any other as an MD5."""
-    return (etag_of(data) if "-" in etag else md5(data, usedforsecurity=False).hexdigest()) == etag

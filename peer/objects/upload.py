@@ -16,6 +16,7 @@ import contextlib
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from functools import partial
+from hashlib import md5
 from typing import NamedTuple, Protocol
 
 from blake3 import blake3
@@ -321,6 +322,11 @@ def stored_inline(data: bytes, cipher: BucketCipher | None = None) -> Stored:
     if cipher is None:
         return Stored(INLINE, b"", len(data), etag, data)
     return Stored(INLINE, b"", len(data), etag, *cipher.sealed(data))
+
+
+def is_etag_of(etag: str, data: bytes) -> bool:
+    """Whether an ETag belongs to these bytes. One with a hyphen is checked as Atoll's own, any other as an MD5."""
+    return (etag_of(data) if "-" in etag else md5(data, usedforsecurity=False).hexdigest()) == etag
 
 
 def incomplete(got: int, size: int) -> Invalid:

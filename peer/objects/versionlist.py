@@ -111,7 +111,7 @@ class VersionLister:
         for key in sorted(heads.keys() | rows.keys()):
             if cut is not None and key >= cut:
                 break
-            versions = _newest_first(heads.get(key), rows.get(key, ()))
+            versions = newest_first(heads.get(key), rows.get(key, ()))
             if versions and not self._add(key, versions, versions[0]):
                 return None
         if cut is None:
@@ -127,7 +127,7 @@ class VersionLister:
         end = prefix_end(prefix)
         few = after or not page.lists(key)  # one version is enough for a common prefix
         first, column = await self._rows(prefix, end, 2 if few else page.left + 2, shard)
-        rows = _newest_first(head, [row for _, row in first])
+        rows = newest_first(head, [row for _, row in first])
         latest = rows[0] if rows else None
         # The head and the null version are merged in by place: the null version's row always comes first.
         apart = [version for version in rows if version is head or version.is_null]
@@ -182,7 +182,7 @@ def _place_behind(after: str, apart: list[Head]) -> bytes | None:
     return place
 
 
-def _newest_first(head: Head | None, rows: Iterable[Head]) -> list[Head]:
+def newest_first(head: Head | None, rows: Iterable[Head]) -> list[Head]:
     """Merge a key's head with its rows of history, which were read afterwards. The newest version comes first. Rows
     that are not older than the head are left out, and so is a null version if the head is one."""
     if head is None:

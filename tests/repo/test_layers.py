@@ -317,6 +317,7 @@ ONLY_IN = {
     r"\bPermit\(|\b(CALLER|JUDGED)\.set\(": ("access/gate.py", "objects/callers.py"),
     r"\b(as_system|acting_for)\b": (
         *("access/", "objects/callers.py"),
+        "backup/objects.py",  # no caller's rights may make a key look deleted
         "objects/renames.py",  # it finishes what the gate has allowed (RENAME-5)
         *(
             "runtime/peer.py",

@@ -1,0 +1,136 @@
+"""/v1/restore: takes in what `atoll backup restore` has read from a backup. For operators."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from typing import Final
+
+from peer.access.actions import Action
+from peer.api.arguments import decode
+from peer.api.context import Call
+from peer.api.declare import Raw, route
+from peer.backup.states import saved_of
+from peer.backup.steps import Entry, Outcome, Restored, Step
+from peer.errors import Invalid, NotFound
+from peer.http.bodies import Body
+from peer.objects.names import check_bucket_name, check_key
+from peer.objects.restoring import Content, Saved
+
+LINE_MOST: Final = 8 * 1024 * 1024
+KEYS_AT_ONCE: Final = 16
+
+
+@route(
+    "POST /v1/restore", "change_cluster", Action.Operate, errors=[404, 409, 413],
+    raw=Raw("A step, as one line of JSON. The content of its only entry may follow the line.", {"*/*": Step}),
+)  # fmt: skip
+async def restore(call: Call) -> Restored:
+    """One step of a restore from a backup. Each may be repeated.
+
+    A version gets the id, time and properties that it had. Nothing that its bucket would keep is replaced. No event is
+    sent, and no quota applies."""
+    body = Body(call.request, call.context.transfers)
+    try:
+        rest = _Rest(body)
+        step = await rest.step()
+        if step.step == "begin" and not step.dry:
+            call.audit("backup.restore", str(step.note.get("about", ""))[:200])
+        with call.permit.everywhere():
+            answer = await (_versions(call, step, rest) if step.step == "version" else _catalog(call, step))
+        while await rest.read():  # a client reads no answer before it has sent all
+            pass
+        return answer
+    finally:
+        body.done()
+
+
+async def _catalog(call: Call, step: Step) -> Restored:
+    return Restored()
+
+
+async def _versions(call: Call, step: Step, rest: _Rest) -> Restored:
+    """Restore the versions of a key one after the other, and several keys at once. Bad input changes nothing."""
+    keys: dict[tuple[str, str], list[tuple[int, Entry, Saved]]] = {}
+    for at, entry in enumerate(step.entries):
+        check_bucket_name(entry.area)
+        check_key(entry.key.encode())
+        saved = saved_of(entry.version, entry.null, entry.size, entry.state, elsewhere=entry.elsewhere)
+        keys.setdefault((entry.area, entry.key), []).append((at, entry, saved))
+    content = None
+    if await rest.has_more():
+        if len(step.entries) != 1 or not step.entries[0].size:
+            raise Invalid(
+                "content may follow only a step with one entry, which has a size", code="InvalidArgument"
+            )
+        content = Content(rest, step.entries[0].hash)
+    outcomes: dict[int, Outcome] = {}
+    waiting = iter(keys.values())
+
+    async def work() -> None:
+        for versions in waiting:
+            for at, entry, saved in versions:
+                outcomes[at] = await _version(call, entry, saved, content, step.dry)
+
+    tasks = [asyncio.ensure_future(work()) for _ in range(min(KEYS_AT_ONCE, len(keys)))]
+    try:
+        await asyncio.gather(*tasks)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+    return Restored([outcomes[at] for at in range(len(step.entries))])
+
+
+async def _version(call: Call, entry: Entry, saved: Saved, content: Content | None, dry: bool) -> Outcome:
+    try:
+        result = await call.objects.restoring.put(
+            entry.area, entry.key.encode(), saved, content, current=entry.current, dry=dry
+        )
+    except NotFound as error:
+        if not dry or error.code != "NoSuchBucket":
+            raise
+        return Outcome("missing", wants_content=bool(entry.size))  # an earlier step would have made it
+    if result.is_refused:
+        return Outcome("left", result.why)
+    if result.is_due:
+        return Outcome("missing", result.why, result.wants_content, result.replaces)
+    return Outcome("restored" if result.wrote else "there", result.why, replaces=result.replaces)
+
+
+class _Rest:
+    """A body whose first line is read apart."""
+
+    def __init__(self, body: Body) -> None:
+        self._body = body
+        self._ahead = b""
+
+    async def step(self) -> Step:
+        line, ended = bytearray(), b""
+        while not ended and (piece := await self._body.read()):
+            first, ended, self._ahead = piece.partition(b"\n")
+            line += first
+            if len(line) > LINE_MOST:
+                raise Invalid(
+                    f"a step has at most {LINE_MOST:,} bytes; send fewer entries",
+                    code="EntityTooLarge",
+                    status=413,
+                )
+        try:
+            parsed = json.loads(line)
+            json.dumps(parsed, ensure_ascii=False).encode()  # halves of surrogate pairs cannot be stored
+        except (ValueError, RecursionError) as error:
+            raise Invalid(f"the first line is not JSON: {error}", code="MalformedJSON") from None
+        step: Step = decode(parsed, Step, "the step")
+        return step
+
+    async def has_more(self) -> bool:
+        self._ahead = self._ahead or await self._body.read(few=True)
+        return bool(self._ahead)
+
+    async def read(self, *, few: bool = False) -> bytes:
+        ahead, self._ahead = self._ahead, b""
+        return ahead or await self._body.read(few=few)
+
+    def holds_buffer(self, yes: bool) -> None:
+        self._body.holds_buffer(yes)

@@ -1,0 +1,134 @@
+"""The state of an object's version in a backup: its head, without what depends on how a cluster stores it."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final, Literal
+
+import msgpack
+import msgspec
+from msgspec import Meta, Struct
+
+from peer.errors import Invalid
+from peer.objects import heads
+from peer.objects.heads import DELETE_MARKER, INLINE, NULL_VERSION, Bucket, Head, place_in
+from peer.objects.layout import PART_LISTS
+from peer.objects.locks import LOCK
+from peer.objects.parts import PARTS, PARTS_MOST, Part
+from peer.objects.restoring import Saved
+from peer.replication.ballot import counter_of
+
+LAST_US: Final = 253_402_300_799_999_999
+"""The end of the year 9999."""
+HEAD_BYTES_MOST: Final = 64 * 1024
+_STORAGE: Final = frozenset((heads.HOLDER, PARTS, PART_LISTS))
+_NAMED: Final = _STORAGE | {
+    heads.ACL, heads.USER, heads.SUMS, LOCK, heads.BATCH, heads.MOVED, heads.WENT, heads.ORIGIN, heads.PAIRED,
+}  # fmt: skip
+
+Us = Annotated[int, Meta(ge=0, le=LAST_US)]
+Count = Annotated[int, Meta(ge=0, lt=2**63)]
+Hex = Annotated[str, Meta(pattern=r"^([0-9a-f]{2})*\Z")]
+Line = Annotated[str, Meta(pattern=r"^[^\r\n]*\Z")]
+
+
+class State(Struct, omit_defaults=True, forbid_unknown_fields=True):
+    """Described in docs/internals/formats.md. Its JSON is hashed: a new field must be absent by default."""
+
+    modified_us: Us
+    bucket_created_us: Us = 0
+    marker: bool = False
+    encrypted: bool = False
+    """Whether its bucket is; upkeep may not have encrypted the version yet."""
+    etag: Line = ""
+    content_type: Line = ""
+    metadata: dict[Line, Line] | None = None
+    tags: dict[str, str] | None = None
+    acl: str = ""
+    user: Hex = ""
+    sums: dict[Line, Line] | None = None
+    parts: (
+        Annotated[list[tuple[Count, Count, dict[Line, Line] | None]], Meta(max_length=PARTS_MOST)] | None
+    ) = None
+    lock: tuple[Literal["", "governance", "compliance"], Us, bool] | None = None
+    batch: str = ""
+    moved: bool = False
+    went: tuple[str, str, str, str, Us] | None = None
+    origin: tuple[Us, Hex, Hex, Annotated[list[tuple[str, str, str, bool]], Meta(min_length=1)]] | None = None
+    paired: tuple[str, str] | None = None
+    other: bytes = b""
+    """The head's other optional fields, as a msgpack map."""
+
+
+def state_of(bucket: Bucket, head: Head, parts: list[Part]) -> dict[str, Any]:
+    """Return the JSON of a version's state."""
+    state = State(
+        head.modified_us, bucket.created_us, head.is_marker, bucket.key_number != 0, head.etag, head.content_type,
+        head.metadata or None, head.tags or None,
+    )  # fmt: skip
+    if not (more := head.more):
+        plain: dict[str, Any] = msgspec.to_builtins(state)
+        return plain
+    state.acl, state.user = more.get(heads.ACL, ""), more.get(heads.USER, b"").hex()
+    state.sums, state.lock = more.get(heads.SUMS) or None, more.get(LOCK)
+    state.batch, state.moved = more.get(heads.BATCH, ""), bool(more.get(heads.MOVED))
+    state.parts = [(part.number, part.size, part.sums) for part in parts] or None
+    if went := head.destination:
+        state.went = (went.bucket, went.key.decode(), went.version, went.left, went.left_us)
+    if origin := head.origin:
+        former = [(one.bucket, one.key.decode(), one.version, one.has_older) for one in origin.former]
+        state.origin = (origin.stored_us, origin.intent.hex(), origin.attempt.hex(), former)
+    if paired := head.paired:
+        state.paired = (paired[0], paired[1].decode())
+    if other := {name: more[name] for name in sorted(more.keys() - _NAMED)}:
+        state.other = msgpack.packb(other)
+    found: dict[str, Any] = msgspec.json.decode(msgspec.json.encode(state))  # lists for tuples
+    return found
+
+
+def saved_of(version: str, null: bool, size: int | None, given: dict[str, Any], *, elsewhere: bool) -> Saved:
+    """The reverse of `state_of`. `elsewhere`: it gets another name, for which the notes of renames and rewinds would be
+    wrong. Raises Invalid."""
+    try:
+        state = msgspec.convert(given, State)
+        other = dict(msgpack.unpackb(state.other)) if state.other else {}
+    except (msgspec.ValidationError, ValueError, TypeError) as error:
+        raise _unusable(f"{error}; if a later version of Atoll wrote the backup, upgrade this peer") from None
+    place = place_in(version)
+    if place is None or counter_of(place) > LAST_US:
+        raise _unusable(f"{version[:80]!r} is not a version id")
+    if state.marker != (size is None):
+        raise _unusable("an object has a size, and a delete marker has none")
+    parts = [Part(number, length, "", 0, sums) for number, length, sums in state.parts or ()]
+    if parts and sum(part.size for part in parts) != size:
+        raise _unusable("its parts do not add up to its size")
+    more = {name: value for name, value in other.items() if name not in _NAMED}
+    named = {
+        heads.ACL: state.acl, heads.USER: bytes.fromhex(state.user), heads.SUMS: state.sums, heads.BATCH: state.batch,
+        LOCK: state.lock and list(state.lock), **({} if elsewhere else _notes(state)),
+    }  # fmt: skip
+    more |= {name: value for name, value in named.items() if value}
+    head = Head(
+        size or 0, state.etag, state.modified_us, state.content_type, state.metadata or None, place[8:] + place[:8],
+        INLINE, b"", (NULL_VERSION if null else 0) | (DELETE_MARKER if state.marker else 0), state.tags or None,
+        more=more or None,
+    )  # fmt: skip
+    if len(head.encode()) > HEAD_BYTES_MOST:
+        raise _unusable("its metadata and tags are too long")
+    return Saved(head, parts, state.encrypted)
+
+
+def _notes(state: State) -> dict[str, Any]:
+    """The optional fields that renames and rewinds write."""
+    notes: dict[str, Any] = {heads.MOVED: state.moved}
+    if went := state.went:
+        notes[heads.WENT] = [went[0], went[1].encode(), *went[2:]]
+    if origin := state.origin:
+        former = [[bucket, key.encode(), version, older] for bucket, key, version, older in origin[3]]
+        notes[heads.ORIGIN] = [state.modified_us, origin[0], *map(bytes.fromhex, origin[1:3]), former]
+    if paired := state.paired:
+        notes[heads.PAIRED] = [state.modified_us, paired[0], paired[1].encode()]
+    return notes
+
+
+def _unusable(why: str) -> Invalid:
+    return Invalid(f"this version cannot be restored: {why}", code="InvalidArgument")

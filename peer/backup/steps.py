@@ -1,0 +1,61 @@
+"""What a restore sends to the cluster, step by step, and what it is answered."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final, Literal
+
+from msgspec import Meta, Struct
+
+from peer.base.shapes import Count
+
+ENTRIES_MOST: Final = 1000
+
+
+class Entry(Struct):
+    """One version of a key, as its record in the backup has it."""
+
+    area: str
+    """A bucket, or .accounts or .buckets."""
+    key: str
+    state: dict[str, Any]
+    version: str = ""
+    null: bool = False
+    hash: str = ""
+    """BLAKE3 of the content, in hex."""
+    size: Count | None = None
+    """Null if it has no content."""
+    current: bool = False
+    """Whether it was the newest version of its key."""
+    elsewhere: bool = False
+    """Whether it had another bucket or key."""
+
+
+class Step(Struct):
+    """A step of a restore."""
+
+    step: Literal["begin", "account", "bucket", "version", "bucket-done", "end"]
+    entries: Annotated[list[Entry], Meta(max_length=ENTRIES_MOST)] = []
+    dry: bool = False
+    """Only say what it would do."""
+    note: dict[str, Any] = {}
+    """What the step needs besides its entries."""
+
+
+class Outcome(Struct):
+    """What became of an entry."""
+
+    outcome: Literal["restored", "there", "missing", "left"]
+    """missing: it is still to be restored. left: it cannot be."""
+    why: str = ""
+    wants_content: bool = False
+    """Send it again with its content."""
+    replaces: bool = False
+    """Whether something newer gives way to it."""
+
+
+class Restored(Struct):
+    """The answer to a step."""
+
+    outcomes: list[Outcome] = []
+    """One for each entry."""
+    note: dict[str, Any] = {}
