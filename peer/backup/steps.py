@@ -21,7 +21,7 @@ class Entry(Struct):
     version: str = ""
     null: bool = False
     hash: str = ""
-    """BLAKE3 of the content, in hex."""
+    """BLAKE3 of the content, in hex. Without it only the size is checked."""
     size: Count | None = None
     """Null if it has no content."""
     current: bool = False

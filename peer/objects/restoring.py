@@ -80,7 +80,7 @@ class Saved(NamedTuple):
 
 
 class Content(NamedTuple):
-    """The bytes of a version, and their BLAKE3 in hex."""
+    """The bytes of a version, and their BLAKE3 in hex; "" if only the sender can check them, before it sends the last."""
 
     body: Body
     hash: str
@@ -409,7 +409,7 @@ class _Checked:
             )
         if not piece and self._got < self._size:
             raise incomplete(self._got, self._size)
-        if not piece and self._hash.hexdigest() != self._content.hash:
+        if not piece and self._content.hash not in ("", self._hash.hexdigest()):
             raise Invalid("the content does not have its hash; nothing was stored", code="BadDigest")
         return piece
 
