@@ -409,6 +409,17 @@ def check_actions(text: str) -> None:
                 raise malformed(f"Policy has invalid action: S3 has no {action[:80]}")
 
 
+def denials_of(text: str) -> str:
+    """Return a policy with only those statements of `text` that deny; "" if it has none."""
+    document = json.loads(text)
+    denying = [one for one in _statements(document) if one.get("Effect") == DENY]
+    return (
+        json.dumps(document | {"Statement": denying}, ensure_ascii=False, separators=(",", ":"))
+        if denying
+        else ""
+    )
+
+
 def _statements(document: dict[str, Any]) -> list[dict[str, Any]]:
     """Return the statements of a policy as a list. Raises PolicyError if there is none, or if one has an unknown field."""
     listed = document.get("Statement")

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import json
+from functools import partial
 from typing import Final
 
 from peer.access.actions import Action
 from peer.api.arguments import decode
 from peer.api.context import Call
 from peer.api.declare import Raw, route
+from peer.api.encryption import need_masters
+from peer.backup.catalog_restore import CatalogRestore
 from peer.backup.states import saved_of
 from peer.backup.steps import Entry, Outcome, Restored, Step
 from peer.errors import Invalid, NotFound
@@ -46,7 +49,10 @@ async def restore(call: Call) -> Restored:
 
 
 async def _catalog(call: Call, step: Step) -> Restored:
-    return Restored()
+    context = call.context
+    return await CatalogRestore(
+        context.replica, call.objects, context.accounts, partial(need_masters, call)
+    ).run(step)
 
 
 async def _versions(call: Call, step: Step, rest: _Rest) -> Restored:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator, Iterator, Mapping
-from typing import Any, Final, Literal, NamedTuple, TypeVar
+from typing import Any, Final, TypeVar
 
 import msgspec
 
@@ -35,13 +35,6 @@ LEFT_OUT: Final = {
 
 State = dict[str, Any]
 T = TypeVar("T")
-
-
-class Outcome(NamedTuple):
-    """What a step of a restore did. `note`: what the user should know, if anything."""
-
-    result: Literal["restored", "there", "left"]
-    note: str = ""
 
 
 def to_json(value: Any) -> Any:

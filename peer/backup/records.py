@@ -68,7 +68,11 @@ def seal(sealer: Sealer, backup_id: str, secrets: Secrets) -> bytes:
 
 
 def unseal(sealer: Sealer, backup: Backup) -> Secrets:
-    fields, salt = msgpack.unpackb(sealer.open(backup.sealed, b"backup " + backup.id.encode()))
+    return open_secrets(sealer, backup.id, backup.sealed)
+
+
+def open_secrets(sealer: Sealer, backup_id: str, sealed: bytes) -> Secrets:
+    fields, salt = msgpack.unpackb(sealer.open(sealed, b"backup " + backup_id.encode()))
     return Secrets(None if fields is None else Credentials(*fields), salt)
 
 

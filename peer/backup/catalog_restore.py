@@ -1,0 +1,175 @@
+"""The steps of a restore that concern no object. Each may be repeated, and must run as the system.
+
+Everything:  `begin`; `account` for turns 1 to 3; the buckets; `account` for turn 4; `end`.
+A bucket:    `bucket`; its versions; `bucket-done`.
+
+RESTORE-1  Accounts are written only between `begin` and `end`, and `begin` needs an empty cluster. So no restore brings
+    a revoked key or a deleted user back into a cluster that is in use.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Annotated, Final
+
+import msgspec
+
+from peer.accounts.records import OPERATOR
+from peer.accounts.sealing import Sealer
+from peer.accounts.service import Accounts
+from peer.accounts.tables import GIVEN_LEVEL
+from peer.backup.catalog_accounts import TENANTS, USERS
+from peer.backup.catalog_restore_accounts import AccountsRestore
+from peer.backup.catalog_restore_buckets import BucketsRestore
+from peer.backup.catalog_states import State, rows_in
+from peer.backup.records import BackupTable, Restored, Secrets, open_secrets, seal
+from peer.backup.steps import Outcome, Step
+from peer.backup.steps import Restored as Answer
+from peer.base.times import iso_time
+from peer.errors import Conflict, Invalid
+from peer.objects.callers import OPERATORS
+from peer.objects.heads import bucket_names
+from peer.objects.levels import need
+from peer.objects.store import Objects
+from peer.replication.replica import Replica
+
+AT_ONCE: Final = 8
+
+
+class _Note(msgspec.Struct):
+    backup: Annotated[str, msgspec.Meta(max_length=100)] = ""
+    at_us: Annotated[int, msgspec.Meta(ge=0, le=2**57)] = 0
+    """0: the newest state."""
+    salt: Annotated[str, msgspec.Meta(max_length=256)] = ""
+    encrypted: list[str] = []
+    """The names of the backup's encrypted buckets."""
+    into: str = ""
+    everything: bool = False
+
+
+class CatalogRestore:
+    """`need_masters` raises unless all living peers have a master key."""
+
+    def __init__(
+        self, replica: Replica, objects: Objects, accounts: Accounts, need_masters: Callable[[], Awaitable[object]]
+    ) -> None:  # fmt: skip
+        self._replica = replica
+        self._sealer = accounts.sealer
+        self._table = BackupTable(replica)
+        self._accounts = AccountsRestore(replica, objects, accounts, need_masters)
+        self._buckets = BucketsRestore(replica, objects, accounts.tenants, need_masters)
+
+    async def run(self, step: Step) -> Answer:
+        """Take any step but `version`."""
+        try:
+            note = msgspec.convert(step.note, _Note)
+            salt = bytes.fromhex(note.salt)
+            if step.step in ("begin", "end") and not note.backup:
+                raise ValueError("it names no backup")
+        except ValueError as error:
+            raise Invalid(f"the note of the step is malformed: {error}", code="InvalidArgument") from None
+        if step.step == "begin":
+            return Answer([await self._begin(note.backup, note.at_us, salt, note.encrypted, step.dry)])
+        if step.step == "end":
+            return Answer([Outcome("missing") if step.dry else await self._end(note.backup)])
+        take: Callable[[str, State], Awaitable[Outcome]]
+        if step.step == "account":
+            take = partial(self._account, begun=None if step.dry else await self._begun())
+        else:
+            one = self._buckets.before if step.step == "bucket" else self._buckets.after
+            take = partial(one, into=note.into, dry=step.dry)
+        outcomes: list[Outcome] = []
+        for at in range(0, len(step.entries), AT_ONCE):
+            taken = (take(entry.key, entry.state) for entry in step.entries[at : at + AT_ONCE])
+            for outcome in await asyncio.gather(*taken, return_exceptions=True):
+                if isinstance(outcome, BaseException):
+                    raise outcome
+                outcomes.append(outcome)
+        if step.dry and note.everything:  # the tenants are not there yet
+            outcomes = [Outcome(one.outcome) if step.step == "bucket" else one for one in outcomes]
+        return Answer(outcomes)
+
+    async def _begin(
+        self, backup_id: str, at_us: int, salt: bytes, encrypted: Sequence[str], dry: bool
+    ) -> Outcome:
+        need(self._replica.epoch, GIVEN_LEVEL)
+        await self._buckets.need_masters(encrypted)
+        before = await self._table.restored()
+        is_same = before is not None and (before.backup_id, before.at_us) == (backup_id, at_us)
+        if is_same and before is not None and not before.complete:
+            return Outcome("there")
+        if found := await self._content():
+            if is_same:
+                return Outcome("there", "this restore has ended before; accounts stay as they are now")
+            raise _not_empty(found, before)
+        if dry:
+            return Outcome("missing")
+        note = Restored(backup_id, at_us, seal(self._sealer, backup_id, Secrets(None, salt)))
+        other = Conflict(
+            "another restore has begun meanwhile; let it end", code="ClusterNotEmpty", status=409
+        )
+
+        def judge(now: Restored | None) -> Restored | Conflict:
+            return note if now is None or now == before or now[:2] == note[:2] else other
+
+        await self._table.change_restored(judge)
+        return Outcome("restored")
+
+    async def _begun(self) -> Restored:
+        if (note := await self._table.restored()) is None:
+            raise _not_begun()
+        return note
+
+    async def _account(self, key: str, state: State, begun: Restored | None) -> Outcome:
+        outcome = await self._accounts.put(key.encode(), state, dry=begun is None or begun.complete)
+        if outcome.outcome == "missing" and begun is not None:
+            return Outcome("left", "it was removed after this restore had ended")
+        return outcome
+
+    async def _end(self, backup_id: str) -> Outcome:
+        """Note that everything is restored, so that this cluster may take the target over."""
+        await self._table.change_restored(
+            lambda now: now._replace(complete=True) if now and now.backup_id == backup_id else _not_begun()
+        )
+        return Outcome("restored")
+
+    async def _content(self) -> str:
+        """Name something that an empty cluster does not have; "" if there is nothing."""
+        replica, operators = self._replica, 0
+        async for name, _ in rows_in(replica, bucket_names(replica.epoch.partition_power)):
+            return f"the bucket {name.decode()!r}"
+        users, tenants = USERS.table(replica), TENANTS.table(replica)
+        async for _, payload in rows_in(replica, users.space):
+            user = users.decode(payload)
+            operators += 1
+            if user.role != OPERATOR or operators > 1:
+                return f"the user {user.name!r}"
+        async for id, payload in rows_in(replica, tenants.space):
+            if id != OPERATORS:
+                return f"the tenant {tenants.decode(payload).name!r}"
+        return ""
+
+
+def salt_of(sealer: Sealer, note: Restored) -> bytes:
+    """The salt of the target that was restored."""
+    return open_secrets(sealer, note.backup_id, note.sealed).salt
+
+
+def _not_empty(found: str, begun: Restored | None) -> Conflict:
+    way = "restore into a new cluster, or name a bucket"
+    if begun is not None and not begun.complete:
+        time = f"with --at {iso_time(begun.at_us)}" if begun.at_us else "without --at"
+        way = f"a restore of backup {begun.backup_id} {time} is unfinished here: run that again, or {way}"
+    return Conflict(
+        f"everything is restored only into an empty cluster, and this one has {found}; {way}",
+        code="ClusterNotEmpty", status=409,
+    )  # fmt: skip
+
+
+def _not_begun() -> Conflict:
+    return Conflict(
+        "no restore of everything from this backup was begun here; run `atoll backup restore` again",
+        code="RestoreNotBegun", status=409,
+    )  # fmt: skip

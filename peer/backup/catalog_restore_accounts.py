@@ -1,0 +1,181 @@
+"""Takes the states of `.accounts` back in: seals their secrets anew, and rebuilds the indexes of names."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, Final
+
+from peer.accounts import tenants, users
+from peer.accounts.names import MOST_CHARACTERS, claim, folded
+from peer.accounts.proofs import MARKING
+from peer.accounts.records import ROOT_USER, AccessKey, Link, Proof, Reference, Tenant, User
+from peer.accounts.service import Accounts
+from peer.accounts.tables import Table
+from peer.backup.catalog_accounts import ENCRYPTION, Kind, creation_of, kind_of, rebound
+from peer.backup.catalog_states import Reading, State, from_json, typed, understanding
+from peer.backup.steps import Outcome
+from peer.errors import Conflict
+from peer.notifications.targets import Target
+from peer.objects.callers import OPERATORS
+from peer.objects.masters import MissingMaster
+from peer.objects.store import Objects
+from peer.replication.replica import Replica
+
+NAMES_TRIED: Final = 100
+NO_PASSWORD: Final = (
+    "a plain backup has no passwords and authenticator apps: these users cannot sign in until they get a password"
+    " (`atoll user link NAME --invite`)"
+)
+
+
+class AccountsRestore:
+    """See `CatalogRestore`."""
+
+    def __init__(
+        self, replica: Replica, objects: Objects, accounts: Accounts, need_masters: Callable[[], Awaitable[object]]
+    ) -> None:  # fmt: skip
+        self._replica = replica
+        self._keys = objects.keys
+        self._tables = accounts.tables
+        self._sealer = accounts.sealer
+        self._need_masters = need_masters
+
+    async def put(self, key: bytes, state: State, *, dry: bool) -> Outcome:
+        with understanding(f"the account {key.decode(errors='replace')[:80]!r}"):
+            if key == ENCRYPTION:
+                kind, new_buckets = None, typed(state["new_buckets"], bool)
+            else:
+                kind = kind_of(key)
+                rows = dict(self._row(kind, key, *row) for row in state["rows"].items())
+                lacks_password = "password" not in state["rows"][min(state["rows"])]
+        if kind is None:
+            return await self._policy(new_buckets, dry)
+        outcomes = [await self._put(kind, column, record, dry) for column, record in rows.items()]
+        notes = [one.why for one in outcomes if one.why]
+        notes += [NO_PASSWORD] if kind.record is User and lacks_password else []
+        worst = min((one.outcome for one in outcomes), key=("left", "missing", "restored", "there").index)
+        return Outcome(worst, "; ".join(notes))
+
+    def _row(self, kind: Kind | None, key: bytes, named: str, carried: State) -> tuple[bytes, Any]:
+        """The inverse of `AccountsArea._fields`."""
+        column, fields = bytes.fromhex(named), from_json(carried)
+        if kind is None or kind.key_of(column) != key:
+            raise ValueError
+        if "secret" in fields:
+            secret = fields.pop("secret")
+            fields["sealed"] = secret and self._sealer.seal(secret, kind.sealed_about(column))
+        if MARKING in fields:
+            fields["more"] = (fields["more"] or {}) | {
+                MARKING: self._sealer.seal(fields.pop(MARKING), column)
+            }
+        if kind.record is User:
+            fields.setdefault("password", "")
+        return column, typed(kind.record(**fields), kind.record)
+
+    async def _policy(self, new_buckets: bool, dry: bool) -> Outcome:
+        policy = await self._keys.policy()
+        if policy is not None and policy.new_buckets == new_buckets:
+            return Outcome("there")
+        try:
+            await self._need_masters()
+        except (MissingMaster, Conflict):
+            lost = "new buckets will not be encrypted, as a master key is missing; see `atoll encryption on`"
+            return Outcome("left", lost) if new_buckets else Outcome("there")
+        if not dry:
+            await self._keys.set_policy(new_buckets)
+        return Outcome("missing" if dry else "restored")
+
+    async def _put(self, kind: Kind, column: bytes, record: Any, dry: bool) -> Outcome:
+        table = kind.table(self._replica)
+        before = await table.get(column)
+        if dry:
+            return Outcome("missing" if before is None else "there")
+        if before is None and isinstance(record, AccessKey | Proof | Link):
+            if isinstance(record, Link):
+                find, name = Reading(self._replica).bucket, record.bucket
+                if (record := await rebound(record, find, creation_of, lambda bucket: bucket.id)) is None:
+                    return Outcome("left", f"a share link leads into bucket {name!r}, which was not restored")
+            if why := await self._refusal(record):
+                return Outcome("left", why)
+        replaces = isinstance(record, Tenant) and record.id == OPERATORS  # every cluster has this one
+        stands = await table.change(column, lambda now: record if now is None or replaces else now)
+        if isinstance(record, Target) and stands is not None and stands.created_us != record.created_us:
+            return Outcome("left", f"this cluster has its own webhook target {record.name!r}, which stays")
+        notes = await self._index(stands) if isinstance(stands, User | Tenant) and not replaces else []
+        return Outcome("there" if stands == before else "restored", "; ".join(notes))
+
+    async def _refusal(self, record: AccessKey | Proof | Link) -> str:
+        if record.user != ROOT_USER and await self._tables.users.get(record.user) is None:
+            return "a key, link or second factor belongs to a user who was deleted"
+        if not (isinstance(record, AccessKey) and record.is_given):
+            return ""
+        if record.id == self._replica.epoch.root_access_key:
+            return f"access key {record.id} is this cluster's root key"
+        mine = Reference(record.user)
+        owner = await self._tables.given.change(record.id.encode(), lambda now: now or mine)  # GIVEN-1
+        is_mine = owner is not None and owner.id == record.user
+        return "" if is_mine else f"access key {record.id} was given to another user of this cluster"
+
+    async def _index(self, record: User | Tenant) -> list[str]:
+        """Claim the record's names. Whoever has one of them gives way, such as a new cluster's first operator."""
+        tables, notes = self._tables, []
+        table: Table[Any] = tables.users if isinstance(record, User) else tables.tenants
+        word = users.KIND if isinstance(record, User) else tenants.KIND
+        if other := await self._holder(tables.names, word, table, "name", record):
+            name = await self._rename(table, word, other)
+            what = type(record).__name__.lower()
+            notes.append(
+                f"{other.name!r} is a {what} of the backup; the one that this cluster had is now called {name!r}"
+            )
+        await _claim(tables.names, word, table, "name", record)
+        if isinstance(record, User) and record.email:
+            if other := await self._holder(tables.emails, b"", table, "email", record):
+                await table.change(other.id, lambda now: now and now._replace(email=""))
+                notes.append(
+                    f"the e-mail address of user {other.name!r} now belongs to the restored {record.name!r}"
+                )
+            await _claim(tables.emails, b"", table, "email", record)
+        return notes
+
+    async def _holder(
+        self, index: Table[Reference], word: bytes, table: Table[Any], field: str, record: User | Tenant
+    ) -> Any:
+        """The other record that has this one's name or address, if any."""
+        name = folded(getattr(record, field))
+        known = await index.get(word + name)
+        if known is None or known.id == record.id or not await _has(table, field, name, known.id):
+            return None
+        return await table.get(known.id)
+
+    async def _rename(self, table: Table[Any], word: bytes, other: User | Tenant) -> str:
+        # The name is claimed first, against NAME-1: after a crash between the two, the old one still signs in.
+        for number in range(1, NAMES_TRIED):
+            name = f"{other.name[: MOST_CHARACTERS - 6]}-new{number if number > 1 else ''}"
+            if await claim(
+                self._tables.names, word + folded(name), other.id, partial(_has, table, "name", folded(name))
+            ):
+                break
+        else:
+            raise _taken(other.name)
+        await table.change(other.id, lambda now: now and now._replace(name=name))
+        return name
+
+
+async def _claim(
+    index: Table[Reference], word: bytes, table: Table[Any], field: str, record: User | Tenant
+) -> None:
+    name = folded(getattr(record, field))
+    if not await claim(index, word + name, record.id, partial(_has, table, field, name)):
+        raise _taken(record.name)
+
+
+async def _has(table: Table[Any], field: str, name: bytes, id: bytes) -> bool:
+    found = await table.get(id)
+    return found is not None and folded(getattr(found, field)) == name
+
+
+def _taken(name: str) -> Conflict:
+    return Conflict(
+        f"the name or address of {name!r} was taken meanwhile; restore again", code="NameTaken", status=409
+    )

@@ -1,0 +1,229 @@
+"""Takes the states of `.buckets` back in, in two steps.
+
+RESTORE-2  Until its objects are in, a bucket has only the settings that protect them. None that grants access, removes
+    or refuses an object, or tells a webhook. A bucket that no restore has made keeps its own settings.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from peer.access.policy import denials_of
+from peer.access.rules import BLOCK, OWNERSHIP, POLICY, PRINCIPALS, owner_of
+from peer.accounts.tenants import Tenants
+from peer.backup.catalog_buckets import CLUSTER, FORMER, RESTORING
+from peer.backup.catalog_states import State, from_json, typed, understanding, without
+from peer.backup.steps import Outcome
+from peer.errors import Conflict, NotFound
+from peer.objects import lifecycle, notifications
+from peer.objects.buckets import MAX_SHARDS, RIGHTS
+from peer.objects.callers import OPERATORS
+from peer.objects.heads import ACL, ENABLED, NEVER, SUSPENDED, Bucket
+from peer.objects.levels import need
+from peer.objects.locks import LOCK, Default
+from peer.objects.masters import MissingMaster
+from peer.objects.names import check_bucket_name
+from peer.objects.store import Objects
+from peer.replication.replica import Replica
+
+LEVEL: Final = 3
+NOT_FOR_OTHERS: Final = "without its policy, ACL, lifecycle rules and notifications"
+
+
+class Wanted(NamedTuple):
+    """A bucket as it is to be. `note`: how that differs from the backup."""
+
+    record: Bucket
+    encrypted: bool
+    rights: dict[str, str]
+    settings: dict[str, bytes]
+    mark: list[str | int]
+    """The value of RESTORING: name and creation time of the bucket in the backup."""
+    note: str = ""
+    is_orphan: bool = False
+
+    def has_made(self, bucket: Bucket) -> bool:
+        """Whether the bucket was made for this one, and is not finished."""
+        return (bucket.more or {}).get(RESTORING) == self.mark
+
+    def private(self, note: str) -> Wanted:
+        """For another name or tenant: without what was meant for the former one."""
+        return self._replace(
+            record=replace(self.record, more=without(self.record.more, notifications.RULES) or None),
+            rights=without(self.rights, POLICY, PRINCIPALS, CLUSTER, ACL, lifecycle.SETTING),
+            settings=without(self.settings, lifecycle.SETTING),
+            note=note,
+        )
+
+
+class BucketsRestore:
+    """See `CatalogRestore`. `into`: the bucket that takes the objects, if it is not `name`."""
+
+    def __init__(
+        self, replica: Replica, objects: Objects, tenants: Tenants, need_masters: Callable[[], Awaitable[object]]
+    ) -> None:  # fmt: skip
+        self._replica = replica
+        self._objects = objects
+        self._buckets = objects.buckets
+        self._tenants = tenants
+        self._need_masters = need_masters
+
+    async def need_masters(self, encrypted: Sequence[str]) -> None:
+        """Refuse unless buckets can be encrypted, if any are named."""
+        try:
+            if encrypted:
+                await self._need_masters()
+        except MissingMaster:
+            raise Conflict(
+                f"the backup's bucket {encrypted[0][:80]!r} is encrypted, and is restored only as such; give all peers a"
+                " master key with --encryption-key-file (it need not be the former one)",
+                code="EncryptionKeyMissing", status=409,
+            ) from None  # fmt: skip
+
+    async def before(self, name: str, state: State, *, into: str = "", dry: bool = False) -> Outcome:
+        """Make the bucket if it is missing. Refuse one that must not take these objects."""
+        wanted = await self._wanted(name, state, into)
+        await self.need_masters([name] if wanted.encrypted else [])
+        bucket = await self._find(wanted.record.name)
+        is_new = bucket is None
+        if bucket is None:
+            need(self._replica.epoch, LEVEL)
+            if dry:
+                return Outcome("missing", wanted.note)
+            bucket = await self._create(wanted)
+        _check_fit(bucket, wanted, name)
+        if not wanted.has_made(bucket):
+            return Outcome("there")
+        if not dry:
+            await self._set_rights(bucket, _restricting(wanted.rights))
+        notes = [wanted.note] if wanted.note else []
+        if not wanted.encrypted and await self._encrypts_new():
+            notes.append(
+                f"bucket {bucket.name!r} is plain, as in the backup; see `atoll bucket set --encrypt`"
+            )
+        return Outcome("restored" if is_new else "there", "; ".join(notes))
+
+    async def after(self, name: str, state: State, *, into: str = "", dry: bool = False) -> Outcome:
+        """Give a bucket that `before` has made the rest of its settings."""
+        wanted = await self._wanted(name, state, into)
+        if dry:
+            bucket = await self._find(wanted.record.name)
+            return Outcome("missing" if bucket is None or wanted.has_made(bucket) else "there")
+        bucket = await self._buckets.find(wanted.record.name, fresh=True)
+        if not wanted.has_made(bucket):
+            return Outcome("there")
+        for setting, content in wanted.settings.items():
+            await self._objects.settings.set(bucket.name, setting, content)
+        await self._set_rights(bucket, wanted.rights)
+
+        def finished(now: Bucket) -> Bucket:
+            more = without(now.more, RESTORING) | (wanted.record.more or {})
+            suspends = wanted.record.versioning == SUSPENDED and LOCK not in more  # LOCK-2
+            return replace(now, more=more or None, versioning=SUSPENDED if suspends else now.versioning)
+
+        await self._buckets.reconfigure(await self._buckets.find(bucket.name, fresh=True), finished)
+        return Outcome("restored")
+
+    async def _wanted(self, name: str, state: State, into: str) -> Wanted:
+        check_bucket_name(into or name)
+        with understanding(f"the bucket {name[:80]!r}"):
+            fields = from_json(state)
+            encrypted = typed(fields.pop("encrypted"), bool)
+            rights = typed(fields.pop("rights"), dict[str, str])
+            settings = typed(fields.pop("settings"), dict[str, bytes])
+            fields |= {"id": b"", "name": name, "generation": 1, "tenant": bytes.fromhex(fields["tenant"])}
+            Bucket(**fields)  # refuses unknown fields
+            record = typed(fields | {"more": without(fields["more"], RIGHTS, RESTORING) or None}, Bucket)
+            if not 1 <= record.shards <= MAX_SHARDS or record.versioning not in (NEVER, ENABLED, SUSPENDED):
+                raise ValueError
+            _restricting(rights)
+            typed(json.loads(rights.get(PRINCIPALS, "{}")), dict[str, str])
+        wanted = Wanted(record, encrypted, rights, settings, [name, record.created_us])
+        if into and into != name:
+            record = replace(record, name=into, created_us=self._replica.env.wall_us())
+            wanted = wanted._replace(record=record).private(
+                f"bucket {into!r} is made like {name!r}, {NOT_FOR_OTHERS}"
+            )
+        try:
+            await self._tenants.check_open(record.tenant)
+        except NotFound:
+            wanted = wanted._replace(record=replace(wanted.record, tenant=OPERATORS), is_orphan=True).private(
+                f"the tenant of bucket {name!r} is gone, so {record.name!r} belongs to the operators, {NOT_FOR_OTHERS};"
+                " `atoll bucket set --tenant` hands it on"
+            )
+        return wanted
+
+    async def _find(self, name: str) -> Bucket | None:
+        try:
+            return await self._buckets.find(name, fresh=True)
+        except NotFound:
+            return None
+
+    async def _create(self, wanted: Wanted) -> Bucket:
+        record = wanted.record
+        more = {RESTORING: wanted.mark} | ({LOCK: list(Default())} if LOCK in (record.more or {}) else {})
+        if wanted.encrypted:
+            await self._objects.keys.set_up()
+        first = replace(record, more=more, versioning=record.versioning and ENABLED)
+        return await self._buckets.create_like(first, encrypted=wanted.encrypted)
+
+    async def _encrypts_new(self) -> bool:
+        policy = await self._objects.keys.policy()
+        return self._objects.keys.founding if policy is None else policy.new_buckets
+
+    async def _set_rights(self, bucket: Bucket, rights: Mapping[str, str]) -> None:
+        texts, here = without(rights, CLUSTER), self._replica.epoch.cluster_id
+        if PRINCIPALS in texts and (cluster := rights.get(CLUSTER, here)) != here:
+            former = texts[PRINCIPALS]
+            ids = {name: await self._principal(name, id, cluster) for name, id in json.loads(former).items()}
+            texts[PRINCIPALS] = json.dumps(ids)
+            texts[FORMER] = json.dumps([texts[PRINCIPALS], cluster, former])
+        await self._objects.rights.change(bucket.name, texts)
+
+    async def _principal(self, name: str, id: str, cluster: str) -> str:
+        """This cluster's id for a principal of another one. That of a deleted tenant stays, and matches nobody."""
+        owner, slash, user = id.partition("/")
+        async with contextlib.aclosing(self._candidates(name)) as tenants:
+            async for tenant in tenants:
+                if owner_of(cluster, tenant) == owner:
+                    return owner_of(self._replica.epoch.cluster_id, tenant) + slash + user
+        return id
+
+    async def _candidates(self, principal: str) -> AsyncGenerator[bytes, None]:
+        """The ids of all tenants, the likely ones first."""
+        yield OPERATORS
+        with contextlib.suppress(NotFound):
+            yield (await self._tenants.find(principal.removeprefix("arn:aws:iam::").partition(":")[0])).id
+        start: bytes | None = b""
+        while start is not None:
+            page, start = await self._tenants.page(start)
+            for tenant in page:
+                yield tenant.id
+
+
+def _restricting(rights: Mapping[str, str]) -> dict[str, str]:
+    kept = {name: text for name, text in rights.items() if name in (BLOCK, OWNERSHIP)}
+    if POLICY in rights and (denials := denials_of(rights[POLICY])):
+        kept |= {name: text for name, text in rights.items() if name in (PRINCIPALS, CLUSTER)} | {
+            POLICY: denials
+        }
+    return kept
+
+
+def _check_fit(bucket: Bucket, wanted: Wanted, name: str) -> None:
+    is_namesake = wanted.is_orphan and bucket.created_us != wanted.record.created_us
+    if bucket.name == name and (bucket.tenant != wanted.record.tenant or is_namesake):
+        raise Conflict(
+            f"bucket {name!r} belongs to another tenant than the one in the backup; restore with --into ANOTHER-BUCKET",
+            code="BucketAlreadyExists", status=409,
+        )  # fmt: skip
+    if wanted.encrypted and not bucket.key_number:
+        raise Conflict(
+            f"the backup's bucket {name!r} is encrypted, and {bucket.name!r} is not; encrypt it first, or restore with"
+            " --into a new bucket",
+            code="InvalidBucketState", status=409,
+        )  # fmt: skip
