@@ -23,7 +23,18 @@ LABEL = 11
 BAR_MOST = 24
 NUMBERS = 24
 """Columns for the newest value and the peak."""
-KEEP = ("requests/s", "code", "stored", "repair", "backlog", "partitions", "bytes/s", "errors/s", "fullest")
+KEEP = (
+    "requests/s",
+    "code",
+    "backup",
+    "stored",
+    "repair",
+    "backlog",
+    "partitions",
+    "bytes/s",
+    "errors/s",
+    "fullest",
+)
 """The lines by importance: where there is no room for all, the last ones are left out."""
 
 
@@ -48,6 +59,11 @@ def fact_lines(state: State, width: int, *, unicode: bool) -> dict[str, Text]:
     if state.cluster is not None:
         if coding := state.cluster.told.get("coding"):
             found["code"] = _code(coding)
+        if backups := state.cluster.told.get("backups"):
+            worst = max(
+                backups, key=lambda one: (("fine", "mind", "act").index(one["look"]), one["behind_s"])
+            )
+            found["backup"] = Text(clean(f"{worst['name']}: {worst['message']}"))
         found["stored"] = _stored(state.cluster, width, unicode=unicode)
         found["fullest"] = _fullest(state.cluster)
         found["partitions"] = _partitions(state.cluster)

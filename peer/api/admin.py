@@ -83,7 +83,7 @@ async def remove_node(call: Call, node: NodeOrMachine, *, plan: Plan = False) ->
 @ring_route("POST /v1/cluster/nodes/{node}/set")
 async def set_node(call: Call, node: NodeName, body: Later[NodeChange], *, plan: Plan = False) -> RingChange:
     """Give a peer another capacity or zone."""
-    with _noted(call, "set", plan):
+    with noted(call, "set", plan):
         wanted = await body()
         return await call.context.ring.change_member(node, wanted.capacity_bytes, wanted.zone, plan=plan)
 
@@ -91,7 +91,7 @@ async def set_node(call: Call, node: NodeName, body: Later[NodeChange], *, plan:
 @ring_route("POST /v1/cluster/ring/replicas")
 async def set_replicas(call: Call, body: Later[Replicas], *, plan: Plan = False) -> RingChange:
     """Keep another number of copies of everything."""
-    with _noted(call, "replicas", plan):
+    with noted(call, "replicas", plan):
         return await call.context.ring.set_replicas((await body()).replicas, plan=plan)
 
 
@@ -101,7 +101,7 @@ async def set_code(call: Call, body: Later[WantedCode], *, plan: Plan = False) -
 
     Refused (409) if the code does not suit the cluster, or the stored data would not fit.
     """
-    with _noted(call, "code", plan):
+    with noted(call, "code", plan):
         return await call.context.ring.set_code((await body()).code, plan=plan)
 
 
@@ -111,14 +111,14 @@ async def upgrade(call: Call, *, plan: Plan = False) -> RingChange:
 
     Refused (409 OldVersion) unless every member reads it. No peer can go back to an earlier version after that.
     """
-    with _noted(call, "upgrade", plan):
+    with noted(call, "upgrade", plan):
         return await call.context.ring.upgrade(plan=plan)
 
 
 @ring_route("POST /v1/cluster/ring/abort", id="abortChange")
 async def abort(call: Call) -> RingChange:
     """Give up the change that is under way, so that the ring is as before."""
-    with _noted(call, "abort"):
+    with noted(call, "abort"):
         return await call.context.ring.abort()
 
 
@@ -141,7 +141,7 @@ async def command_workers(
         call.only("node")
     elif per_second is None:
         raise Invalid("per_second is a number of items, 0 for no limit", code="InvalidArgument")
-    with _noted(call, verb):
+    with noted(call, verb):
         return await call.context.workers.command(verb, worker, node, per_second or 0.0)
 
 
@@ -149,14 +149,14 @@ async def _without_body(
     call: Call, action: str, change: Callable[..., Awaitable[RingChange]], node: str, plan: bool
 ) -> RingChange:
     body = await read_json(call)
-    with _noted(call, action, plan):
+    with noted(call, action, plan):
         if body:
             raise Invalid(f"{action} takes no body", code="InvalidArgument")
         return await change(node, plan=plan)
 
 
 @contextmanager
-def _noted(call: Call, code: str, plan: bool = False) -> Iterator[None]:
+def noted(call: Call, code: str, plan: bool = False) -> Iterator[None]:
     """Write an operator's request and its result into the journal, and mark it for the audit log (`Call.audit`), unless
     `plan` (a dry run).
 
@@ -165,7 +165,7 @@ def _noted(call: Call, code: str, plan: bool = False) -> Iterator[None]:
     """
     note, path = call.context.journal.note, call.request.raw_path.partition("?")[0][:200]
     asked = f"{call.method} {path} (request {call.id})"
-    if not plan:
+    if not plan and not call.audited:
         call.audit(f"cluster.{code}", path)
     try:
         yield

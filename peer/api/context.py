@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
 from peer.api.ringadmin import RingAdmin
+from peer.backup.service import Backups
+from peer.backup.setup import Setup
 from peer.console.lab import Lab
 from peer.console.previews.service import Previews
 from peer.errors import Unavailable
@@ -91,6 +93,8 @@ class ApiContext(context.Context):
 
     replica: Replica
     targets: Targets
+    backups: Backups
+    backup_setup: Setup
     cluster: ClusterView
     endpoints: Endpoints
     workers: WorkersView

@@ -7,7 +7,7 @@ Both have the same methods (AsyncClient also follows events). They learn the add
 them, go on at another peer when one dies, and verify uploads and downloads.
 
     sync  aio               the two clients: start reading at `Client` in sync.py
-    buckets  objects  people  cluster   what both can do, by subject: each method is written once, without I/O
+    buckets  objects  people  cluster  backups   what both can do, by subject: each method is written once, without I/O
     operations  calls       how such an operation becomes a method of both; one request, and how to read its answer
     core  wire              what both share: credentials and known peers, the meaning of answers. No I/O
     attempts  peers  pulse  when to retry a request, which peer to ask, and which peers are silent. No I/O
@@ -34,6 +34,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from peer.client.aio import AsyncClient
     from peer.client.aio_download import AsyncDownload
+    from peer.client.backups import BackupInfo
     from peer.client.download import Download
     from peer.client.following import Event
     from peer.client.model import (
@@ -71,6 +72,7 @@ if TYPE_CHECKING:
 _HOMES = {
     "peer.client.aio": ("AsyncClient",),
     "peer.client.aio_download": ("AsyncDownload",),
+    "peer.client.backups": ("BackupInfo",),
     "peer.client.download": ("Download",),
     "peer.client.following": ("Event",),
     "peer.client.model": (
@@ -92,6 +94,7 @@ __all__ = [
     "AsyncClient",
     "AsyncDownload",
     "AtollError",
+    "BackupInfo",
     "BucketInfo",
     "Change",
     "Client",

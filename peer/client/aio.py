@@ -28,6 +28,7 @@ from peer.client.aio_uploading import AsyncUploading
 from peer.client.aio_watching import AsyncWatcher
 from peer.client.assembly import Assembly
 from peer.client.attempts import PATIENCE_S, AttemptError, Fate
+from peer.client.backups import BackupOperations
 from peer.client.bodies import AsyncData, AsyncSource, Data, MemorySource, Progress, source_of
 from peer.client.buckets import BucketOperations
 from peer.client.calls import Call, Steps
@@ -64,7 +65,14 @@ MAX_HEADERS = 2304
 """The most headers in an answer. An object may have more than a thousand entries of metadata."""
 
 
-class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, ClusterOperations, CoroutineClient):
+class AsyncClient(
+    BucketOperations,
+    ObjectOperations,
+    AccountOperations,
+    BackupOperations,
+    ClusterOperations,
+    CoroutineClient,
+):
     """Access to an Atoll cluster from an asyncio program. `Client` describes peers, retries and errors.
 
         async with AsyncClient("http://127.0.0.1:7401", access_key="...", secret_key="...") as client:

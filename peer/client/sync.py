@@ -13,6 +13,7 @@ from typing import Any, Self, TypeVar
 from peer.client import cluster, objects, restoring
 from peer.client.assembly import Assembly
 from peer.client.attempts import PATIENCE_S, AttemptError
+from peer.client.backups import BackupOperations
 from peer.client.bodies import BodyError, Data, MemorySource, Progress, source_of
 from peer.client.buckets import BucketOperations
 from peer.client.calls import Call, Steps
@@ -42,7 +43,9 @@ from peer.errors import AtollError, Denied
 T = TypeVar("T")
 
 
-class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOperations, BlockingClient):
+class Client(
+    BucketOperations, ObjectOperations, AccountOperations, BackupOperations, ClusterOperations, BlockingClient
+):
     """Access to an Atoll cluster. Thread-safe. Use it as a context manager, or call `close`.
 
         with Client("http://127.0.0.1:7401", access_key="...", secret_key="...") as client:

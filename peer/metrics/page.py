@@ -13,7 +13,7 @@ from peer.accounts.service import Accounts
 from peer.base.failures import FAILURES
 from peer.errors import Unavailable
 from peer.http.accounting import Requests
-from peer.metrics import clients, cluster, disk, healing, network, process, tls, usage
+from peer.metrics import backups, clients, cluster, disk, healing, network, process, tls, usage
 from peer.metrics.families import Families, counter, counters, each, gauge, gauges
 from peer.metrics.machine import Siblings
 from peer.notifications.sender import Sender
@@ -81,6 +81,8 @@ class Metrics:
             "atoll_notifications", "Webhook events that this peer has handled, by result.", ["result"],
             each(self._sender.detail),
         )  # fmt: skip
+        with suppress(Unavailable):
+            yield from backups.families(view.snapshot().backups, running.backups())
         yield from disk.families(sources)
         yield from network.families(self._peers, running.membership, sources.vitals.lag)
         yield from tls.families(running.certificates)

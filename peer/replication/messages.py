@@ -30,6 +30,7 @@ HINTS, HINTED, HINT_KEEP, REPAIR = 60, 61, 62, 63
 PURGE_PROMISE, PURGE, FLOORS = 75, 76, 77
 NAMED, ATTEMPTS, DROP, REFERENCES, HELD = 70, 71, 72, 73, 74
 USAGE = 80
+BACKUP_SET = 93
 
 NAMES = {number: name for name, number in list(globals().items()) if name.isupper()}
 """Operation -> its name."""
@@ -478,6 +479,14 @@ class Metrics(NamedTuple):
     tag: f.Tag
 
 
+class BackupSet(NamedTuple):
+    """Reply: OK, HTTP status, code and message of a refusal, or 0, "", ""; `wish`: the body of the request, as msgpack"""
+
+    tag: f.Tag
+    name: Annotated[str, f.text]
+    wish: f.Value
+
+
 RECORDS: Mapping[int, type[Message]] = {
     PREPARE: Prepare, ACCEPT: Accept, READ: Read, BALLOT: Ballot, SCAN: Scan,
     EPOCH_PREPARE: EpochPrepare, EPOCH_ACCEPT: EpochAccept, EPOCH_RELEASE: EpochRelease, EPOCH_DECIDED: EpochDecided,
@@ -486,7 +495,7 @@ RECORDS: Mapping[int, type[Message]] = {
     COPY_LEAVES: CopyLeaves, COPY_LIST: CopyList, COPY_FETCH: CopyFetch, HINTS: Hints, HINTED: Hinted,
     HINT_KEEP: HintKeep, REPAIR: Repair, PURGE_PROMISE: PurgePromise, PURGE: Purge, FLOORS: Floors,
     NAMED: Named, ATTEMPTS: Attempts, DROP: Drop, REFERENCES: References, HELD: Held, USAGE: Usage, HISTORY: History,
-    METRICS: Metrics,
+    METRICS: Metrics, BACKUP_SET: BackupSet,
     FOUNDING: Founding, ADD_FRAGMENT_REFS: AddFragmentRefs, LOCATE: Locate, CODED: Coded,
 }  # fmt: skip
 """Operation -> the type of its record."""

@@ -18,6 +18,7 @@ from peer.api.context import OPERATIONS, ApiContext
 from peer.api.ringadmin import RingAdmin
 from peer.api.server import ApiServer
 from peer.backup.service import Backups
+from peer.backup.setup import Setup
 from peer.base import erasure, logs
 from peer.base.buffers import BufferPool
 from peer.base.machine import API, S3, Fitness, Shared
@@ -310,6 +311,7 @@ class Assembly:
         self.sender = Sender(self.replica, self.rows, objects, targets)
         self.running.notifications = self.sender.info
         self.backups = Backups(self.replica)
+        self.running.backups = self.backups.reports
         note = partial(self.reporter.process, "client_hidden", level=WARNING)
         proxies = Proxies(parse_networks(config.trusted_proxies), note, self.env.now)
         context = ApiContext(
@@ -320,6 +322,8 @@ class Assembly:
             proxies=proxies,
             replica=self.replica,
             targets=targets,
+            backups=self.backups,
+            backup_setup=Setup(self.replica, self.backups, objects, self.accounts.sealer, self.cluster),
             cluster=self.cluster,
             endpoints=Endpoints(self.env, self.cluster),
             workers=self.workers,

@@ -320,8 +320,9 @@ class Health(TypedDict):
     """What costs no copy, such as a slow disk (disk_slow), an event loop that stood still (loop_blocked), a fault of a
     peer's software (software_failing), a clock that is more than 5 s off (clock_skew), a target that takes no
     notifications (target_refusing), a certificate that expires or cannot be replaced (tls_certificate), that no
-    further peer (no_failures_tolerated) or no machine (no_machine_may_fail) may fail, or a disk without a member that
-    needs an operator (disk_failed, disk_not_mounted, disk_waiting)."""
+    further peer (no_failures_tolerated) or no machine (no_machine_may_fail) may fail, a disk without a member that
+    needs an operator (disk_failed, disk_not_mounted, disk_waiting), or a backup that does (backup_failing,
+    backup_late, backup_held, backup_damaged)."""
     tolerates: Count
     """Peers that may fail now without any partition losing its majority, or k of its holders. 0 also if
     `coding.survives_disks` is null."""
@@ -399,6 +400,96 @@ class Machines(TypedDict):
     """The same if peers with a full disk do not count; -1 if some partition takes no writes now."""
 
 
+BackupState = Literal["complete", "partial", "copying", "late", "failing", "held", "damaged"]
+
+
+class BackupSummary(TypedDict):
+    """How a backup stands. It names no bucket, key or address."""
+
+    name: str
+    state: BackupState
+    """complete; partial: up to date, but it leaves something out; copying: for the first time; late; failing; held: it
+    waits for an operator; damaged: the last check found something wrong."""
+    look: Look
+    told: str
+    """What the state means here, as a sentence."""
+    message: str
+    """The state with its times, in one line."""
+    copied_up_to: Time | None
+    """Every change before this time is at the target, except what is left out. Null until the first copy is done."""
+    behind_s: Amount
+    """The age of `copied_up_to`, or else of the backup."""
+    checked: Time | None
+    """When the last check ended."""
+
+
+class BackupCheck(TypedDict):
+    asked: Time
+    ended: Time | None
+    all: bool
+    """Whether it reads everything back, and not a sample."""
+    keys: Count
+    """Keys that were compared."""
+    read_keys: Count
+    read_bytes: Count
+    found: Count
+    """Keys of which something was lost or damaged at the target."""
+    mended: Count
+    """Those of them that were copied again."""
+    findings: list[str]
+    """The first of them, in words."""
+
+
+class BackupComparison(TypedDict):
+    """The progress of a pass over all keys, such as the first copy."""
+
+    keys: Count
+    bytes: Count
+    listed: bool
+    """Whether `keys` and `bytes` are final."""
+    done_keys: Count
+    done_bytes: Count
+
+
+class Backup(BackupSummary):
+    to: str
+    machine: str | None
+    """The machine that has the folder."""
+    recipient: str | None
+    """Null if it is plain."""
+    buckets: list[str]
+    """Empty for all."""
+    keep_s: Count
+    keep_from: Time | None
+    """When `keep_s` begins to apply, while an earlier, longer one still does."""
+    bytes_per_s: Count
+    """0 for no limit."""
+    local: bool
+    created: Time
+    as_of: Time
+    """When the state was read, by the clock of `copied_up_to`."""
+    left_out: list[str]
+    problem: str
+    """Why copying fails; empty if it does not."""
+    remedy: str
+    waiting: Count
+    """Keys that are known to have changed, and are not copied yet."""
+    oldest: str | None
+    """Of these, the one that has waited longest, as BUCKET/KEY."""
+    sent_bytes: Count
+    """By the answering peers, since they started."""
+    pruning_refused: str
+    """Why the target does not delete what is older than `keep_s`. That is no failure."""
+    comparison: BackupComparison | None
+    check: BackupCheck | None
+    """The one that runs, or else the last."""
+
+
+class Backups(TypedDict):
+    backups: list[Backup]
+    """By name."""
+
+
 class ClusterFacts(Health):
     cluster_id: Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
     time: Time
@@ -414,6 +505,8 @@ class ClusterFacts(Health):
     nodes: list[Node]
     machines: NotRequired[Machines]
     """Present if peers run under `atoll serve`, or if there are several zones and one has several peers."""
+    backups: NotRequired[list[BackupSummary]]
+    """Present if there are any."""
 
 
 class Cluster(ClusterFacts):

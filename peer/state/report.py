@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TypedDict
 
+from peer.state.backups import BackupReport
 from peer.state.records import Certificate, Condition, Doubt, Network, Pool, Process, WorkerFigures
 
 
@@ -141,6 +142,8 @@ class Report(TypedDict, total=False):
     tls: Certificate | None
     encryption: MasterKeys | None
     notifications: dict[str, Backlog]
+    backups: list[BackupReport]
+    """Absent if its version cannot take part in backups."""
     damage: str
     """What is wrong with the structure of its database."""
     failing: list[Fault]

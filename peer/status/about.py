@@ -48,6 +48,7 @@ def about(sources: Sources) -> Report:
         "network": interface_of(replica.epoch.member(replica.me)),
         "encryption": running.keys.info() if running.keys is not None else None,
         "notifications": running.notifications(),
+        "backups": running.backups(),
         "damage": running.damage,
         "failing": FAILURES.latest(),
         "used_bytes": files.get("live_bytes", 0),

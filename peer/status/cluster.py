@@ -135,6 +135,18 @@ class ClusterView:
                 found.append(f"{member.name} ({why})")
         return found
 
+    async def members_without_backups(self) -> list[str]:
+        """The members whose version cannot take part in a backup, each as "name (version)". One that does not answer
+        is judged by its last report, or else by whether gossip knows it with another version than this one."""
+        await self._infos.refresh(anew=True)
+        snapshot, found = self.snapshot(), []
+        for member in in_order(snapshot.epoch.members):
+            info, view = snapshot.info(member.id), snapshot.views.get(member.id)
+            version = view.version if view is not None else self._version
+            if "backups" not in info if info else version != self._version:
+                found.append(f"{member.name} (version {version})")
+        return found
+
     def used_bytes(self, member: str) -> int | None:
         """Bytes of chunks that a member holds, as it reported last. None if it never reported. Also None if it is not
         living or did not answer just now, because an old answer may be far off."""
@@ -270,6 +282,8 @@ class ClusterView:
                     snapshot.non_voting | snapshot.read_only | snapshot.full
                 ).machines,
             }
+        if snapshot.backups:
+            facts["backups"] = [one.summary() for one in snapshot.backups]
         return answers.judged(facts, paused=snapshot.paused)
 
     def notes(self) -> list[records.Reason]:

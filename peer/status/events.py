@@ -293,6 +293,8 @@ def _worth_an_event(overview: records.Cluster) -> dict[str, object]:
     if coding := overview.get("coding"):
         used_part = round(coding["used_bytes"] / max(1, coding["usable_bytes"]), 3)
         kept["coding"] = {**coding, "used_bytes": used_part}
+    if backups := overview.get("backups"):
+        kept["backups"] = [(one["name"], one["told"], one["checked"]) for one in backups]
     return kept | {
         "nodes": [
             (

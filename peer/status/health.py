@@ -124,6 +124,7 @@ def verdict(
     reasons += [{"code": "not_ready", "message": f"this peer is not ready: {why}"} for why in not_ready]
     word: Verdict = "unavailable" if counts["unavailable"] else "degraded" if reasons else "healthy"
     warnings = snapshot.disks.warnings() + warnings_of(snapshot.reports) + _clocks(snapshot)
+    warnings += [one for backup in snapshot.backups for one in backup.warnings()]
     if coded is not None:
         warnings += coded.warnings()
         # Recoding is no alarm: while no margin is named, only the heads warn.

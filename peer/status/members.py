@@ -22,6 +22,7 @@ from peer.replication.agreement.levels import READS
 from peer.state.records import Addresses, State
 from peer.state.report import CodingReport, HealingReport, Report
 from peer.status import reasons
+from peer.status.backups import Standing, standings
 from peer.status.disks import Disks
 from peer.status.standing import LIVING
 from ring.epoch import Epoch
@@ -133,6 +134,10 @@ class Snapshot:
         """The living members that answered the last poll, and this peer if it is in the ring. After a refresh, their
         `info` is current. A member that has become living since that poll began is neither here nor in `silent`."""
         return tuple(member for member in self.living if member.id == self.me or member.id in self._answered)
+
+    @cached_property
+    def backups(self) -> list[Standing]:
+        return standings(self.info(member.id) for member in self.answering)
 
     @cached_property
     def dead(self) -> frozenset[str]:

@@ -83,6 +83,11 @@ def targets(context: click.Context, param: click.Parameter, incomplete: str) -> 
     return _starting(_asked(context, lambda client: [known.name for known in client.targets()]), incomplete)
 
 
+def backups(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Names of the backups."""
+    return _starting(_asked(context, lambda client: [known.name for known in client.backups()]), incomplete)
+
+
 def peers(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     """Names of the cluster's peers."""
     return _starting(_asked(context, lambda client: [node.name for node in client.nodes()]), incomplete)

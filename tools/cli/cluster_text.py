@@ -141,6 +141,7 @@ def summary(cluster: Cluster) -> Iterator[str]:
     later -= {one["remedy"] for one in short["remedies"][:1]}
     yield from (f"To do: {line}" for line in short["advice"] if line not in later)
     yield from filter(None, [space(cluster)])
+    yield from (f"backup {one['name']}: {one['message']}" for one in cluster.get("backups", ()))
     yield f"{verdict(cluster)}, seen by {cluster['peer']['name']}"
     if (whole := redundancy(cluster)) and not short["title"]:
         yield whole
@@ -159,6 +160,7 @@ def everything(cluster: Cluster) -> Iterator[str]:
         yield whole
     if "coding" in cluster:
         yield from (coding(cluster), f"C{space(cluster)[1:]}.")
+    yield from (f"Backup {one['name']}: {one['message']}." for one in cluster.get("backups", ()))
     yield from (f"Reason: {coded(one)}" for one in cluster["reasons"])
     yield from (f"Warning: {coded(one)}" for one in cluster["warnings"])
     yield from (f"Note: {one['message']}" for one in cluster.get("notes", ()))

@@ -251,6 +251,25 @@ class Steps(_Screen):
         self.say(f"{self.verb} {count_text(self.done, 'object')} in {self.took_s:.1f} s{tail}")
 
 
+class Waiting(_Screen):
+    """The progress of work that the cluster does, as one line of text."""
+
+    def __init__(self) -> None:
+        super().__init__("")
+        self._task: TaskID | None = None
+
+    def _make_bars(self) -> Progress:
+        bars = _step_bars()
+        self._task = bars.add_task("", total=None, count="", rate="")
+        return bars
+
+    def show(self, text: str) -> None:
+        if self._bars is not None and self._task is not None:
+            self._bars.update(self._task, description=clean(text))
+        elif self._line_due():
+            self.say(text)
+
+
 def _bars() -> Progress:
     """A progress display on standard error for bytes, speed and time left; not started yet."""
     from rich.console import Console

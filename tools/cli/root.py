@@ -49,6 +49,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "versions": ("tools.cli.versions:versions", "Old versions of an object."),
     "restore": ("tools.cli.versions:restore", "Restore deleted objects or old versions."),
     "rewind": ("tools.cli.rewind:rewind", "Go back to an earlier time."),
+    "backup": ("tools.cli.backup:backup", "A copy elsewhere, and the way back."),
     "tag": ("tools.cli.tag:tag", "Tags of an object."),
     "share": ("tools.cli.share:share", "Links for people without an account."),
     "rm": ("tools.cli.objects:rm", "Remove objects."),

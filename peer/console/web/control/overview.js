@@ -10,6 +10,7 @@ import { derived, signal, untracked } from "../core/signal.js";
 import { heardAt, journal, paused, states } from "../link/events.js";
 import { fail } from "../ui/toast.js";
 import { mayAct, remove } from "./act.js";
+import { backups } from "./backups.js";
 import { coding } from "./coding.js";
 import { byMachine, folded, LOOKS, sentence, told } from "./folding.js";
 import { addButton, backButtons, dev } from "./lab.js";
@@ -70,6 +71,7 @@ function verdict() {
     todo(),
     h("p", { class: "soft advice", hidden: () => !besides() }, besides),
     h("div", { class: () => (isOld() ? "coded old" : "coded") }, coding()),
+    h("div", { class: () => (isOld() ? "coded old" : "coded") }, backups()),
   );
 }
 
@@ -98,6 +100,7 @@ function todo() {
 
 /** @param {Told} one */
 function buttons({ code, nodes = [], machine: name }) {
+  if (code.startsWith("backup_")) return [];
   if (code === "too_few_peers" && dev.value) return [addButton()];
   const machine = states.value.cluster?.machines?.each.find((/** @type {Told} */ one) => one.name === name);
   const removable = mayAct() && !states.value.cluster?.partitions.unavailable;

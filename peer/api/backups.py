@@ -1,0 +1,143 @@
+"""/v1/backups: the copies that the cluster keeps elsewhere. For operators."""
+
+from __future__ import annotations
+
+from typing import Annotated, TypeAlias
+
+from msgspec import Struct
+
+from peer.access.actions import Action
+from peer.api.admin import noted
+from peer.api.context import Call
+from peer.api.declare import Answer, Later, route
+from peer.backup.records import Backup
+from peer.backup.setup import KEEP_FROM, NAME, BackupToSet
+from peer.base.shapes import about
+from peer.base.times import iso_time
+from peer.errors import Unavailable
+from peer.state import records
+from peer.state.backups import BackupReport
+from peer.state.report import Report
+from peer.status.backups import Standing, standings
+
+Named: TypeAlias = Annotated[str, about("A backup's name.", pattern=f"^{NAME.pattern}$")]
+REFUSED = (
+    409,
+    "Nothing changed. CannotChange: address, machine and recipient stay. TargetNotEmpty: the place has other files."
+    " OtherWriter, OtherBackup, OtherRecipient: it has another backup. MachineDown."
+    " OldVersion: a member cannot take part. TooManyBackups. ChangedMeanwhile.",
+)
+
+
+class CheckToBegin(Struct):
+    all: Annotated[bool, about("Read everything back, not a sample.")] = False
+
+
+@route("GET /v1/backups", "view_cluster", Action.Operate)
+async def list_backups(call: Call) -> records.Backups:
+    """All backups, with their settings and states."""
+    return {"backups": await _described(call, await call.context.backups.table.all())}
+
+
+@route(
+    "PUT /v1/backups/{backup}", "change_cluster", Action.Operate, audit="backup.set", what="the backup",
+    most=512 * 1024, errors=[404, REFUSED, (424, "BackupTargetFailed: the target did not pass its trial.")],
+)  # fmt: skip
+async def set_backup(call: Call, name: Named, body: Later[BackupToSet]) -> records.Backup:
+    """Add a backup, or change the given fields of one.
+
+    Unless only buckets or the limit change, the target is first written to, listed and read.
+    """
+    with noted(call, "backup_set"):
+        backup = await call.context.backup_setup.apply(name, await body())
+    return (await _described(call, [backup]))[0]
+
+
+@route("DELETE /v1/backups/{backup}", "change_cluster", Action.Operate, audit="backup.remove", errors=[404])
+async def remove_backup(call: Call, name: Named) -> None:
+    """End a backup. Nothing is deleted at its target."""
+    with noted(call, "backup_remove"):
+        await call.context.backup_setup.remove(name)
+
+
+@route(
+    "POST /v1/backups/{backup}/check", "change_cluster", Action.Operate, audit="backup.check", errors=[404],
+    answers=[Answer(200, "It has ended once a `check` that was asked for no earlier than this one has `ended`.")],
+)  # fmt: skip
+async def check_backup(call: Call, name: Named, body: CheckToBegin) -> records.Backup:
+    """Begin to compare the target with the cluster, and to read it back."""
+    backups = call.context.backups
+    asked_us = await backups.check(name, body.all)
+    (told,) = await _described(call, [await backups.table.find(name)])
+    if told["check"] is None or told["check"]["asked"] < iso_time(asked_us):
+        told["check"] = _waiting(asked_us, body.all)
+    return told
+
+
+async def _described(call: Call, backups: list[Backup]) -> list[records.Backup]:
+    """The states are polled anew, so `as_of` is later than the request."""
+    for _ in range(2):
+        infos = list((await call.context.cluster.infos(anew=True)).values()) if backups else []
+        known = {one.name: one for one in standings(infos)}
+        if all(
+            one.name in known and known[one.name].report["created_us"] == one.created_us for one in backups
+        ):
+            return [_whole(one, known[one.name], infos) for one in backups]
+        await call.context.backups.wake()
+    raise Unavailable("the peers have not read the backups yet; try again")
+
+
+def _whole(backup: Backup, standing: Standing, infos: list[Report]) -> records.Backup:
+    report = standing.report
+    every = [one for info in infos for one in info.get("backups", ()) if one["name"] == backup.name]
+    keep_from_us = (backup.more or {}).get(KEEP_FROM, 0)
+    comparing = report["comparing"]
+    return {
+        **standing.summary(),
+        "to": backup.address,
+        "machine": backup.machine or None,
+        "recipient": backup.recipient or None,
+        "buckets": list(backup.buckets),
+        "keep_s": backup.keep_s,
+        "keep_from": iso_time(keep_from_us) if keep_from_us > standing.now_us else None,
+        "bytes_per_s": backup.bytes_per_s,
+        "local": backup.local,
+        "created": iso_time(backup.created_us),
+        "as_of": iso_time(standing.now_us),
+        "left_out": list(report["left_out"]),
+        "problem": standing.problem,
+        "remedy": standing.remedy,
+        "pruning_refused": report["pruning_refused"],
+        "waiting": report["waiting"],
+        "oldest": report["oldest"] or None,
+        "sent_bytes": sum(one["copied_bytes"] for one in every),
+        "comparison": comparing and {
+            "keys": comparing["looked"], "bytes": comparing["bytes"], "listed": comparing["listed"],
+            "done_keys": comparing["done"], "done_bytes": comparing["done_bytes"],
+        },
+        "check": _check(report),
+    }  # fmt: skip
+
+
+def _check(report: BackupReport) -> records.BackupCheck | None:
+    check = report["checking"] or report["checked"]
+    if not report["checking"] and report["asked_us"] > (check["asked_us"] if check else 0):
+        return _waiting(report["asked_us"], False)
+    return check and {
+        "asked": iso_time(check["asked_us"] or check["began_us"]),
+        "ended": iso_time(check["ended_us"]) if check["ended_us"] else None,
+        "all": check["all"],
+        "keys": check["keys"],
+        "read_keys": check["read"],
+        "read_bytes": check["read_bytes"],
+        "found": check["found"],
+        "mended": check["mended"],
+        "findings": list(check["findings"]),
+    }
+
+
+def _waiting(asked_us: int, everything: bool) -> records.BackupCheck:
+    return {
+        "asked": iso_time(asked_us), "ended": None, "all": everything, "keys": 0, "read_keys": 0, "read_bytes": 0,
+        "found": 0, "mended": 0, "findings": [],
+    }  # fmt: skip

@@ -1,0 +1,19 @@
+"""How a peer reaches a target: behind the guard of webhooks (GUARD-1, GUARD-2)."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from peer.notifications.guard import check_target, guarded_socket
+from peer.notifications.webhook import Resolver
+from peer.offsite.opening import open_store
+from peer.offsite.store import Address, Credentials, Store
+
+
+def guarded_store(address: Address, credentials: Credentials | None, local: bool) -> Store:
+    return open_store(address, credentials, sockets=partial(guarded_socket, local), resolver=Resolver)
+
+
+async def need_allowed(address: Address, local: bool) -> None:
+    """Raise Invalid for an address that no target may have, without connecting to it."""
+    await check_target(address.endpoint, local, Resolver())

@@ -1,0 +1,434 @@
+"""Adds, changes and removes backups. Nothing changes in the cluster or at a target unless the target passes its trial.
+
+The salt of a target is stored before its marker is written, in a row of its own that is never active. So neither `remove`
+nor a crash leaves a target whose salt the cluster lacks. A folder is set up by a peer of its machine (message BACKUP_SET).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import secrets
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Annotated, Final, Protocol
+
+import msgspec
+from msgspec import Struct
+
+from peer.accounts.sealing import Sealer
+from peer.backup import trial
+from peer.backup.reaching import guarded_store, need_allowed
+from peer.backup.records import Backup, Secrets, seal, unseal
+from peer.backup.service import Backups
+from peer.base.remedies import listed, names
+from peer.base.shapes import about
+from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable, UnknownOutcome
+from peer.objects.callers import as_system
+from peer.objects.store import Objects
+from peer.offsite import marks as target
+from peer.offsite.ciphers import PLAIN, Cipher, for_recipient
+from peer.offsite.marks import Marks
+from peer.offsite.store import Address, Credentials, Store, TargetError
+from peer.replication import messages
+from peer.replication.env import Reply, answer_later
+from peer.replication.quorum import ask
+from peer.replication.replica import Replica
+
+NAME: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
+BACKUPS_MOST: Final = 8
+BUCKETS_MOST: Final = 1000
+RETIRED_MOST: Final = 200
+"""So many rows of removed backups and of salts stay. A target whose salt is forgotten gets all its records anew."""
+KEEP_S: Final = 30 * 86_400
+KEEP_FROM: Final = "keep_from_us"
+"""In `Backup.more`: when its `keep_s` begins to apply."""
+DEADLINE_S: Final = 90.0
+RATE_LEAST: Final = 1000
+_SALT_ROW: Final = "~"
+_ON_MACHINE: Final = re.compile(r"([^/]+):(/(?!/).*)")
+
+
+class TargetKeys(Struct):
+    """They are never shown again. What is left out stays."""
+
+    access_key: Annotated[str, msgspec.Meta(min_length=1, max_length=1024)] | None = None
+    secret_key: Annotated[str, msgspec.Meta(min_length=1, max_length=1024)] | None = None
+    region: Annotated[str, msgspec.Meta(max_length=100)] | None = None
+    ca: Annotated[str, msgspec.Meta(max_length=32_768)] | None = None
+    """Certificate authorities as PEM, trusted in place of the system's."""
+
+
+class BackupToSet(Struct):
+    """Of an existing backup, what is left out stays."""
+
+    to: str | None = None
+    """https://HOST/BUCKET[/PREFIX], MACHINE:/FOLDER, or /FOLDER on the machine of the answering peer. It never changes."""
+    credentials: TargetKeys | None = None
+    encrypt_to: Annotated[str, msgspec.Meta(max_length=4096)] | None = None
+    """A public key of age. It never changes. A new backup needs this or `plain`."""
+    plain: bool = False
+    buckets: Annotated[list[str], msgspec.Meta(max_length=BUCKETS_MOST)] | None = None
+    """Empty for all."""
+    keep_s: Annotated[int, msgspec.Meta(ge=1, le=100 * 365 * 86_400)] | None = None
+    """How long replaced and deleted data stays at the target; by default as it did there before, or 30 days."""
+    bytes_per_s: Annotated[int, msgspec.Meta(ge=0, le=2**53), about("0 for no limit.")] | None = None
+    local: bool | None = None
+    """Whether it may have an address of the peers' own machines or a link-local one."""
+    confirm: bool = False
+    """Go on after `recover epoch`, or take over the target that this cluster was restored from."""
+
+
+class Members(Protocol):
+    """`peer.status.cluster.ClusterView` implements it."""
+
+    def lives(self, member: str) -> bool: ...
+
+    async def members_without_backups(self) -> list[str]: ...
+
+
+class Setup:
+    """One for each peer."""
+
+    def __init__(
+        self, replica: Replica, backups: Backups, objects: Objects, sealer: Sealer, members: Members
+    ) -> None:
+        self._replica = replica
+        self._backups = backups
+        self._table = backups.table
+        self._objects = objects
+        self._sealer = sealer
+        self._members = members
+        replica.serve(messages.BackupSet, self._on_set, votes=False)
+
+    async def apply(self, name: str, wish: BackupToSet) -> Backup:
+        """Add or change a backup, and return it."""
+        if NAME.fullmatch(name) is None:
+            raise _invalid(
+                f"{name[:80]!r} is not a name for a backup; use up to 63 lower-case letters, digits and dashes"
+            )
+        row = await self._table.get(name)
+        old = None if row is None or row.removed else row
+        draft = self._draft(name, old, wish)
+        await self._need_buckets(set(draft.buckets) - set(old.buckets if old else ()))
+        if old is None:
+            await self._need_room(draft)
+        if old is not None and not _concerns_target(wish):
+            await self._commit(row, draft)
+        elif draft.machine in ("", self._zone()):
+            backup = await self._with_target(draft, old, wish)
+            await self._commit(row, backup)
+            await self._use_up_restore(backup.id)
+        else:
+            await self._hand_over(draft, wish)
+        return await self._table.find(name)
+
+    async def remove(self, name: str) -> None:
+        """End a backup, and forget the keys of its target."""
+        backup = await self._table.find(name)
+        await self._commit(backup, self._retired(backup, unseal(self._sealer, backup).salt))
+
+    # --- what is wished
+
+    def _draft(self, name: str, old: Backup | None, wish: BackupToSet) -> Backup:
+        """The backup without what its target decides: a new one has no id, secrets, generation or default keep yet."""
+        if wish.encrypt_to is not None and wish.plain:
+            raise _invalid("a backup is encrypted or plain; give --encrypt-to or --plain, not both")
+        if wish.bytes_per_s and wish.bytes_per_s < RATE_LEAST:
+            raise _invalid(
+                f"a limit of {wish.bytes_per_s} bytes a second is too low; give a unit, as in 10MB"
+            )
+        if old is None:
+            draft = self._new(name, wish)
+        else:
+            self._refuse_change(draft := old, wish)
+        if draft.machine and wish.credentials is not None:
+            raise _invalid(
+                "a folder needs no keys and no certificates; leave out --to-credentials-file and --to-ca-file"
+            )
+        return draft._replace(
+            buckets=draft.buckets if wish.buckets is None else tuple(sorted(set(wish.buckets))),
+            keep_s=wish.keep_s or draft.keep_s,
+            bytes_per_s=draft.bytes_per_s if wish.bytes_per_s is None else wish.bytes_per_s,
+            local=draft.local if wish.local is None else wish.local,
+        )
+
+    def _new(self, name: str, wish: BackupToSet) -> Backup:
+        if wish.to is None:
+            raise NotFound(
+                f"there is no backup {name!r} to change; a new one needs --to", code="NoSuchBackup"
+            )
+        address, machine = _place(wish.to)
+        if wish.encrypt_to is None and not wish.plain:
+            raise _invalid(
+                "give --encrypt-to with a public key (`age-keygen -o FILE` makes one), or --plain for a backup that is not"
+                " encrypted and leaves out encrypted buckets and the secrets of accounts"
+            )
+        if wish.encrypt_to is not None:
+            for_recipient(wish.encrypt_to)
+        return Backup(
+            name=name, id="", address=str(address), machine=(machine or self._zone()) if address.folder else "",
+            sealed=b"", local=False, recipient=(wish.encrypt_to or "").strip(), keep_s=0, buckets=(), bytes_per_s=0,
+            created_us=self._replica.env.wall_us(), generation=0,
+        )  # fmt: skip
+
+    @staticmethod
+    def _refuse_change(old: Backup, wish: BackupToSet) -> None:
+        address, machine = _place(wish.to or old.address)
+        cipher = PLAIN if wish.plain else None if wish.encrypt_to is None else for_recipient(wish.encrypt_to)
+        if str(address) != old.address:
+            why = f"goes to {old.address}, and that never changes; add another backup"
+        elif machine not in ("", old.machine):
+            why = f"is written by {old.machine}; if its disk has moved, remove the backup and add it again"
+        elif cipher is not None and cipher.fingerprint != _cipher(old).fingerprint:
+            how = f"encrypted to {old.recipient}" if old.recipient else "plain"
+            why = f"is {how}, and that never changes; add another backup at another place"
+        else:
+            return
+        raise _conflict(f"the backup {old.name} {why}", "CannotChange")
+
+    async def _need_buckets(self, wanted: set[str]) -> None:
+        with as_system():
+            for name in sorted(wanted):
+                await self._objects.buckets.find(name, fresh=True)
+
+    async def _need_room(self, draft: Backup) -> None:
+        others = await self._table.all()
+        if len(others) >= BACKUPS_MOST:
+            raise _conflict(
+                f"a cluster has at most {BACKUPS_MOST} backups; remove one first", "TooManyBackups"
+            )
+        for other in others:
+            if (other.address, other.machine) == (draft.address, draft.machine):
+                raise _taken(other)
+        if old := await self._members.members_without_backups():
+            raise _conflict(
+                f"{names(old)} cannot take part in a backup; upgrade all members first", "OldVersion"
+            )
+
+    # --- the target
+
+    async def _with_target(self, draft: Backup, old: Backup | None, wish: BackupToSet) -> Backup:
+        """Try the target, make it this cluster's if it may be, and return the whole backup."""
+        address = Address.parse(draft.address)
+        credentials = None if address.folder else self._credentials(old, wish.credentials or TargetKeys())
+
+        def opened(place: Address) -> Store:
+            return guarded_store(place, credentials, draft.local)
+
+        try:
+            async with asyncio.timeout(DEADLINE_S):
+                if address.folder:
+                    await trial.need_folder(address.folder, draft.machine, self._machines())
+                else:
+                    await need_allowed(address, draft.local)
+                    trial.refuse_own_port(address, self._replica.epoch.members)
+                store = opened(address)
+                try:
+                    marks = await self._examined(store, draft, wish.confirm)
+                    if marks is None:
+                        await target.refuse_nested(address, opened)
+                    await trial.run(store, address, self._objects)
+                    return await self._claimed(store, marks, draft, credentials, wish.confirm)
+                finally:
+                    await store.close()
+        except TimeoutError:
+            raise TargetError(f"{address} did not pass its trial within {DEADLINE_S:g} s", "slow") from None
+
+    def _credentials(self, old: Backup | None, keys: TargetKeys) -> Credentials:
+        known = (unseal(self._sealer, old).credentials if old else None) or Credentials()
+        given = {field: text for field, text in msgspec.structs.asdict(keys).items() if text is not None}
+        found = replace(known, **given)
+        if not found.access_key or not found.secret_key:
+            raise _invalid("an S3 store needs its access_key and secret_key: give --to-credentials-file")
+        return found
+
+    async def _examined(self, store: Store, draft: Backup, confirm: bool) -> Marks | None:
+        """Raise unless this cluster may write there. Return None for an empty place. It only reads."""
+        await store.probe()
+        marks, epoch = await Marks.find(store), self._replica.epoch
+        if marks is None and draft.id:
+            raise TargetError(
+                f"{draft.address} does not hold the backup {draft.name}. Mount its disk; if it was emptied, remove the"
+                " backup and add it again",
+                "missing",
+            )
+        if marks is None:
+            await target.refuse_foreign(store)
+            return None
+        for other in await self._table.all():
+            if other.id == marks.marker.id and other.name != draft.name:
+                raise _taken(other)
+        is_own = marks.writer is not None and marks.writer.cluster == epoch.cluster_id
+        if is_own or draft.id not in ("", marks.marker.id):
+            marks.require(draft.id or marks.marker.id, epoch.cluster_id, epoch.generation)
+        elif marks.writer is not None or await self._table.get(_SALT_ROW + marks.marker.id) is None:
+            await self._need_restore(marks, draft, confirm)
+        marks.require_cipher(_cipher(draft))
+        return marks
+
+    async def _need_restore(self, marks: Marks, draft: Backup, confirm: bool) -> None:
+        """BACKUP-3"""
+        restored = await self._table.restored()
+        if restored is None or restored.backup_id != marks.marker.id or not restored.complete:
+            why = (
+                "choose an empty place. To take it over, first restore all of it into this cluster, to the end:"
+                " `atoll backup restore --from ADDRESS`"
+            )
+        elif not confirm:
+            why = (
+                "this cluster was restored from it, and takes it over with --confirm. The other cluster then writes there"
+                " no more, and what this one lacks counts as deleted"
+            )
+        else:
+            return
+        raise _conflict(f"{draft.address} holds the backup of another cluster; {why}", "OtherWriter")
+
+    async def _claimed(
+        self, store: Store, marks: Marks | None, draft: Backup, credentials: Credentials | None, confirm: bool
+    ) -> Backup:
+        epoch, cipher = self._replica.epoch, _cipher(draft)
+        draft = draft._replace(
+            id=marks.marker.id if marks else secrets.token_hex(16),
+            keep_s=draft.keep_s or (marks.keeps[-1].keep_s if marks and marks.keeps else KEEP_S),
+        )
+        salt = await self._salt(store, marks, draft)
+        await self._keep_salt(draft, salt)
+        generation = epoch.generation
+        if marks is None:
+            marks = await target.found(
+                store, cipher, backup_id=draft.id, salt=salt, cluster=epoch.cluster_id, generation=generation,
+                keep_s=draft.keep_s,
+            )  # fmt: skip
+        else:
+            if not confirm:  # neither a change nor adding it again ends a hold
+                generation = marks.writer.generation if marks.writer else 0
+            marks = await target.take_over(
+                store, cipher, salt=salt, cluster=epoch.cluster_id, generation=generation
+            )
+        return draft._replace(
+            sealed=seal(self._sealer, draft.id, Secrets(credentials, salt)),
+            generation=generation,
+            more=(draft.more or {}) | {KEEP_FROM: await marks.set_keep(store, draft.keep_s)},
+        )
+
+    async def _salt(self, store: Store, marks: Marks | None, draft: Backup) -> bytes:
+        """The salt that the target was written with, if this cluster can know it; else a new one."""
+        if marks is None:
+            return secrets.token_bytes(32)
+        kept, restored = await self._table.get(_SALT_ROW + draft.id), await self._table.restored()
+        rows = [draft] * bool(draft.sealed) + ([kept] if kept else [])
+        if restored is not None and restored.backup_id == draft.id and restored.sealed:
+            rows.append(draft._replace(sealed=restored.sealed))
+        known = [salt for row in rows if len(salt := unseal(self._sealer, row).salt) == 32]
+        for salt in known:
+            if marks.has_salt(salt):
+                return salt
+        plain = None if draft.recipient else await marks.read_salt(store, PLAIN)
+        return plain or next(iter(known), None) or secrets.token_bytes(32)
+
+    # --- rows
+
+    def _retired(self, backup: Backup, salt: bytes) -> Backup:
+        return backup._replace(removed=True, sealed=seal(self._sealer, backup.id, Secrets(None, salt)))
+
+    async def _keep_salt(self, backup: Backup, salt: bytes) -> None:
+        row = self._retired(backup, salt)._replace(name=_SALT_ROW + backup.id)
+        await self._table.change(row.name, lambda _: row)
+        retired = [one for one in await self._table.all(removed=True) if one.removed and one.name != row.name]
+        for old in sorted(retired, key=lambda one: one.created_us)[:-RETIRED_MOST]:
+            await self._table.change(old.name, lambda now: None if now is None or now.removed else now)
+
+    async def _use_up_restore(self, backup_id: str) -> None:
+        """A restore permits one taking over, since the target may have gone on elsewhere afterwards."""
+        await self._table.change_restored(
+            lambda now: now._replace(complete=False) if now and now.backup_id == backup_id else now
+        )
+
+    async def _commit(self, read: Backup | None, wanted: Backup) -> None:
+        raced = _conflict(
+            f"the backup {wanted.name} was changed meanwhile; look at it, and try again", "ChangedMeanwhile"
+        )
+        await self._table.change(wanted.name, lambda now: wanted if now in (read, wanted) else raced)
+        with suppress(Unavailable):  # the peers also read the table by themselves
+            await self._backups.wake()
+
+    # --- other machines
+
+    def _zone(self) -> str:
+        me = self._replica.epoch.member(self._replica.me)
+        if me is None:
+            raise Unavailable("this peer has left the ring; ask another one")
+        return me.zone
+
+    def _machines(self) -> Sequence[str]:
+        return sorted({member.zone for member in self._replica.epoch.members})
+
+    async def _hand_over(self, draft: Backup, wish: BackupToSet) -> None:
+        """Have a peer of the folder's machine apply the wish."""
+        replica = self._replica
+        there = [member.id for member in replica.epoch.members if member.zone == draft.machine]
+        if not there:
+            raise _invalid(
+                f"there is no machine {draft.machine[:80]!r}, only {listed(self._machines()[:20])}"
+            )
+        living = next(filter(self._members.lives, there), None)
+        if living is None:
+            raise _conflict(
+                f"no peer of {draft.machine} runs, so its folder cannot be tried; start it", "MachineDown"
+            )
+        message = (messages.BACKUP_SET, 0, draft.name, msgspec.msgpack.encode(wish))
+        try:
+            _, status, code, text = await ask(replica.env, replica.send, living, message, DEADLINE_S + 15)
+        except Unavailable as error:
+            raise UnknownOutcome(
+                f"{draft.machine} did not answer ({error}); see `atoll backup list`"
+            ) from None
+        if status:
+            raise (Unavailable if status == 503 else AtollError if status >= 500 else Invalid)(
+                text, code=code, status=status
+            )
+
+    def _on_set(self, message: messages.BackupSet, reply: Reply) -> None:
+        async def work(answer: Reply) -> None:
+            try:
+                await self.apply(message.name, msgspec.msgpack.decode(message.wish, type=BackupToSet))
+            except AtollError as error:
+                answer((messages.OK, error.status, error.code, str(error)))
+            else:
+                answer((messages.OK, 0, "", ""))
+
+        answer_later(self._replica.env, work, reply, "setting up a backup")
+
+
+def _concerns_target(wish: BackupToSet) -> bool:
+    """Buckets and the limit can be changed while the target is away."""
+    return wish != BackupToSet(buckets=wish.buckets, bytes_per_s=wish.bytes_per_s) or wish == BackupToSet()
+
+
+def _place(text: str) -> tuple[Address, str]:
+    """The address, and the machine if one is named."""
+    named = _ON_MACHINE.fullmatch(text.strip())
+    if named and named[1].lower() not in ("http", "https", "s3"):
+        return Address.parse(named[2]), named[1]
+    return Address.parse(text), ""
+
+
+def _cipher(backup: Backup) -> Cipher:
+    return for_recipient(backup.recipient) if backup.recipient else PLAIN
+
+
+def _taken(other: Backup) -> Conflict:
+    return _conflict(
+        f"the backup {other.name} writes there already; change that one, or choose another place",
+        "TargetNotEmpty",
+    )
+
+
+def _invalid(message: str) -> Invalid:
+    return Invalid(message, code="InvalidArgument")
+
+
+def _conflict(message: str, code: str) -> Conflict:
+    return Conflict(message, code=code, status=409)

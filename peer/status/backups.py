@@ -1,0 +1,178 @@
+"""Judges the backups from what the peers report: their states in words, and the warnings.
+
+Viewers see summaries and warnings, so these name no bucket, key or address. `Standing.problem` is for operators.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from peer.base.remedies import remedy
+from peer.base.times import SECOND_US, iso_time
+from peer.state.backups import BackupReport
+from peer.state.records import BackupState, BackupSummary, Look, Reason
+from peer.state.report import Report
+from peer.status.reasons import counted
+from peer.status.standing import ACT, FINE, MIND
+
+FAILS_LONG_S: Final = 60
+"""A backup that has failed for this long is a warning. Before that its target may be restarting."""
+LATE_S: Final = 15 * 60
+FIRST_LATE_S: Final = 86_400
+"""The first copy may take longer."""
+
+_AGAIN: Final = "`atoll backup add {name}"
+CAUSES: Final = {
+    "unreachable": ("its target cannot be reached", "Check that the target runs, and the network to it."),
+    "tls": (
+        "its target's certificate is not trusted",
+        f"Renew the target's certificate, or give its authority: {_AGAIN} --to-ca-file FILE`.",
+    ),
+    "keys": ("its target refuses the keys", f"Give valid keys: {_AGAIN} --to-credentials-file FILE`."),
+    "forbidden": ("its target denies access", "Allow the backup to list, read and write at its target."),
+    "no-bucket": ("its bucket or folder is not there", "Mount the backup's disk, or find out what became of its bucket."),
+    "marker": (
+        "its target does not have this backup's marker file",
+        "Mount the backup's disk. If the target was emptied, remove the backup and add it again.",
+    ),
+    "full": ("its target is full", "Make room at the target, without deleting files of the backup."),
+    "slow": ("its target answers too slowly", "Check the target's load, and the network to it."),
+    "throttled": ("its target throttles it", f"Raise the target's limits, or set one: {_AGAIN} --limit RATE`."),
+    "missing": ("its target loses files", "Check the target, then run `atoll backup check {name} --all`."),
+    "damaged": ("its target returns wrong bytes", "Check the target, then run `atoll backup check {name} --all`."),
+    "writer": (
+        "another cluster has taken its target over",
+        "Remove it with `atoll backup remove {name}`, and add a backup at another place.",
+    ),
+    "peers": ("too few of the peers that it needs answer", "Start the peers that are down, with this version."),
+    "paused": ("it is paused", "Resume it: `atoll repair resume backup`."),
+    "key": ("an object cannot be read", "`atoll backup status {name}` names the object. Repair or delete it."),
+}  # fmt: skip
+"""By cause: what is wrong, and what to do."""
+_HELD: Final = "it records no deletions since `atoll recover epoch`"
+
+
+class Standing:
+    """One backup, by its leader's report if there is one. `now_us` is by the clock of the peer that made the report."""
+
+    def __init__(self, report: BackupReport, now_us: int) -> None:
+        self.report, self.now_us, self.name = report, now_us, report["name"]
+        self.behind_s = self._since(report["complete_us"] or report["created_us"])
+        self.problem, self._cause = report["problem"], report["cause"]
+        if not report["leads"] and not self.problem and self.behind_s > FAILS_LONG_S:
+            where = f" of the machine {report['machine']}" if report["machine"] else ""
+            self.problem, self._cause = f"no peer{where} is copying now", "peers"
+        self._faults = self._find_faults()
+
+    def _since(self, then_us: int) -> float:
+        return max(0, self.now_us - then_us) / SECOND_US
+
+    def _find_faults(self) -> dict[BackupState, tuple[str, str]]:
+        """What is wrong and what to do, the worst first."""
+        report = self.report
+        found: dict[BackupState, tuple[str, str]] = {}
+        if self.problem:
+            why, todo = CAUSES.get(self._cause, ("its target refuses it", remedy("backup_failing")))
+            found["failing"] = why, todo.format(name=self.name)
+        if report["held"]:
+            todo = f"Restore what the cluster has lost, then run {_AGAIN} --confirm`."
+            found["held"] = _HELD, todo.format(name=self.name)
+        if (check := report["checked"]) and check["found"]:
+            why = f"its last check found {counted(check['found'], 'key')} lost or damaged at the target"
+            todo = f"Check the target, then run `atoll backup check {self.name} --all`."
+            found["damaged"] = f"{why}; {check['mended']:,} could be copied again", todo
+        if not self.problem and self.behind_s > (LATE_S if report["complete_us"] else FIRST_LATE_S):
+            why = (
+                "it does not keep up with the changes"
+                if report["complete_us"]
+                else "its first copy takes long"
+            )
+            found["late"] = why, remedy("backup_late")
+        return found
+
+    @property
+    def state(self) -> BackupState:
+        for fault in self._faults:
+            return fault
+        return (
+            "copying"
+            if not self.report["complete_us"]
+            else "partial"
+            if self.report["left_out"]
+            else "complete"
+        )
+
+    @property
+    def remedy(self) -> str:
+        return " ".join(dict.fromkeys(todo for _, todo in self._faults.values()))
+
+    def warnings(self) -> list[Reason]:
+        report = self.report
+        since_us = report["failing_since_us"] or report["complete_us"] or report["created_us"]
+        return [
+            {
+                "code": f"backup_{state}",
+                "message": f"the backup {self.name} is {state}: {why}"
+                + (f"; {self._extent()}" if state in ("failing", "late") else ""),
+                "remedy": todo,
+            }
+            for state, (why, todo) in self._faults.items()
+            if state != "failing" or self._since(since_us) >= FAILS_LONG_S
+        ]
+
+    def summary(self) -> BackupSummary:
+        report, state = self.report, self.state
+        checked_us = report["checked"]["ended_us"] if report["checked"] else 0
+        look: Look = FINE if state == "complete" else ACT if self.warnings() else MIND
+        told = self._faults[state][0] if self._faults else _WELL[state]
+        ago = f"up to {_age(self.behind_s)} ago"
+        message = {
+            "complete": f"complete {ago}",
+            "partial": f"copied {ago}, but {told}",
+            "copying": told,
+        }.get(state, f"{state}: {told}; {self._extent()}")
+        return {
+            "name": self.name,
+            "state": state,
+            "look": look,
+            "told": f"{told[0].upper()}{told[1:]}.",
+            "message": message
+            + (f"; last checked {_age(self._since(checked_us))} ago" if checked_us else ""),
+            "copied_up_to": iso_time(report["complete_us"]) if report["complete_us"] else None,
+            "behind_s": round(self.behind_s, 3),
+            "checked": iso_time(checked_us) if checked_us else None,
+        }
+
+    def _extent(self) -> str:
+        if not self.report["complete_us"]:
+            return "it has no whole copy yet"
+        return f"it has copied up to {iso_time(self.report['complete_us'])[:19]}Z"
+
+
+_WELL: Final = {
+    "complete": "changes are copied as they happen",
+    "partial": "it is not encrypted, so it leaves out secrets or encrypted buckets",
+    "copying": "the first copy is being made",
+}
+
+
+def standings(infos: Iterable[Report]) -> list[Standing]:
+    """The backups that the answering peers know, by name. Of two peers that lead one, the less advanced counts."""
+    told: dict[str, list[Standing]] = {}
+    for info in infos:
+        for report in info.get("backups", ()):
+            told.setdefault(report["name"], []).append(Standing(report, info["wall_us"]))
+    return [max(told[name], key=_weight) for name in sorted(told)]
+
+
+def _weight(one: Standing) -> tuple[int, bool, int]:
+    report = one.report
+    return report["created_us"], report["leads"], report["complete_us"] * (-1 if report["leads"] else 1)
+
+
+def _age(seconds: float) -> str:
+    for unit, size in (("days", 86_400), ("h", 3600), ("min", 60)):
+        if seconds >= 2 * size:
+            return f"{seconds / size:.0f} {unit}"
+    return f"{seconds:.0f} s"

@@ -1,0 +1,267 @@
+"""`atoll backup`: copies that the cluster keeps elsewhere. `restore` has a module of its own."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, cast
+
+import click
+
+from peer.base.textfile import read_text
+from peer.client.backups import BackupInfo
+from peer.client.sync import Client
+from peer.errors import AtollError, Invalid, NotFound
+from tools.cli import backup_text, candidates
+from tools.cli.common_options import LIFETIME, confirms, connects, current, lists
+from tools.cli.exits import DEGRADED, DONE, PARTLY
+from tools.cli.limits import Size
+from tools.cli.output import clean, emit, emit_one, write
+from tools.cli.progress import Waiting
+from tools.cli.rules import Case, excludes
+from tools.cli.session import BucketName, confirm, connect, keys_in, note
+
+if TYPE_CHECKING:
+    from peer.state.records import Backup
+
+FIRST_PAUSE_S, PAUSE_S = 0.1, 1.0
+FAILING_S = 60.0
+"""How long a wait goes on while the backup fails, unless --patience is given."""
+_NAME = click.argument("name", shell_complete=candidates.backups)
+
+
+class Rate(Size):
+    """Bytes a second, as in 10MB or 10MB/s."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        return super().convert(str(value).strip().removesuffix("/s"), param, ctx)
+
+
+@click.group()
+def backup() -> None:
+    """Copies of buckets and accounts that the cluster keeps in another S3 store or in a folder. For operators.
+
+    \b
+      age-keygen -o backup.key      # keep this file elsewhere; it prints the recipient
+      atoll backup add offsite --to https://s3.example.org/atoll-copy \\
+          --to-credentials-file keys.json --encrypt-to age1...
+      atoll backup status --wait
+    """
+
+
+@backup.command()
+@excludes("--encrypt-to", "--plain")
+@excludes("--all", Case("BUCKET", lambda given: given["buckets"]))
+@_NAME
+@click.argument(
+    "buckets", metavar="[BUCKET]...", nargs=-1, type=BucketName(), shell_complete=candidates.buckets
+)
+@click.option(
+    "--to",
+    metavar="URL|FOLDER",
+    help="https://HOST/BUCKET[/PREFIX], or an existing folder: /PATH or MACHINE:/PATH.",
+)
+@click.option(
+    "--to-credentials-file", "keys", type=click.Path(path_type=Path), metavar="FILE",
+    help="The store's access_key and secret_key, and perhaps its region, as JSON.",
+)  # fmt: skip
+@click.option("--to-ca-file", "ca", metavar="FILE", help="Certificate authorities to trust there, as PEM.")
+@click.option("--encrypt-to", metavar="RECIPIENT", help="Encrypt for this public key of age (age1...).")
+@click.option("--plain", is_flag=True, help="Do not encrypt, and leave out encrypted buckets and secrets.")
+@click.option(
+    "--keep", type=LIFETIME, metavar="TIME", help="How long replaced and deleted data stays there.  [30d]"
+)
+@click.option("--limit", type=Rate(), metavar="RATE", help="The most bytes a second, as in 10MB; or `none`.")
+@click.option("--all", "every", is_flag=True, help="Copy all buckets again, after some were named.")
+@click.option("--local", is_flag=True, help="Allow an address on a peer's own machine, or a link-local one.")
+@click.option(
+    "--confirm", "confirmed", is_flag=True,
+    help="Go on after `atoll recover epoch`, or take over the target that this cluster was restored from.",
+)  # fmt: skip
+@lists
+@connects
+def add(
+    name: str, buckets: tuple[str, ...], to: str | None, keys: Path | None, ca: str | None, encrypt_to: str | None,
+    plain: bool, keep: float | None, limit: int | None, every: bool, local: bool, confirmed: bool,
+) -> None:  # fmt: skip
+    """Add a backup of all buckets or of the named ones, or change one.
+
+    A new one needs --to, and --encrypt-to or --plain; these never change. For an existing one, give only what shall
+    change. The target is tried first, and nothing changes if that fails.
+    """
+    if encrypt_to and "AGE-SECRET-KEY-" in encrypt_to.upper():  # it must not leave this machine
+        raise Invalid(
+            "--encrypt-to got a private key; give the public one, which `age-keygen -y FILE` prints"
+        )
+    credentials = _credentials(keys, ca)
+    with _connected() as client:
+        made = client.set_backup(
+            name, to and _place(client, to), credentials=credentials, encrypt_to=encrypt_to, plain=plain,
+            buckets=buckets or ([] if every else None), keep_s=None if keep is None else round(keep),
+            bytes_per_s=limit, local=local, confirm=confirmed,
+        )  # fmt: skip
+    emit_one(made.raw, made.name, backup_text.settings(_told(made)))
+    if current().output == "table":
+        note(f"`atoll backup status {made.name} --wait` waits until all is copied")
+        if encrypt_to:
+            note("keep the private key outside of this cluster: nothing can be restored without it")
+
+
+def _credentials(keys: Path | None, ca: str | None) -> dict[str, str] | None:
+    found = {}
+    try:
+        if keys is not None:
+            found["access_key"], found["secret_key"] = keys_in(keys.expanduser())
+            if region := json.loads(read_text(keys.expanduser())).get("region"):
+                found["region"] = str(region).strip()
+        if ca is not None:
+            found["ca"] = read_text(Path(ca).expanduser())
+    except OSError as problem:
+        raise Invalid(f"{problem.filename} cannot be read: {problem.strerror}") from None
+    return found or None
+
+
+def _place(client: Client, to: str) -> str:
+    """The target as the peers need it. A folder is meant on this machine if that is one of the cluster's."""
+    if not to.startswith(("/", "~", "./", "../")):
+        return to
+    folder, here = os.path.abspath(os.path.expanduser(to)), socket.gethostname()
+    if not current().endpoint and any(node.raw.get("zone") == here for node in client.nodes()):
+        return f"{here}:{folder}"
+    return folder
+
+
+@backup.command("list")
+@lists
+@connects
+def list_backups() -> None:
+    """List the backups."""
+    with _connected() as client:
+        emit((one.raw for one in client.backups()), backup_text.COLUMNS, lambda row: str(row["name"]))
+
+
+@backup.command()
+@click.argument("name", required=False, shell_complete=candidates.backups)
+@click.option("--wait", is_flag=True, help="Wait until all that has changed by now is at the target.")
+@lists
+@connects
+def status(name: str | None, wait: bool) -> int:
+    """Show up to when each backup is complete, and what stands in its way.
+
+    The exit code is 0 if all are complete, 7 if a plain one is up to date but leaves something out, 10 if one is not
+    up to date, fails or is damaged, and 3 if there is none. --wait gives up when a backup is held back, or has failed
+    for a minute (--patience).
+    """
+    with _connected() as client:
+        found, reached = _named(client, name), True
+        if wait:
+            goals = {one.name: one.as_of for one in found}
+
+            def is_there(one: BackupInfo) -> bool:
+                return one.copied_up_to is not None and one.copied_up_to >= goals[one.name]
+
+            found = [_follow(client, one.name, is_there, backup_text.copying) for one in found]
+            reached = all(map(is_there, found))
+    if current().output == "table":
+        for number, one in enumerate(found):
+            write("\n" * (number > 0) + clean(f"{one.name}: {one.message}"))
+            for title, text in backup_text.details(_told(one)):
+                write(f"  {title:<10}{clean(text)}")
+    else:
+        emit((one.raw for one in found), (), lambda row: str(row["name"]))
+    states = {one.state for one in found}
+    return (
+        DEGRADED
+        if not reached or states - {"complete", "partial"}
+        else PARTLY
+        if "partial" in states
+        else DONE
+    )
+
+
+@backup.command()
+@_NAME
+@click.option("--all", "everything", is_flag=True, help="Read everything back, not a sample.")
+@lists
+@connects
+def check(name: str, everything: bool) -> int:
+    """Compare the target with the cluster, and read a sample back. It also runs weekly by itself.
+
+    The exit code is 0 if nothing is wrong, and 10 if something was missing or damaged, or if the check cannot end. What
+    the cluster still has is copied again. After Ctrl-C the check goes on; `atoll backup status` shows its result.
+    """
+
+    def has_ended(one: BackupInfo) -> bool:
+        told = _told(one)["check"]
+        return told is not None and told["ended"] is not None and told["asked"] >= asked
+
+    with _connected() as client:
+        asked = client.check_backup(name, everything=everything).raw["check"]["asked"]
+        found = _follow(client, name, has_ended, backup_text.checking)
+    told = _told(found)
+    emit_one(found.raw, name, backup_text.findings(told))
+    return DONE if has_ended(found) and told["check"] and not told["check"]["found"] else DEGRADED
+
+
+@backup.command()
+@_NAME
+@confirms
+@connects
+def remove(name: str) -> None:
+    """End a backup. Nothing is deleted at its target, and adding it again goes on from there."""
+    with _connected() as client:
+        (found,) = _named(client, name)
+        confirm(clean(f"Stop copying to {found.to}?"))
+        client.remove_backup(name)
+    note(clean(f"backup {name} removed; what is at {found.to} stays there"))
+
+
+@contextmanager
+def _connected() -> Iterator[Client]:
+    with connect() as client:
+        try:
+            yield client
+        except NotFound as error:
+            if error.code != "NoSuchPath":
+                raise
+            raise AtollError("this peer's version has no backups; upgrade all peers first") from None
+
+
+def _told(one: BackupInfo) -> Backup:
+    return cast("Backup", one.raw)
+
+
+def _named(client: Client, name: str | None) -> Sequence[BackupInfo]:
+    """The backup with this name, or all; at least one."""
+    every = client.backups()
+    if found := [one for one in every if name in (None, one.name)]:
+        return found
+    if not every:
+        raise NotFound("this cluster has no backup; `atoll backup add` sets one up", code="NoSuchBackup")
+    names = ", ".join(one.name for one in every)
+    raise NotFound(f"there is no backup {name!r}, only {names}", code="NoSuchBackup")
+
+
+def _follow(
+    client: Client, name: str, reached: Callable[[BackupInfo], bool], progress: Callable[[Backup], str]
+) -> BackupInfo:
+    """Show a backup's progress until it has `reached` the goal, is held back, or keeps failing."""
+    patience_s = FAILING_S if (given := current().patience) is None else given
+    pause_s, well_s = FIRST_PAUSE_S, time.monotonic()
+    with Waiting() as screen:
+        while True:
+            (found,) = _named(client, name)
+            if not found.raw["problem"]:
+                well_s = time.monotonic()
+            elif time.monotonic() - well_s >= patience_s:
+                return found
+            if reached(found) or found.state == "held":
+                return found
+            screen.show(f"{name}: {found.raw['problem'] or progress(_told(found))}")
+            time.sleep(pause_s)
+            pause_s = min(PAUSE_S, 1.5 * pause_s)

@@ -1,0 +1,115 @@
+"""A backup's settings, state and check as text for people. Pure functions."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from peer.client.model import parse_time
+from tools.cli.output import Column, count_text, size_text, time_text
+
+if TYPE_CHECKING:
+    from peer.state.records import Backup
+
+Lines = list[tuple[str, str]]
+"""Titles and texts."""
+
+
+def settings(backup: Backup) -> Lines:
+    lines = [
+        ("backup", backup["name"]),
+        ("to", backup["to"] + (f", written by the machine {backup['machine']}" if backup["machine"] else "")),
+        ("buckets", _buckets(backup)),
+        ("encrypted", f"for {backup['recipient']}" if backup["recipient"] else "no"),
+        ("keeps", _keeps(backup)),
+    ]
+    return lines + ([("limit", f"{size_text(backup['bytes_per_s'])}/s")] if backup["bytes_per_s"] else [])
+
+
+def details(backup: Backup) -> Lines:
+    """What `status` shows below a backup's message."""
+    lines = [("up to", _time(backup["copied_up_to"]))] if backup["copied_up_to"] else []
+    lines += settings(backup)[1:]
+    if backup["waiting"] or backup["comparison"] or not backup["copied_up_to"]:
+        lines.append(("copying", copying(backup)))
+    lines += _many("left out", backup["left_out"])
+    if why := backup["pruning_refused"]:
+        lines.append(("old files", f"stay, as the target does not delete them: {why}"))
+    if (check := backup["check"]) and not check["ended"]:
+        lines.append(("checking", checking(backup)))
+    return lines + _wrong(backup)
+
+
+def findings(backup: Backup) -> Lines:
+    """The result of a check, or how far it came."""
+    check = backup["check"]
+    if check is None or not check["ended"]:
+        return [("unfinished", checking(backup)), *_wrong(backup)]
+    return [
+        ("checked", checking(backup)),
+        *(_wrong(backup) if check["found"] else [("found", "nothing wrong")]),
+    ]
+
+
+def copying(backup: Backup) -> str:
+    parts = []
+    if (one := backup["comparison"]) and one["listed"]:
+        sizes = f"{size_text(one['done_bytes'])} of {size_text(one['bytes'])}"
+        parts.append(f"{one['done_keys']:,} of {count_text(one['keys'], 'key')} are there ({sizes})")
+    elif one:
+        parts.append(f"{count_text(one['keys'], 'key')} listed so far ({size_text(one['bytes'])})")
+    if backup["waiting"]:
+        oldest = f", the longest {backup['oldest']}" if backup["oldest"] else ""
+        parts.append(f"{count_text(backup['waiting'], 'key')} waiting{oldest}")
+    return "; ".join([*parts, f"{size_text(backup['sent_bytes'])} sent"])
+
+
+def checking(backup: Backup) -> str:
+    if (check := backup["check"]) is None:
+        return "the check has not begun"
+    read = f"{check['read_keys']:,} read back ({size_text(check['read_bytes'])})"
+    return f"{count_text(check['keys'], 'key')} compared, {read}"
+
+
+def _wrong(backup: Backup) -> Lines:
+    lines = [("problem", backup["problem"])] if backup["problem"] else []
+    if (check := backup["check"]) and check["found"]:
+        more = check["found"] - len(check["findings"])
+        lines += _many("found", [*check["findings"], *([f"and {more:,} more"] if more > 0 else [])])
+        lines.append(("mended", f"{check['mended']:,} of {count_text(check['found'], 'key')}"))
+    return lines + ([("to do", backup["remedy"])] if backup["remedy"] else [])
+
+
+def _many(title: str, texts: list[str]) -> Lines:
+    return [("" if number else title, text) for number, text in enumerate(texts)]
+
+
+def _buckets(backup: Backup) -> str:
+    return ", ".join(backup["buckets"]) or "all"
+
+
+def _keeps(backup: Backup) -> str:
+    text = f"what was replaced or deleted, for {_span(backup['keep_s'])}"
+    if since := backup["keep_from"]:
+        text += f" from {_time(since)} on; until then the longer time before applies"
+    return text
+
+
+def _span(seconds: int) -> str:
+    """A duration in the largest unit that is exact."""
+    units = (("day", 86_400), ("hour", 3600), ("minute", 60), ("second", 1))
+    return next(count_text(seconds // size, unit) for unit, size in units if seconds % size == 0)
+
+
+def _time(moment: str) -> str:
+    return time_text(parse_time(moment))
+
+
+COLUMNS = (
+    Column("NAME", lambda row: row["name"]),
+    Column("TO", lambda row: f"{row['machine']}:{row['to']}" if row["machine"] else row["to"]),
+    Column("BUCKETS", _buckets),
+    Column("ENCRYPTED", lambda row: "yes" if row["recipient"] else "no"),
+    Column("KEEPS", lambda row: _span(row["keep_s"])),
+    Column("STATE", lambda row: row["state"]),
+    Column("UP TO", lambda row: _time(row["copied_up_to"]) if row["copied_up_to"] else ""),
+)
