@@ -9,6 +9,7 @@ from urllib.parse import quote, urlencode
 from peer.api.declare import Header
 from peer.errors import Invalid
 from peer.http.urls import parse_query
+from peer.objects import heads
 from peer.objects.heads import Head
 from peer.objects.tags import check_tags
 
@@ -43,7 +44,7 @@ STORED: Final = (
     TAGS,
 )
 CUT: Final = Header(
-    "x-atoll-cut",
+    heads.CUT,
     "By which rule the client cuts the object into parts; given when the upload begins. Peers only store it, so that"
     " clients can compute the ETag from the bytes.",
     "^[0-9a-z]{1,16}$",

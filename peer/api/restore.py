@@ -61,7 +61,14 @@ async def _versions(call: Call, step: Step, rest: _Rest) -> Restored:
     for at, entry in enumerate(step.entries):
         check_bucket_name(entry.area)
         check_key(entry.key.encode())
-        saved = saved_of(entry.version, entry.null, entry.size, entry.state, elsewhere=entry.elsewhere)
+        saved = saved_of(
+            entry.version,
+            entry.null,
+            entry.size,
+            entry.state,
+            call.objects.chunk_bytes,
+            elsewhere=entry.elsewhere,
+        )
         keys.setdefault((entry.area, entry.key), []).append((at, entry, saved))
     content = None
     if await rest.has_more():

@@ -149,7 +149,7 @@ class BucketArea:
             parts = []  # so the key differs from its copy, and is read
         return Item(
             version_at(head.place), head.is_null, head.modified_us, max(changed_us, head.modified_us),
-            state_of(known, head, parts), None if head.is_marker else head.size,
+            state_of(known, head, parts, self._objects.chunk_bytes), None if head.is_marker else head.size,
             None if head.is_marker else partial(self._content, known, key, version),
         )  # fmt: skip
 

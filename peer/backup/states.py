@@ -8,6 +8,7 @@ import msgpack
 import msgspec
 from msgspec import Meta, Struct
 
+from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.errors import Invalid
 from peer.objects import heads
 from peer.objects.heads import DELETE_MARKER, INLINE, NULL_VERSION, Bucket, Head, place_in
@@ -20,10 +21,14 @@ from peer.replication.ballot import counter_of
 LAST_US: Final = 253_402_300_799_999_999
 """The end of the year 9999."""
 HEAD_BYTES_MOST: Final = 64 * 1024
-_STORAGE: Final = frozenset((heads.HOLDER, PARTS, PART_LISTS))
-_NAMED: Final = _STORAGE | {
-    heads.ACL, heads.USER, heads.SUMS, LOCK, heads.BATCH, heads.MOVED, heads.WENT, heads.ORIGIN, heads.PAIRED,
-}  # fmt: skip
+ONE_CHUNK_BYTES: Final = 64 * 1024
+"""An object up to this size has the same ETag in every cluster."""
+UNKNOWN_CUT: Final = "none"
+"""Keeps clients from checking an ETag by this cluster's chunk size."""
+_NAMED: Final = frozenset((
+    heads.HOLDER, PARTS, PART_LISTS, heads.ACL, heads.USER, heads.SUMS, LOCK, heads.BATCH, heads.MOVED, heads.WENT,
+    heads.ORIGIN, heads.PAIRED, heads.CUT, heads.FOREIGN,
+))  # fmt: skip
 
 Us = Annotated[int, Meta(ge=0, le=LAST_US)]
 Count = Annotated[int, Meta(ge=0, lt=2**63)]
@@ -43,6 +48,9 @@ class State(Struct, omit_defaults=True, forbid_unknown_fields=True):
     content_type: Line = ""
     metadata: dict[Line, Line] | None = None
     tags: dict[str, str] | None = None
+    chunk_bytes: Count = DEFAULT_CHUNK_BYTES
+    """With which the ETag was made, if that matters."""
+    cut: Line = ""
     acl: str = ""
     user: Hex = ""
     sums: dict[Line, Line] | None = None
@@ -59,15 +67,18 @@ class State(Struct, omit_defaults=True, forbid_unknown_fields=True):
     """The head's other optional fields, as a msgpack map."""
 
 
-def state_of(bucket: Bucket, head: Head, parts: list[Part]) -> dict[str, Any]:
+def state_of(bucket: Bucket, head: Head, parts: list[Part], chunk_bytes: int) -> dict[str, Any]:
     """Return the JSON of a version's state."""
     state = State(
         head.modified_us, bucket.created_us, head.is_marker, bucket.key_number != 0, head.etag, head.content_type,
         head.metadata or None, head.tags or None,
     )  # fmt: skip
+    if head.size > ONE_CHUNK_BYTES and "-" in head.etag:
+        state.chunk_bytes = chunk_bytes
     if not (more := head.more):
         plain: dict[str, Any] = msgspec.to_builtins(state)
         return plain
+    state.chunk_bytes, state.cut = more.get(heads.FOREIGN) or (state.chunk_bytes, more.get(heads.CUT, ""))
     state.acl, state.user = more.get(heads.ACL, ""), more.get(heads.USER, b"").hex()
     state.sums, state.lock = more.get(heads.SUMS) or None, more.get(LOCK)
     state.batch, state.moved = more.get(heads.BATCH, ""), bool(more.get(heads.MOVED))
@@ -85,7 +96,9 @@ def state_of(bucket: Bucket, head: Head, parts: list[Part]) -> dict[str, Any]:
     return found
 
 
-def saved_of(version: str, null: bool, size: int | None, given: dict[str, Any], *, elsewhere: bool) -> Saved:
+def saved_of(
+    version: str, null: bool, size: int | None, given: dict[str, Any], chunk_bytes: int, *, elsewhere: bool
+) -> Saved:
     """The reverse of `state_of`. `elsewhere`: it gets another name, for which the notes of renames and rewinds would be
     wrong. Raises Invalid."""
     try:
@@ -104,9 +117,11 @@ def saved_of(version: str, null: bool, size: int | None, given: dict[str, Any], 
     more = {name: value for name, value in other.items() if name not in _NAMED}
     named = {
         heads.ACL: state.acl, heads.USER: bytes.fromhex(state.user), heads.SUMS: state.sums, heads.BATCH: state.batch,
-        LOCK: state.lock and list(state.lock), **({} if elsewhere else _notes(state)),
+        heads.CUT: state.cut, LOCK: state.lock and list(state.lock), **({} if elsewhere else _notes(state)),
     }  # fmt: skip
     more |= {name: value for name, value in named.items() if value}
+    if state.chunk_bytes != chunk_bytes and (size or 0) > ONE_CHUNK_BYTES and "-" in state.etag:
+        more |= {heads.FOREIGN: [state.chunk_bytes, state.cut], heads.CUT: UNKNOWN_CUT}
     head = Head(
         size or 0, state.etag, state.modified_us, state.content_type, state.metadata or None, place[8:] + place[:8],
         INLINE, b"", (NULL_VERSION if null else 0) | (DELETE_MARKER if state.marker else 0), state.tags or None,
