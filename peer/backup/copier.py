@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from peer.backup.items import NOTHING_NOTED, Area, Changed, Item
 from peer.base.times import SECOND_US
-from peer.errors import Corrupt
+from peer.errors import AtollError, Corrupt, Unavailable
 from peer.offsite.ciphers import Cipher
 from peer.offsite.folders import Folder, read_folder, summand_of
 from peer.offsite.marks import Pruning
@@ -33,6 +33,8 @@ from peer.replication.env import Env
 
 PASSES: Final = 4
 """How often one sync begins anew for a key that keeps changing."""
+UNREAD_MOST: Final = 5
+"""So many versions of a key may be unreadable before a sync gives up on the older ones."""
 
 Pace = Callable[[int], Awaitable[None]]
 """Waits until so many more bytes may be transferred."""
@@ -191,10 +193,19 @@ class Copier:
 
     async def _write(self, job: _Job, key: bytes, folder: Folder, items: dict[str, Item]) -> None:
         latest = {record.slot: record for record in folder.at()}
-        for digest, item in items.items():
+        unread: list[AtollError] = []
+        for digest, item in sorted(items.items(), key=lambda one: one[1].version, reverse=True):
             last = latest.pop(slot_of(item.version, item.null), None)
-            if last is None or last.digest != digest or not _is_sound(job, folder, last):
+            if last is not None and last.digest == digest and _is_sound(job, folder, last):
+                continue
+            try:
                 await self._copy(job, key, folder, item, digest, last)
+            except (Corrupt, Unavailable) as error:
+                unread.append(error)
+                if isinstance(error, Changed) or len(unread) == UNREAD_MOST:
+                    raise
+        if unread:
+            raise unread[0]
         if job.deletions:  # COPY-2
             newest = max(items.values(), key=lambda item: item.version, default=None)
             deleted = newest is None or (newest.size is None and bool(newest.version))

@@ -21,7 +21,7 @@ from peer.base.times import DAY_US, SECOND_US, iso_time
 from peer.errors import Conflict
 from peer.offsite.ciphers import Cipher
 from peer.offsite.folders import Horizon
-from peer.offsite.names import TIME, time_in, time_text
+from peer.offsite.names import TIME, parse, time_in, time_text
 from peer.offsite.records import FORMAT, check_format
 from peer.offsite.store import Address, Entry, Store, TargetError
 
@@ -242,7 +242,12 @@ async def refuse_foreign(store: Store) -> None:
             if entry.name.startswith(_NOT_FOREIGN):
                 continue
             above, is_backup, _ = entry.name.partition(f"/{ROOT}")
-            what = f"another backup, in {above!r}" if is_backup else f"other files, such as {entry.name!r}"
+            if is_backup:
+                what = f"another backup, in {above!r}"
+            elif parse(entry.name):
+                what = f"files of a backup that has lost its {MARKER}"
+            else:
+                what = f"other files, such as {entry.name!r}"
             raise Conflict(
                 f"the target holds {what}; a new backup needs a place of its own, so add a new folder to the address",
                 code="TargetNotEmpty",
