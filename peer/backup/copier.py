@@ -1,10 +1,10 @@
 """Brings the folder of one key at a target into line with the cluster, prunes it, and reads it back.
 
-COPY-1  The folder is listed before the cluster is read. So a `Gone` is written only for a version that existed before a
+COPIER-1  The folder is listed before the cluster is read. So a `Gone` is written only for a version that existed before a
     reading that did not find it.
-COPY-2  A record is written after its whole content, and a `Gone` after all records of that reading.
-COPY-3  A new file's time is above all listed ones of its slot. A slower writer can thereby hide a newer state, so a writer
-    reads the cluster again afterwards, and begins anew if the key has changed.
+COPIER-2  A record is written after its whole content, and a `Gone` after all records of that reading.
+COPIER-3  A new file's time is above all listed ones of its slot. A slower writer can thereby hide a newer state, so a
+    writer reads the cluster again afterwards, and begins anew if the key has changed.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class Synced(NamedTuple):
     size: int = 0
     settled: bool = True
     """False if the key kept changing. A state from after the call began is at the target, but the key must be synced
-    again (COPY-3)."""
+    again (COPIER-3)."""
 
 
 class Damage(NamedTuple):
@@ -127,13 +127,13 @@ class Copier:
             if whole:
                 keys.append(key)
             else:
-                shortened[name] = await read_folder(self._store, name)  # COPY-1
+                shortened[name] = await read_folder(self._store, name)  # COPIER-1
         keys += await self._keys_of(area, shortened)
         orphaned = [folder for folder in shortened.values() if deletions and folder.at()]
         for folder in orphaned:
             for record in folder.at():
                 await self._remove(job, folder, record, self._env.wall_us(), deleted=True)
-        keys += await self._keys_of(area, {folder.name: folder for folder in orphaned})  # COPY-3
+        keys += await self._keys_of(area, {folder.name: folder for folder in orphaned})  # COPIER-3
         settled = [await self._sync(job, key, NOTHING_NOTED) for key in keys]
         return Synced(job.files, job.size, all(settled))
 
@@ -175,7 +175,7 @@ class Copier:
         """Return whether the key has settled."""
         name, copied = folder_of(job.area.name, key), False
         for _ in range(PASSES):
-            folder = await read_folder(self._store, name)  # COPY-1
+            folder = await read_folder(self._store, name)  # COPIER-1
             items = self._by_digest(job.area, key, await job.area.read(key, noted))
             files = job.files
             try:
@@ -184,7 +184,7 @@ class Copier:
                 continue
             if job.files == files:
                 return True
-            if self._by_digest(job.area, key, await job.area.read(key)).keys() == items.keys():  # COPY-3
+            if self._by_digest(job.area, key, await job.area.read(key)).keys() == items.keys():  # COPIER-3
                 return True
             copied = True
         if not copied:
@@ -206,7 +206,7 @@ class Copier:
                     raise
         if unread:
             raise unread[0]
-        if job.deletions:  # COPY-2
+        if job.deletions:  # COPIER-2
             newest = max(items.values(), key=lambda item: item.version, default=None)
             deleted = newest is None or (newest.size is None and bool(newest.version))
             for record in latest.values():
@@ -238,7 +238,7 @@ class Copier:
         )
         record, data = seal_record(self._cipher, record, described)
         await self._wait_for(len(data))
-        await self._store.put(record.name, data)  # COPY-2
+        await self._store.put(record.name, data)  # COPIER-2
         job.wrote(len(data))
 
     async def _send(self, job: _Job, folder: str, item: Item) -> tuple[Content, Sent, str]:
@@ -280,7 +280,7 @@ class Copier:
         job.wrote(0)
 
     async def _time(self, job: _Job, folder: Folder, slot: str, changed_us: int) -> int:
-        """The time for a new file (COPY-3). One that lies in the future, by this peer's clock and by the target's, would
+        """The time for a new file (COPIER-3). One that lies in the future, by this peer's clock and by the target's, would
         hide the change from every restore to a time."""
         time_us = max(changed_us, job.after_us + 1)
         if time_us > (now_us := self._env.wall_us()) + SECOND_US:

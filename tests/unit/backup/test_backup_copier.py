@@ -1,0 +1,351 @@
+"""Goal: a sync brings a key's folder into line, the sums say when one is needed, and pruning loses no state that is kept."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Coroutine
+from functools import wraps
+from typing import Any
+
+import pyrage
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from peer.backup.items import Changed
+from peer.base.times import DAY_US
+from peer.errors import Corrupt, Unavailable
+from peer.offsite.ciphers import PLAIN, for_identities
+from peer.offsite.folders import Folder, Horizon, folders_in
+from peer.offsite.names import Content, Record, folder_of, parse
+from peer.offsite.store import Entry, TargetError
+from tests.support.copier_world import ODD_KEYS, START_US, CopierWorld
+from tests.support.effort import examples
+from tools.sim.target import File
+
+KEY = b"a.jpg"
+KINDS = ["put", "put", "version", "marker", "tag", "tag", "remove", "remove", "day", "lose", "cut"]
+steps = st.lists(st.tuples(st.sampled_from(KINDS), st.integers(0, 20), st.booleans()), max_size=14)
+
+
+def run(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
+    @wraps(test)
+    def running(*arguments: Any, **more: Any) -> None:
+        asyncio.run(test(*arguments, **more))
+
+    return running
+
+
+def step(world: CopierWorld, kind: str, pick: int) -> None:
+    slots, files = sorted(world.keys.get(KEY, ())), files_of(world)
+    if kind in ("put", "version", "marker"):
+        world.put(KEY, None if kind == "marker" else bytes(pick), null=kind == "put" or pick == 1)
+    elif kind == "day":
+        world.now_us += DAY_US
+    elif kind == "tag" and slots:
+        world.tag(KEY, slots[pick % len(slots)], str(pick % 2))
+    elif kind == "remove" and slots:
+        world.remove(KEY, slots[pick % len(slots)])
+    elif kind == "lose" and files:
+        del world.memory.files[files[pick % len(files)]]
+    elif kind == "cut" and files:
+        name = files[pick % len(files)]
+        world.memory.files[name] = File(world.memory.files[name].data[:-1], world.now_us)
+
+
+def files_of(world: CopierWorld, kind: type = object) -> list[str]:
+    return sorted(name for name in world.memory.files if parse(name) and isinstance(parse(name), kind))
+
+
+def flip(world: CopierWorld, name: str) -> None:
+    data, at_us = world.memory.files[name]
+    world.memory.files[name] = File(data[:-2] + bytes([data[-2] ^ 1]) + data[-1:], at_us)
+
+
+@settings(max_examples=examples(50))
+@given(steps)
+@run
+async def test_sums_are_equal_exactly_if_a_sync_writes_nothing(history: list[tuple[str, int, bool]]) -> None:
+    world = CopierWorld()
+    for kind, pick, syncs in history:
+        step(world, kind, pick)
+        for last in (False, True) if syncs else ():
+            items, folder, before = await world.read(KEY), await world.folder(KEY), len(world.memory.log)
+            equal = folder.summand() == sum(world.copier.summand("photos", KEY, item) for item in items)
+            assert (await world.sync(KEY)).files == len(world.memory.log) - before
+            assert equal == (len(world.memory.log) == before) and (equal or not last)
+            wanted = [None if item.size is None else bytes(item.size) for item in items]
+            assert (await world.restored()).get(KEY, []) == wanted
+    written = [change.name for change in world.memory.log if "_content_" in change.name]
+    assert len(written) == len(set(written))
+
+
+@settings(max_examples=examples(50))
+@given(steps, st.integers(0, 30), st.lists(st.integers(0, 6), min_size=1, max_size=4))
+@example([("put", 2, True), ("tag", 0, True), ("remove", 0, True), ("put", 3, True)], 30, [3])
+@example([("put", 2, True), ("tag", 0, True)], 30, [6])
+@run
+async def test_pruning_interrupted_anywhere_keeps_the_states_and_resurrects_nothing(
+    history: list[tuple[str, int, bool]], pick: int, stops: list[int]
+) -> None:
+    world = CopierWorld()
+    for kind, number, _ in history:
+        step(world, kind, number)
+        await world.sync(KEY)
+    whole = await world.folder(KEY)
+    times = sorted(
+        {START_US, world.now_us, *(one.time_us for files in whole.slots.values() for one in files)}
+    )
+    horizon_us = times[min(pick, len(times) - 1)]
+    runs = whole.prunable(Horizon(horizon_us, world.now_us))
+    for most in range(max(map(len, runs), default=0) + 1):
+        deleted = {
+            name for at, one in enumerate(runs) for name in one[: most + stops[at % len(stops)] * (at > 0)]
+        }
+        left = Folder(whole.name, [entry for entry in whole.entries.values() if entry.name not in deleted])
+        for time_us in times:
+            assert all(left.holds(one) == whole.holds(one) for one in left.at(time_us))
+            assert set(left.at(time_us)) <= set(whole.at(time_us))
+            assert time_us < horizon_us or left.at(time_us) == whole.at(time_us)
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+@run
+async def test_every_time_comes_back_and_tags_send_no_content(encrypted: bool) -> None:
+    world = CopierWorld(for_identities(str(pyrage.x25519.Identity.generate())) if encrypted else PLAIN)
+    times = []
+    for data in (b"the first", b"", b"the third"):
+        world.put(KEY, data)
+        await world.sync(KEY)
+        world.tag(KEY, "null", "private")
+        assert (await world.sync(KEY)).files == 1
+        times.append(world.now_us)
+    world.remove(KEY)
+    assert (await world.sync(KEY, deletions=False)).files == 0
+    await world.sync(KEY)
+    assert [(await world.restored(at)).get(KEY) for at in (START_US, *times, None)] == [
+        None, [b"the first"], [b""], [b"the third"], None,
+    ]  # fmt: skip
+    assert files_of(world)[-1].endswith("_deleted_null")
+    assert world.paced == 18 + sum(len(world.memory.files[name].data) for name in files_of(world, Record))
+    everything = b"".join(file.data for file in world.memory.files.values())
+    assert (b"private" in everything, b"the third" in everything) == (not encrypted,) * 2
+
+
+@run
+async def test_another_salt_writes_records_but_no_content() -> None:
+    world = CopierWorld()
+    world.put(KEY, b"data")
+    await world.sync(KEY)
+    await world.copier_with(bytes(32)).sync(world, KEY, deletions=True)
+    assert (len(files_of(world, Record)), len(files_of(world, Content))) == (2, 1)
+
+
+@run
+async def test_a_version_that_vanishes_while_it_is_copied_is_never_recorded() -> None:
+    world = CopierWorld()
+
+    async def replace() -> None:
+        world.put(KEY, b"newer")
+
+    world.put(KEY, b"old")
+    world.meanwhile = [replace] * 4
+    with pytest.raises(Changed):
+        await world.sync(KEY)
+    assert not world.memory.files
+    world.meanwhile = [replace]
+    assert (await world.sync(KEY)).files == 2
+    assert await world.restored() == {KEY: [b"newer"]}
+
+
+@run
+async def test_a_slow_writer_does_not_hide_what_a_faster_one_wrote() -> None:
+    world = CopierWorld()
+
+    async def overtake() -> None:
+        world.now_us += 1000
+        world.keys[KEY]["null"] = world.keys[KEY]["null"]._replace(state={"new": 1}, modified_us=START_US)
+        await world.sync(KEY)
+
+    world.put(KEY, b"data")
+    world.meanwhile = [overtake]
+    assert (await world.sync(KEY)).settled
+    assert (await world.sync(KEY)).files == 0
+
+
+@run
+async def test_a_key_that_never_holds_still_is_copied_and_said_to_be_unsettled() -> None:
+    world = CopierWorld()
+
+    async def add() -> None:
+        world.put(KEY, b"more", null=False)
+
+    await add()
+    world.meanwhile = [add] * 100
+    assert not (await world.sync(KEY)).settled
+    assert len((await world.restored())[KEY]) == 4
+
+
+@pytest.mark.parametrize("fault", [Unavailable, Corrupt])
+@run
+async def test_an_unreadable_version_fails_the_sync_but_stops_no_other(fault: type[Exception]) -> None:
+    world = CopierWorld()
+
+    async def broken() -> AsyncIterator[bytes]:
+        yield b"x"
+        if fault is Unavailable:  # else it merely ends early
+            raise Unavailable("no copy")
+
+    slots = [world.put(KEY, data, null=False) for data in (b"one", b"two", b"three")]
+    world.keys[KEY][slots[1]] = world.keys[KEY][slots[1]]._replace(content=broken)
+    with pytest.raises(fault):
+        await world.sync(KEY)
+    assert await world.restored() == {KEY: [b"one", b"three"]}
+
+
+@run
+async def test_neither_an_old_nor_a_future_time_hides_a_change_from_a_restore() -> None:
+    world = CopierWorld()
+    claimed_us = world.now_us
+    for key, time_us in ((b"old", 5), (b"future", claimed_us + 900 * DAY_US)):
+        world.put(key, b"data")
+        world.keys[key]["null"] = world.keys[key]["null"]._replace(modified_us=time_us, changed_us=time_us)
+        await world.sync(key, after_us=claimed_us)
+    assert await world.restored(claimed_us) == {}
+    assert len(await world.restored(claimed_us + 60_000_000)) == 2
+
+
+@run
+async def test_odd_and_shortened_keys_are_synced_by_their_folders() -> None:
+    world = CopierWorld()
+    for key in ODD_KEYS:
+        world.put(key, key)
+    folders = [folder_of("photos", key) for key in ODD_KEYS]
+    await world.copier.sync_folders(world, folders, deletions=True)
+    for key in ODD_KEYS[::2]:
+        world.remove(key)
+    assert (await world.copier.sync_folders(world, folders, deletions=False)).files == 0
+    assert await world.restored() == {key: [key] for key in ODD_KEYS}
+    await world.copier.sync_folders(world, folders, deletions=True)
+    assert await world.restored() == {key: [key] for key in ODD_KEYS[1::2]}
+
+
+@pytest.mark.parametrize("kind", [Record, Content])
+@pytest.mark.parametrize("encrypted", [False, True])
+@run
+async def test_a_flipped_bit_is_found_by_a_restore_and_a_check_and_then_mended(
+    kind: type, encrypted: bool
+) -> None:
+    world = CopierWorld(for_identities(str(pyrage.x25519.Identity.generate())) if encrypted else PLAIN)
+    world.put(KEY, b"some data")
+    await world.sync(KEY)
+    flip(world, name := files_of(world, kind)[0])
+    with pytest.raises(TargetError) as raised:
+        await world.restored()
+    assert raised.value.cause == "damaged" and name in str(raised.value)
+    folder = await world.folder(KEY)
+    assert [(one.name, one.current) for one in (await world.copier.verify(folder)).damaged] == [(name, True)]
+    await world.copier.sync_folders(world, [folder.name], deletions=True, damaged={name})
+    assert not (await world.copier.verify(await world.folder(KEY))).damaged
+    assert await world.restored() == {KEY: [b"some data"]}
+
+
+@run
+async def test_a_record_that_was_moved_to_another_key_is_damaged() -> None:
+    world = CopierWorld()
+    world.put(KEY, b"data")
+    await world.sync(KEY)
+    world.memory.files.update(
+        {name.replace("a.jpg", "b.jpg"): file for name, file in world.memory.files.items()}
+    )
+    with pytest.raises(TargetError, match="another name"):
+        await world.restored()
+
+
+async def deleted_world() -> CopierWorld:
+    """A key that was written long before, and deleted just now; the keep is one day."""
+    world = CopierWorld()
+    await world.found()
+    world.put(KEY, b"data")
+    await world.sync(KEY)
+    world.now_us += 100 * DAY_US
+    world.remove(KEY)
+    await world.sync(KEY)
+    return world
+
+
+@run
+async def test_pruning_waits_for_both_clocks_and_says_so_first() -> None:
+    world = await deleted_world()
+    stranger = f"{folder_of('photos', KEY)}notes.txt"
+    world.memory.files[stranger] = File(b"mine", 0)
+    world.ahead_us = 1000 * DAY_US
+    world.now_us += DAY_US - 1
+    assert await world.prune() == 0
+    world.ahead_us = -1
+    world.now_us += 1
+    assert await world.prune() == 0
+    world.ahead_us, before = 0, len(world.memory.log)
+    assert await world.prune(keep_s=86_401) == 0
+    assert await world.prune() == 3
+    assert world.memory.log[before].name.startswith(".atoll/pruned/")
+    assert not files_of(world) and stranger in world.memory.files
+
+
+@run
+async def test_a_removal_that_a_slow_clock_has_dated_is_kept_by_its_listed_time() -> None:
+    world = CopierWorld()
+    await world.found()
+    world.ahead_us = -100 * DAY_US
+    world.put(KEY, b"data")
+    await world.sync(KEY)
+    world.remove(KEY)
+    await world.sync(KEY)
+    world.ahead_us = 0
+    assert await world.prune() == 0
+
+
+@run
+async def test_a_refused_delete_is_no_failure_and_a_damaged_record_supersedes_nothing() -> None:
+    world = await deleted_world()
+    world.now_us += 2 * DAY_US
+    world.memory.faults.refuses_deletes = True
+    assert await world.prune() == 0
+    assert world.memory.requests["delete"] == 1
+    world.memory.faults.refuses_deletes = False
+    for data in (b"good", b"lost"):
+        world.put(KEY, data)
+        await world.sync(KEY)
+    del world.memory.files[files_of(world, Content)[-1]]
+    world.now_us += 2 * DAY_US
+    assert await world.prune() == 3
+    assert [world.memory.files[name].data for name in files_of(world, Content)] == [b"good"]
+
+
+@run
+async def test_content_without_a_record_goes_late_and_only_if_a_second_listing_agrees() -> None:
+    world = CopierWorld()
+    marks = await world.found()
+    world.put(KEY, b"data")
+    await world.sync(KEY)
+    record = files_of(world, Record)[0]
+    file = world.memory.files.pop(record)
+    world.now_us += 7 * DAY_US
+    assert await world.prune() == 0
+    world.now_us += 2 * DAY_US
+    listed = await world.folder(KEY)
+    world.memory.files[record] = file
+    assert await world.copier.prune(listed, await marks.pruning(world.store, world.now_us, 0)) == 0
+    del world.memory.files[record]
+    assert await world.prune() == 1
+
+
+@run
+async def test_strangers_in_the_middle_of_a_folder_do_not_split_it() -> None:
+    world = CopierWorld()
+    world.put(KEY, b"data")
+    await world.sync(KEY)
+    between = f"{files_of(world)[0]}/x"
+    world.memory.files |= {between: File(b"", 0), "README": File(b"", 0), "photos/b@/x": File(b"", 0)}
+    (folder,) = [one async for one in folders_in(world.store)]
+    assert folder.holds(*folder.at()) and Entry(between, 0, 0) not in folder.entries.values()
