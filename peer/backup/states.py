@@ -31,7 +31,7 @@ _NAMED: Final = frozenset((
 ))  # fmt: skip
 
 Us = Annotated[int, Meta(ge=0, le=LAST_US)]
-Count = Annotated[int, Meta(ge=0, lt=2**63)]
+Count = Annotated[int, Meta(ge=0, le=2**62)]
 Hex = Annotated[str, Meta(pattern=r"^([0-9a-f]{2})*\Z")]
 Line = Annotated[str, Meta(pattern=r"^[^\r\n]*\Z")]
 
