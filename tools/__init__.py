@@ -2,6 +2,7 @@
 
 cli/          the command line: start here
 importing/    `atoll import`: copies another S3 store
+restoring/    `atoll backup restore`: reads a backup and sends it to a cluster
 dev/          `atoll dev` and `atoll demo`: a cluster of real peers on this machine
 bench/        `atoll bench`: load generator and figures
 chaos/        `atoll chaos`: faults on real processes

@@ -178,6 +178,10 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     **{f"tools.cli.apply_{name}": ("tools", "peer") for name in ("wishes", "settings", "changes")},
     "tools.container": ("tools.container",),  # probes run often, so they import nothing large
     "tools.container.keys": ("tools.cli", "peer.errors", "peer.base.system", "peer.storage"),
+    **dict.fromkeys(
+        ("tools.restoring", "tools.cli.backup_restore"),
+        ("tools", "peer.client", "peer.offsite", "peer.errors", "peer.base.textfile"),
+    ),
     "tools.cli.init_command": ("tools", "peer.runtime.bootstrap"),
     "tools": (
         "tools",

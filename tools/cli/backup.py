@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import socket
 import time
@@ -13,18 +12,18 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
-from peer.base.textfile import read_text
 from peer.client.backups import BackupInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, Invalid, NotFound
 from tools.cli import backup_text, candidates
+from tools.cli.backup_restore import restore
 from tools.cli.common_options import LIFETIME, confirms, connects, current, lists
 from tools.cli.exits import DEGRADED, DONE, PARTLY
 from tools.cli.limits import Size
 from tools.cli.output import clean, emit, emit_one, write
 from tools.cli.progress import Waiting
 from tools.cli.rules import Case, excludes
-from tools.cli.session import BucketName, confirm, connect, keys_in, note
+from tools.cli.session import BucketName, confirm, connect, note, store_credentials
 
 if TYPE_CHECKING:
     from peer.state.records import Backup
@@ -52,6 +51,9 @@ def backup() -> None:
           --to-credentials-file keys.json --encrypt-to age1...
       atoll backup status --wait
     """
+
+
+backup.add_command(restore)
 
 
 @backup.command()
@@ -98,7 +100,7 @@ def add(
         raise Invalid(
             "--encrypt-to got a private key; give the public one, which `age-keygen -y FILE` prints"
         )
-    credentials = _credentials(keys, ca)
+    credentials = store_credentials(keys, ca)
     with _connected() as client:
         made = client.set_backup(
             name, to and _place(client, to), credentials=credentials, encrypt_to=encrypt_to, plain=plain,
@@ -110,20 +112,6 @@ def add(
         note(f"`atoll backup status {made.name} --wait` waits until all is copied")
         if encrypt_to:
             note("keep the private key outside of this cluster: nothing can be restored without it")
-
-
-def _credentials(keys: Path | None, ca: str | None) -> dict[str, str] | None:
-    found = {}
-    try:
-        if keys is not None:
-            found["access_key"], found["secret_key"] = keys_in(keys.expanduser())
-            if region := json.loads(read_text(keys.expanduser())).get("region"):
-                found["region"] = str(region).strip()
-        if ca is not None:
-            found["ca"] = read_text(Path(ca).expanduser())
-    except OSError as problem:
-        raise Invalid(f"{problem.filename} cannot be read: {problem.strerror}") from None
-    return found or None
 
 
 def _place(client: Client, to: str) -> str:

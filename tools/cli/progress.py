@@ -101,9 +101,10 @@ class _Screen:
 class Transfers(_Screen):
     """The progress of a command that transfers data. Totals may grow while it runs."""
 
-    def __init__(self, verb: str) -> None:
-        """Start with all counts at 0. `verb`: what is done to objects, in the past tense, as in "stored"."""
+    def __init__(self, verb: str, thing: str = "object") -> None:
+        """`verb`: what is done to each `thing`, in the past tense, as in "stored"."""
         super().__init__(verb)
+        self._thing = thing
         self._total: TaskID | None = None
         self._files = 0
         self._bytes = 0
@@ -167,7 +168,7 @@ class Transfers(_Screen):
         append."""
         rate = f"{size_text(self.moved / self.took_s)}/s"
         tail = more + (f", {failed} failed" if failed else "")
-        files = count_text(self.done, "object") if self.done else "nothing"
+        files = count_text(self.done, self._thing) if self.done else "nothing"
         self.say(f"{self.verb} {files}, {size_text(self.moved)} in {self.took_s:.1f} s ({rate}){tail}")
 
     def _count(self) -> None:
@@ -192,7 +193,7 @@ class Transfers(_Screen):
             left_s = max(left_s, (self._files - self.done) * self.took_s / self.done)
         left = f", {seconds_text(left_s)} left" if left_s else ""
         files = f"{self.done:,} of {self._files:,}" if self._files else f"{self.done:,}"
-        self.say(f"{self.verb} {files} objects{same}, {size} ({size_text(rate)}/s{left})")
+        self.say(f"{self.verb} {files} {self._thing}s{same}, {size} ({size_text(rate)}/s{left})")
 
 
 class Item:

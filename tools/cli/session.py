@@ -217,6 +217,21 @@ def keys_in(path: Path) -> tuple[str, str]:
     return access_key, secret_key
 
 
+def store_credentials(keys: Path | None, ca: str | None) -> dict[str, str] | None:
+    """The keys, region and certificate authorities for the S3 store of a backup; None without either file."""
+    found = {}
+    try:
+        if keys is not None:
+            found["access_key"], found["secret_key"] = keys_in(keys.expanduser())
+            if region := json.loads(read_text(keys.expanduser())).get("region"):
+                found["region"] = str(region).strip()
+        if ca is not None:
+            found["ca"] = read_text(Path(ca).expanduser())
+    except OSError as problem:
+        raise Invalid(f"{problem.filename} cannot be read: {problem.strerror}") from None
+    return found or None
+
+
 def _text(keys: Any, name: str) -> str:
     """A key from a credentials file, where it may also be a number; "" if it is missing."""
     value = keys.get(name) if isinstance(keys, dict) else None

@@ -1,0 +1,313 @@
+"""`atoll backup restore`: brings everything, a bucket, a folder or an object back from a backup's target."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import closing
+from datetime import datetime
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from peer.base.textfile import read_text
+from peer.client.sync import Client
+from peer.errors import AtollError, Invalid
+from tools.cli.common_options import confirms, connects, current, lists
+from tools.cli.exits import DONE, PARTLY
+from tools.cli.moments import PastTime
+from tools.cli.output import Records, clean, count_text, size_text
+from tools.cli.parallel import terminable
+from tools.cli.progress import Steps, Transfers
+from tools.cli.rules import Case, needs
+from tools.cli.session import confirm, connect, note, split_target, store_credentials
+
+if TYPE_CHECKING:
+    from peer.offsite.ciphers import Cipher
+    from peer.offsite.marks import Claims, Marks
+    from tools.restoring.plan import Plan
+    from tools.restoring.sending import Restore
+    from tools.restoring.source import Source
+
+NAMED = 5
+"""How many objects that would be replaced are named before the question."""
+BUCKETS_SHOWN = 20
+
+
+@click.command()
+@needs("--into", Case("BUCKET", lambda given: given["wanted"]))
+@click.argument("wanted", metavar="[BUCKET[/FOLDER or KEY]]", required=False)
+@click.option(
+    "--from",
+    "place",
+    metavar="URL|FOLDER",
+    required=True,
+    help="The backup's target, as `add` got it with --to.",
+)
+@click.option(
+    "--from-credentials-file", "keys", type=click.Path(path_type=Path), metavar="FILE",
+    help="The store's access_key and secret_key, and perhaps its region, as JSON.",
+)  # fmt: skip
+@click.option("--from-ca-file", "ca", metavar="FILE", help="Certificate authorities to trust there, as PEM.")
+@click.option(
+    "--identity", metavar="FILE", help="The private key of an encrypted backup. It stays on this machine."
+)
+@click.option("--at", type=PastTime(), help="Restore the state of this time, not the newest.")
+@click.option("--into", metavar="BUCKET[/FOLDER]", help="Restore to another place.")
+@click.option("-n", "--dry-run", is_flag=True, help="List all that would be restored, and change nothing.")
+@click.option("--jobs", type=click.IntRange(1, 64), default=8, show_default=True, help="Objects at a time.")
+@confirms
+@lists
+@connects
+def restore(
+    wanted: str | None, place: str, keys: Path | None, ca: str | None, identity: str | None, at: datetime | None,
+    into: str | None, dry_run: bool, jobs: int,
+) -> int:  # fmt: skip
+    """Restore everything into an empty cluster, or one bucket, folder or object into any.
+
+    It only reads the target, and checks every object against its hash. It asks before it replaces anything, and leaves
+    alone what the backup lacks. After an interruption, run it again: it sends only what is missing. The exit code is 0
+    only if all is there.
+
+    \b
+      atoll backup restore --from /mnt/usb/atoll --identity backup.key
+      atoll backup restore photos/2026 --at 'yesterday 18:00' --into scratch \\
+          --from https://s3.example.org/atoll-copy \\
+          --from-credentials-file keys.json --identity backup.key
+    """
+    named = None if wanted is None else split_target(_text(wanted))
+    elsewhere = None if into is None else split_target(_text(into))
+    identities = None if identity is None else _identities(identity)
+    with terminable(), closing(_source(place, store_credentials(keys, ca))) as source:
+        work = Command(source, identities, at)
+        work.look(named, elsewhere)
+        with connect() as client:
+            return work.run(client, jobs, dry_run)
+
+
+def _text(name: str) -> str:
+    if name != name.encode(errors="replace").decode():
+        raise Invalid(f"{clean(name)} is not UTF-8, as the names of all buckets and objects are")
+    return name
+
+
+def _identities(name: str) -> Cipher:
+    from peer.offsite.ciphers import for_identities
+
+    if "AGE-SECRET-KEY-" in name.upper():
+        raise Invalid("--identity takes the name of a file with the private key, not the key itself")
+    try:
+        return for_identities(read_text(Path(name).expanduser()))
+    except OSError as problem:
+        raise Invalid(f"{name} cannot be read: {problem.strerror}") from None
+
+
+def _source(place: str, credentials: dict[str, str] | None) -> Source:
+    from peer.offsite.store import Address, Credentials
+    from tools.restoring.source import Source
+
+    if place.startswith(("~", "./", "../")) or (place and os.path.isdir(place)):
+        place = os.path.abspath(os.path.expanduser(place))
+    address = Address.parse(place)
+    if not address.folder and "access_key" not in (credentials or ()):
+        raise Invalid(f"give the keys for {address.endpoint} with --from-credentials-file FILE")
+    return Source(address, Credentials(**credentials) if credentials else None)
+
+
+class Command:
+    """One restore: says what the backup is, asks, restores, and says what is left to do."""
+
+    def __init__(self, source: Source, identities: Cipher | None, at: datetime | None) -> None:
+        from tools.restoring.plan import Plan, doubts_about, us_of
+
+        self._source = source
+        self._marks: Marks = source.open(identities)
+        self._plan: Plan = Plan(source, None if at is None else us_of(at))
+        self._claims: Claims | None = source.claims(self._plan.at_us)
+        for line in self._about():
+            note(clean(line))
+        self._doubts = doubts_about(self._plan.at_us, self._claims, self._marks.pruned_us)
+
+    def look(self, named: tuple[str, str] | None, into: tuple[str, str] | None) -> None:
+        """Count what is to be restored, and print it."""
+        with Steps("counted") as steps:
+            if named is None:
+                self._plan.take_everything(lambda: steps.advance(1))
+                if self._claims is not None:
+                    self._doubts += [f"the backup leaves out {what}" for what in self._claims.at.left_out]
+            else:
+                self._plan.take(*named, into, lambda: steps.advance(1))
+        for line in (*self._amounts(), *(f"warning: {doubt}" for doubt in self._doubts)):
+            note(clean(line))
+
+    def run(self, client: Client, jobs: int, dry_run: bool) -> int:
+        """Restore, or only list; return the exit code."""
+        from tools.restoring.sending import Restore
+
+        plan, backup_id = self._plan, self._marks.marker.id
+        claimed_us = self._claims.last_us if self._claims else 0
+        salt = self._source.salt(self._marks) if plan.everything else b""
+        may_replace = current().yes
+        with Steps("compared") as steps:
+            client.on_trouble(steps.say)
+            preview = Restore(plan, client, jobs, steps.say if dry_run else lambda text: None, claimed_us)
+            if plan.everything:
+                preview.begin(backup_id, salt, dry=True)
+            due = _compare(preview, steps, dry_run) if dry_run or not may_replace else None
+        if due is not None:
+            sys.stdout.flush()
+            for line in due.lines(dry_run):
+                note(clean(line))
+            if dry_run:
+                _tell_notes(preview)
+                return (
+                    PARTLY
+                    if preview.tally.failed or preview.doubts or due.counts["stays"] or self._doubts
+                    else DONE
+                )
+            if may_replace := bool(due.counts["replace"]):
+                confirm(f"Replace {count_text(due.counts['replace'], 'object')}?")
+        with Transfers("restored", "version") as progress:
+            client.on_trouble(progress.say)
+            work = Restore(plan, client, jobs, progress.say, claimed_us)
+            try:
+                if plan.everything:
+                    work.begin(backup_id, salt, dry=False)
+                work.run(backup_id, progress, may_replace=may_replace)
+            except (AtollError, KeyboardInterrupt) as problem:
+                if progress.done or not isinstance(problem, Invalid):
+                    progress.say(f"stopped after {count_text(progress.done, 'version')}; {self._again()}")
+                raise
+            progress.summary(work.tally.failed, f", {progress.same:,} there already" if progress.same else "")
+        _tell_notes(work)
+        for line in self._ending(work):
+            note(clean(line))
+        return work.tally.exit_code(partly=plan.everything) or (
+            PARTLY if work.doubts or self._doubts else DONE
+        )
+
+    def _about(self) -> Iterator[str]:
+        from tools.restoring.plan import listed, when
+
+        how = "not encrypted" if self._marks.marker.fingerprint == "plain" else "encrypted"
+        yield f"backup at {self._source.address}, {how}"
+        if self._claims is not None:
+            yield f"  complete up to {when(self._claims.last_us)}"
+            yield f"  goes back to {when(max(self._claims.first_us, self._marks.pruned_us))}"
+            if self._claims.at.buckets:
+                yield f"  of the buckets, it was to have only {listed(list(self._claims.at.buckets))}"
+            yield from (f"  leaves out {what}" for what in self._claims.at.left_out)
+        if self._plan.at_us is not None:
+            yield f"as of {when(self._plan.at_us)}:"
+
+    def _amounts(self) -> Iterator[str]:
+        from tools.restoring.plan import Amount, at_option, listed
+
+        def text(amount: Amount) -> str:
+            versions = (
+                f" in {count_text(amount.versions, 'version')}" if amount.versions != amount.objects else ""
+            )
+            return f"{count_text(amount.objects, 'object')}{versions}, {size_text(amount.size)}"
+
+        plan, total = self._plan, Amount()
+        for number, part in enumerate(plan.parts):
+            scope, amount = part.scope, part.amount
+            total = Amount(
+                total.objects + amount.objects, total.versions + amount.versions, total.size + amount.size
+            )
+            where = (
+                f", into {scope.destination}/{scope.below or scope.name}" if scope.into or scope.below else ""
+            )
+            if number < BUCKETS_SHOWN:
+                yield f"{scope}: {text(amount)}{where}"
+            if part.ended_us and not amount.objects:
+                yield f"  its last object was deleted; for the state before that, give {at_option(part.ended_us - 1)}"
+        if plan.everything:
+            accounts = count_text(plan.accounts, "record")
+            yield f"in all: {count_text(len(plan.parts), 'bucket')}, {text(total)}; {accounts} of accounts"
+        if plan.deleted:
+            first = at_option(min(plan.deleted.values()) - 1)
+            yield f"deleted, and so not restored: {listed(sorted(plan.deleted))}; they were there until {first}"
+
+    def _again(self) -> str:
+        from tools.restoring.plan import at_option
+
+        same = "" if self._plan.at_us is None else f", with {at_option(self._plan.at_us)}"
+        return f"to go on, run this again{same}"
+
+    def _ending(self, work: Restore) -> Iterator[str]:
+        yield from (f"warning: {doubt}" for doubt in self._doubts)
+        if work.damaged:
+            yield (
+                f"the backup is damaged in {count_text(work.damaged, 'place')}, named above; "
+                "an earlier state of these objects may be whole: name one, with --at"
+            )
+        if work.tally.failed > work.damaged:
+            yield f"the restore is not finished; {self._again()}"
+        elif work.damaged and self._plan.everything:
+            yield "all else is restored, but this cluster cannot take a damaged backup over; back up to a new place"
+        elif self._plan.everything:
+            how = "--plain" if self._marks.marker.fingerprint == "plain" else "--encrypt-to RECIPIENT"
+            keys = "" if self._source.address.folder else " --to-credentials-file FILE"
+            yield "the restore is finished; the root key is this cluster's own, and users must sign in again"
+            yield "this cluster has no backup yet; if the old one is gone for good, take its target over:"
+            yield f"  atoll backup add NAME --to {shlex.quote(str(self._source.address))}{keys} {how} --confirm"
+
+
+class Due:
+    """What a restore would do, in versions; `replace` counts objects."""
+
+    def __init__(self) -> None:
+        self.counts = Counter[str]()
+        self.size = 0
+        self.replaced: list[str] = []
+
+    def lines(self, dry_run: bool) -> Iterator[str]:
+        counts = self.counts
+        if dry_run or counts["replace"]:
+            versions = count_text(counts["restore"] + counts["replace"], "version")
+            yield f"{versions} would be restored ({size_text(self.size)}), {counts['there']:,} there already"
+        if counts["stays"] and dry_run:
+            yield f"{count_text(counts['stays'], 'version')} cannot be restored"
+        if counts["replace"]:
+            yield f"{count_text(counts['replace'], 'object')} would be replaced, for good unless the bucket keeps versions"
+            if not dry_run:
+                yield from (f"  {name}" for name in self.replaced)
+                if counts["replace"] > NAMED:
+                    yield f"  and {counts['replace'] - NAMED:,} more; --dry-run lists all"
+
+
+def _compare(preview: Restore, steps: Steps, dry_run: bool) -> Due:
+    """Ask the cluster what it lacks. A dry run prints each version."""
+    due, records = Due(), Records(steps.write)
+    for version, outcome in preview.preview(every=dry_run):
+        change, why = {"missing": "restore", "left": "stays"}.get(outcome.outcome, "there"), outcome.why
+        if outcome.wants_content and not version.found.held:
+            change, why = "stays", "the target has lost its content, or a part of it"
+        elif change == "restore" and outcome.replaces:
+            change = "replace"
+            due.replaced = [*due.replaced, version.name][:NAMED]
+        due.counts[change] += 1
+        due.size += version.size if change in ("restore", "replace") else 0
+        steps.advance(1)
+        if dry_run and change != "there":
+            record = version.found.record
+            row = {"bucket": version.entry["area"], "key": version.entry["key"], "version": record.slot}
+            row |= {"current": version.found.current, "marker": record.is_marker, "size": version.size}
+            records.add(row | {"change": change, "why": why or None}, version.name)
+            if current().output == "table":
+                size = "deleted" if record.is_marker else size_text(version.size)
+                old = "" if version.found.current else "  (old version)"
+                steps.write(clean(f"{change:7}  {size:>10}  {version.name}{old}{why and f'  ({why})'}"))
+    if dry_run:
+        records.end()
+    return due
+
+
+def _tell_notes(work: Restore) -> None:
+    for text, count in work.notes.items():
+        note(clean(f"note: {text}" + (f" ({count:,} times)" if count > 1 else "")))

@@ -1,0 +1,9 @@
+"""Reads a backup at its target and sends it to a cluster: `atoll backup restore`.
+
+It runs in the command, so the private key reaches no peer. It keeps no state: the cluster says of each version whether it
+has it, and only the others' contents are read. That is how a second run resumes.
+
+source     the target, which is only read; its failures as errors with the usual exit codes
+plan       which buckets and keys are meant, how much they hold, and what is doubtful about the time
+sending    the steps in their order: start reading here
+"""

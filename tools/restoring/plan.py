@@ -1,0 +1,233 @@
+"""What a restore is about: its buckets and keys at a time, and how much that is. It reads names, and records of buckets."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime, timedelta
+
+from peer.client.model import format_time
+from peer.errors import AtollError, Invalid, NotFound
+from peer.offsite.folders import Folder
+from peer.offsite.marks import Claims
+from peer.offsite.names import NULL, Gone, Record, folder_of, key_of, prefix_of
+from peer.offsite.records import Described
+from tools.cli.moments import moment_text
+from tools.restoring.source import Damaged, Source
+
+ACCOUNTS, BUCKETS = ".accounts", ".buckets"
+_1970, _MICROSECOND = datetime.fromtimestamp(0, UTC), timedelta(microseconds=1)
+
+
+def us_of(moment: datetime) -> int:
+    return (moment - _1970) // _MICROSECOND
+
+
+def when(time_us: int) -> str:
+    return moment_text(_1970 + time_us * _MICROSECOND)
+
+
+def at_option(time_us: int) -> str:
+    """The option that names exactly this time."""
+    return f"--at {format_time(_1970 + time_us * _MICROSECOND)}"
+
+
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """The one key `name` of a bucket, or with `folder` all keys that begin with it; and where they go."""
+
+    bucket: str
+    name: str = ""
+    folder: bool = True
+    into: str = ""
+    """Another bucket."""
+    below: str = ""
+    """What takes the place of `name` in the keys."""
+
+    def __str__(self) -> str:
+        return f"{self.bucket}/{self.name}".removesuffix("" if self.name else "/")
+
+    @property
+    def destination(self) -> str:
+        return self.into or self.bucket
+
+    def may_hold(self, folder: Folder) -> bool:
+        """False if its key lies outside. A folder with a shortened name tells only the key's beginning."""
+        _, key, whole = key_of(folder.name)
+        name = self.name.encode()
+        return key.startswith(name) or (not whole and name.startswith(key))
+
+    def key_for(self, key: str) -> str:
+        return self.below + key.removeprefix(self.name) if self.below else key
+
+    def moved_to(self, bucket: str, below: str) -> Scope:
+        """Without `below` keys stay whole. A single key keeps its last part if `below` ends with a slash."""
+        if below and self.folder:
+            below = below.removesuffix("/") + "/"
+        elif below.endswith("/"):
+            below += self.name.rpartition("/")[2]
+        return replace(self, into="" if bucket == self.bucket else bucket, below=below)
+
+
+@dataclass(slots=True)
+class Amount:
+    objects: int = 0
+    """Keys whose newest version is no delete marker."""
+    versions: int = 0
+    size: int = 0
+    """As at the target, where encryption adds a little."""
+
+    def add(self, versions: list[Record]) -> None:
+        self.objects += bool(versions) and not versions[-1].is_marker
+        self.versions += len(versions)
+        self.size += sum(map(size_of, versions))
+
+
+@dataclass(slots=True)
+class Part:
+    """What is restored of one bucket."""
+
+    scope: Scope
+    bucket: Described | AtollError
+    """Its record and settings, or why they cannot be read."""
+    amount: Amount = field(default_factory=Amount)
+    ended_us: int = 0
+    """The last time at which one of its objects was deleted, if it is not there at the time of the restore."""
+    began_us: int = 0
+    """The first later time at which one is stored."""
+
+
+def size_of(record: Record) -> int:
+    return record.content_sent.size if record.content_sent else 0
+
+
+def doubts_about(at_us: int | None, claims: Claims | None, pruned_us: int) -> list[str]:
+    """Why the backup may lack something of this time. Raises NotFound for a time before its first complete copy."""
+    if claims is None:
+        return ["the first copy was never completed, so the backup may lack anything"]
+    if at_us is None:
+        return []
+    if at_us < claims.first_us:
+        raise NotFound(
+            f"that time is before the first complete copy, of {when(claims.first_us)}; "
+            f"the earliest state is {at_option(max(claims.first_us, pruned_us))}"
+        )
+    if at_us < pruned_us:
+        return [
+            f"that time is longer ago than the backup keeps: what was replaced or deleted before {when(pruned_us)}, "
+            "may be missing"
+        ]
+    if at_us > claims.last_us:
+        return [
+            "that time is after the one up to which the backup is complete; changes in between may be missing"
+        ]
+    return []
+
+
+class Plan:
+    """`at_us` None: the newest state. `counted` is called for each key that has been looked at."""
+
+    def __init__(self, source: Source, at_us: int | None) -> None:
+        self.source = source
+        self.at_us = at_us
+        self.parts: list[Part] = []
+        self.everything = False
+        self.accounts = 0
+        self.deleted: dict[str, int] = {}
+        """Buckets that were deleted before the time, and when."""
+
+    def take_everything(self, counted: Callable[[], None]) -> None:
+        self.everything = True
+        self.accounts = sum(
+            bool(folder.at(self.at_us)) for folder in self.source.folders(prefix_of(ACCOUNTS))
+        )
+        folders = {key_of(one.name)[1].decode(): one for one in self.source.folders(prefix_of(BUCKETS))}
+        areas = (name for name in self.source.areas() if not name.startswith(".") and "/" not in name)
+        for name in sorted({*folders, *areas}):
+            folder = folders.get(name) or Folder("")
+            if folder.slots and not folder.at(self.at_us):
+                if ended_us := _around(folder, self.at_us)[0]:
+                    self.deleted[name] = ended_us
+                continue
+            part = self._part(Scope(name), folder, counted)
+            if folder.slots or part.amount.versions:
+                self.parts.append(part)
+
+    def take(
+        self, bucket: str, name: str, into: tuple[str, str] | None, counted: Callable[[], None]
+    ) -> Scope:
+        """A name without a final slash is an object if the backup has one of it at any time, and otherwise a folder.
+        Raises NotFound if there is nothing at the time."""
+        if bucket.startswith("."):
+            raise Invalid(f"{bucket!r} is not the name of a bucket")
+        folder = self.source.folder(folder_of(BUCKETS, bucket.encode()))
+        if folder.slots and not folder.at(self.at_us):
+            raise _lacking(f"the bucket {bucket}", *_around(folder, self.at_us))
+        scope = Scope(bucket, name)
+        if name and not name.endswith("/"):
+            is_key = bool(self.source.folder(folder_of(bucket, name.encode())).entries)
+            scope = Scope(bucket, name if is_key else f"{name}/", folder=not is_key)
+        part = self._part(scope.moved_to(*into) if into else scope, folder, counted)
+        if not folder.slots and not part.amount.versions:
+            names = [key_of(one.name)[1].decode() for one in self.source.folders(prefix_of(BUCKETS))]
+            raise NotFound(f"the backup has no bucket {bucket}; it has {listed(sorted(names)) or 'none'}")
+        if name and not part.amount.objects and (not scope.folder or not part.amount.versions):
+            raise _lacking(f"{bucket}/{name}", part.ended_us, part.began_us)
+        self.parts.append(part)
+        return scope
+
+    def folders(self, scope: Scope) -> Iterable[Folder]:
+        if not scope.folder:
+            return [self.source.folder(folder_of(scope.bucket, scope.name.encode()))]
+        return filter(scope.may_hold, self.source.folders(prefix_of(scope.bucket, scope.name.encode())))
+
+    def _part(self, scope: Scope, bucket: Folder, counted: Callable[[], None]) -> Part:
+        described = self.source.describe(bucket.at(self.at_us))
+        part = Part(scope, described[0] if described else Damaged("the target has lost the bucket's record"))
+        for folder in self.folders(scope):
+            versions = folder.at(self.at_us)
+            part.amount.add(versions)
+            if not versions or versions[-1].is_marker:
+                ended_us, began_us = _around(folder, self.at_us)
+                part.ended_us = max(part.ended_us, ended_us)
+                part.began_us = min(filter(None, (part.began_us, began_us)), default=0)
+            counted()
+        return part
+
+
+def unrecorded(folder: Folder, until_us: int) -> Iterator[str]:
+    """The contents from before a time that no record names, and that nothing later has replaced."""
+    recorded = {one.content.modified_us for one in folder.entries if isinstance(one, Record) and one.content}
+    replaced_us = max(
+        (one.time_us for files in folder.slots.values() for one in files if isinstance(one, Gone) or one.slot == NULL),
+        default=0,
+    )  # fmt: skip
+    for content in folder.contents:
+        if replaced_us < content.modified_us <= until_us and content.modified_us not in recorded:
+            yield content.name
+
+
+def listed(names: list[str], most: int = 10) -> str:
+    return ", ".join(names[:most]) + (f" and {len(names) - most:,} more" if len(names) > most else "")
+
+
+def _around(folder: Folder, at_us: int | None) -> tuple[int, int]:
+    """For a key that is not there at a time: when it was deleted before, and when it is stored after; 0 for never."""
+    files = [one for slot in folder.slots.values() for one in slot]
+    stored = [one.time_us for one in files if isinstance(one, Record) and not one.is_marker]
+    earlier = [time_us for time_us in stored if at_us is None or time_us <= at_us]
+    ends = (one.time_us for one in files if earlier and one.time_us > max(earlier))
+    ended_us = min((time_us for time_us in ends if at_us is None or time_us <= at_us), default=0)
+    return ended_us, min(set(stored) - set(earlier), default=0)
+
+
+def _lacking(what: str, ended_us: int, began_us: int) -> NotFound:
+    if ended_us:
+        return NotFound(
+            f"{what} was deleted on {when(ended_us)}; to get it as it was before, give {at_option(ended_us - 1)}"
+        )
+    if began_us:
+        return NotFound(
+            f"the backup has {what} only from {when(began_us)}; give {at_option(began_us)} or a later time"
+        )
+    return NotFound(f"the backup has no object or folder {what}, of any time that it keeps")

@@ -1,0 +1,364 @@
+"""Sends the steps of a restore to a cluster; or, as a preview, asks what they would do."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from itertools import groupby
+from typing import Any, NamedTuple
+
+from peer.client.restoring import Outcome
+from peer.client.sync import Client
+from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable
+from peer.offsite.folders import Folder
+from peer.offsite.names import Record, key_of, prefix_of
+from peer.offsite.records import Described
+from tools.cli.parallel import Tally, run_parallel
+from tools.cli.progress import Transfers
+from tools.restoring.plan import ACCOUNTS, Part, Plan, Scope, listed, size_of, unrecorded
+from tools.restoring.source import Damaged
+
+BATCH, BATCH_BYTES = 200, 1 << 20
+"""The most records of one request, and about their bytes."""
+PAUSES_S = (1.0, 4.0)
+"""Before further attempts, when the client or the store has given up."""
+NOTES_MOST = 100
+BEFORE_BUCKETS, AFTER_BUCKETS = (b"1", b"2", b"3"), (b"4",)
+"""The first bytes of the keys of `.accounts`, in the order in which they must be restored."""
+
+
+class GaveUp(Unavailable):
+    """The cluster or the target has not answered many times in a row."""
+
+
+class Found(NamedTuple):
+    """A version as the names at the target show it."""
+
+    record: Record
+    current: bool
+    held: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Version:
+    """A version whose record has been read, and the entry that tells the cluster of it."""
+
+    found: Found
+    described: Described
+    entry: dict[str, Any]
+
+    @property
+    def name(self) -> str:
+        return f"{self.entry['area']}/{self.entry['key']}"
+
+    @property
+    def size(self) -> int:
+        return self.described.size or 0
+
+
+class Restore:
+    """`tally` counts versions, and failures of any kind."""
+
+    def __init__(
+        self, plan: Plan, client: Client, jobs: int, say: Callable[[str], None], claimed_us: int
+    ) -> None:
+        self.tally = Tally(jobs, say)
+        self.notes = Counter[str]()
+        """What the cluster has remarked, and how often."""
+        self.doubts = 0
+        """Things that may be missing, but do not keep the restore from being finished."""
+        self.damaged = 0
+        """The failures that are due to lost or changed files at the target."""
+        self._plan = plan
+        self._source = plan.source
+        self._client = client
+        self._jobs = jobs
+        self._say = say
+        self._claimed_us = min(claimed_us, plan.at_us or claimed_us)
+
+    def begin(self, backup_id: str, salt: bytes, *, dry: bool) -> None:
+        """Raises unless everything may be restored into this cluster."""
+        encrypted = [
+            part.scope.bucket
+            for part in self._plan.parts
+            if isinstance(part.bucket, Described) and part.bucket.state.get("encrypted")
+        ]
+        note = {
+            "backup": backup_id,
+            "at_us": self._plan.at_us or 0,
+            "salt": salt.hex(),
+            "encrypted": encrypted,
+        }
+        (outcome,) = self._step("begin", [], dry=dry, note=note | {"about": str(self._source.address)})
+        self._note(outcome.why)
+
+    def preview(self, *, every: bool) -> Iterator[tuple[Version, Outcome]]:
+        """What the cluster would do with each version; without `every`, only in buckets that it has. Changes nothing."""
+        for part in self._plan.parts:
+            if (every or self._exists(part.scope.destination)) and self._open(part, dry=True):
+                for batch in self._versions(part, None):
+                    yield from self._ask(batch, dry=True)
+
+    def run(self, backup_id: str, progress: Transfers, *, may_replace: bool) -> None:
+        """Restore all that can be. After any failure it is not noted as finished (BACKUP-3)."""
+        for part in self._plan.parts:
+            progress.expect(part.amount.versions, part.amount.size)
+        if self._plan.everything:
+            self._accounts(BEFORE_BUCKETS)
+            if self.tally.failed > self.damaged:  # buckets would lose their tenants
+                return
+        for part in self._plan.parts:
+            self._bucket(part, progress, may_replace)
+        if self._plan.everything:
+            self._accounts(AFTER_BUCKETS)
+            if not self.tally.failed:
+                self._step("end", [], note={"backup": backup_id})
+
+    def _accounts(self, turns: Sequence[bytes]) -> None:
+        for turn in turns:
+            for batch in _batches(self._found(self._source.folders(prefix_of(ACCOUNTS, turn + b"/")))):
+                versions = [
+                    Version(one, described, _entry(described))
+                    for one, described in self._described(batch, None)
+                ]
+                for version, outcome in self._ask(versions, step="account"):
+                    if outcome.outcome == "left":
+                        self._doubt(f"{version.name} is not restored: {outcome.why}")
+                    else:
+                        self._note(outcome.why)
+
+    def _bucket(self, part: Part, progress: Transfers, may_replace: bool) -> None:
+        """Its last settings wait for another run if that may bring more versions."""
+        passing = self.tally.failed - self.damaged
+        if not self._open(part, dry=False):
+            progress.expect(-part.amount.versions, -part.amount.size)
+            return
+
+        def send(versions: list[Version]) -> list[Outcome | AtollError]:
+            return [self._send(one, progress) for one in versions]
+
+        def stop() -> None:
+            self._source.stop()
+            self._client.close()
+
+        keys = self._wanting(part, progress, may_replace)
+        with closing(run_parallel(keys, send, workers=self._jobs, stop=stop)) as done:
+            for key in done:
+                if key.error is not None:
+                    raise key.error
+                for version, outcome in zip(key.job, key.result or (), strict=True):
+                    self._count(version, outcome, progress)
+        if isinstance(part.bucket, Described) and self.tally.failed - self.damaged == passing:
+            self._bucket_step("bucket-done", part.scope, part.bucket, dry=False)
+
+    def _open(self, part: Part, *, dry: bool) -> bool:
+        """Make the bucket ready for its versions; return whether it is."""
+        if isinstance(part.bucket, Described):
+            return self._bucket_step("bucket", part.scope, part.bucket, dry=dry)
+        if not isinstance(part.bucket, Damaged):
+            self._fail(part.scope.bucket, part.bucket)
+            return False
+        if not self._exists(part.scope.destination):
+            way = "create the bucket with the versioning, lock and encryption that it had, and run this again"
+            self._fail(part.scope.bucket, Damaged(f"{part.bucket}; to get its objects, {way}"))
+            return False
+        self._fail(part.scope.bucket, Damaged(f"its settings are not restored: {part.bucket}"))
+        return True
+
+    def _exists(self, bucket: str) -> bool:
+        try:
+            self._client.bucket(bucket)
+        except NotFound:
+            return False
+        return True
+
+    def _bucket_step(self, step: str, scope: Scope, bucket: Described, *, dry: bool) -> bool:
+        note = {"into": scope.into, "everything": self._plan.everything}
+        try:
+            (outcome,) = self._step(step, [_entry(bucket)], dry=dry, note=note)
+        except AtollError as error:
+            if not self._plan.everything:
+                raise
+            self._fail(scope.destination, error)
+            return False
+        if outcome.outcome == "left":
+            self._fail(scope.destination, Conflict(outcome.why))
+            return False
+        self._note(outcome.why and f"{scope.destination}: {outcome.why}")
+        return True
+
+    def _wanting(self, part: Part, progress: Transfers, may_replace: bool) -> Iterator[list[Version]]:
+        """Restore what needs no content, and yield for each key the versions that need theirs."""
+        for batch in self._versions(part, progress):
+            due, wanting = batch, list[Version]()
+            if not may_replace:
+                due = []
+                for version, outcome in self._ask(batch, dry=True):
+                    if outcome.outcome != "missing":
+                        self._count(version, outcome, progress, sent=False)
+                    elif outcome.replaces:
+                        why = (
+                            "it was written here during the restore, and stays; run this again to replace it"
+                        )
+                        self._count(version, Outcome("left", why), progress, sent=False)
+                    else:
+                        (wanting if outcome.wants_content else due).append(version)
+            for version, outcome in self._ask(due):
+                if outcome.outcome == "missing":
+                    wanting.append(version)
+                else:
+                    self._count(version, outcome, progress, sent=False)
+            for _, versions in groupby(wanting, lambda one: one.described.key):
+                yield list(versions)
+
+    def _send(self, version: Version, progress: Transfers) -> Outcome | AtollError:
+        item, moved = progress.begin(version.name, version.size), 0
+
+        def blocks() -> Iterator[bytes]:
+            nonlocal moved
+            item.moved(-moved)
+            moved = 0
+            for block in reading.enter_context(
+                closing(self._source.content(version.found.record, version.described))
+            ):
+                yield block
+                moved += len(block)
+                item.moved(len(block))
+
+        with ExitStack() as reading:
+            try:
+                outcome: Outcome | AtollError = self._step("version", [version.entry], content=blocks)[0]
+            except AtollError as error:
+                outcome = error
+        item.end(worked=isinstance(outcome, Outcome) and outcome.outcome == "restored")
+        return outcome
+
+    def _count(
+        self, version: Version, outcome: Outcome | AtollError, progress: Transfers, *, sent: bool = True
+    ) -> None:
+        is_restored = isinstance(outcome, Outcome) and outcome.outcome == "restored"
+        moved = version.size if is_restored and sent else 0
+        progress.expect(is_restored - 1, moved - size_of(version.found.record))
+        if isinstance(outcome, AtollError) or outcome.outcome not in ("restored", "there"):
+            error = (
+                outcome if isinstance(outcome, AtollError) else Conflict(outcome.why or "it is still missing")
+            )
+            self._fail(version.name + _which(version.found), error)
+            return
+        self.tally.count(version.name, None)
+        self._note(outcome.why)
+        if not is_restored:
+            progress.unchanged()
+        elif not sent:
+            progress.end(None, worked=True)
+
+    def _versions(self, part: Part, progress: Transfers | None) -> Iterator[list[Version]]:
+        """The bucket's versions, in batches. Those of an earlier bucket of its name are left out."""
+        scope = part.scope
+        created_us = part.bucket.state.get("created_us") if isinstance(part.bucket, Described) else None
+        for batch in _batches(self._found(self._plan.folders(scope))):
+            versions = []
+            for found, described in self._described(batch, progress):
+                key = described.key.decode()
+                if key.startswith(scope.name) and created_us in (
+                    None,
+                    described.state.get("bucket_created_us"),
+                ):
+                    where = {"area": scope.destination, "key": scope.key_for(key), "current": found.current}
+                    where["elsewhere"] = (where["area"], where["key"]) != (scope.bucket, key)
+                    versions.append(Version(found, described, _entry(described) | where))
+                elif progress is not None:
+                    progress.expect(-1, -size_of(found.record))
+            yield versions
+
+    def _found(self, folders: Iterable[Folder]) -> Iterator[Found]:
+        for folder in folders:
+            if lost := list(unrecorded(folder, self._claimed_us)):
+                self._doubt(
+                    f"{_name_of(folder.name)}: {listed(lost, 1)} has no record, and is not restored; either the target "
+                    "has lost the record, or the object was deleted while it was being copied"
+                )
+            records = folder.at(self._plan.at_us)
+            for record in records:
+                yield Found(record, record is records[-1], folder.holds_content(record))
+
+    def _described(self, batch: list[Found], progress: Transfers | None) -> Iterator[tuple[Found, Described]]:
+        for found, read in zip(batch, self._source.describe([one.record for one in batch]), strict=True):
+            if isinstance(read, Described):
+                yield found, read
+                continue
+            self._fail(_name_of(found.record.folder) + _which(found), read)
+            if progress is not None:
+                progress.expect(-1, -size_of(found.record))
+
+    def _ask(
+        self, versions: Sequence[Version], *, step: str = "version", dry: bool = False
+    ) -> list[tuple[Version, Outcome]]:
+        """Send entries without their contents. One that the cluster refuses does not hold the others back."""
+        try:
+            outcomes = self._step(step, [one.entry for one in versions], dry=dry) if versions else []
+        except Invalid as error:
+            if error.status in (401, 403) or error.code in ("NoSuchBucket", "RestoreNotBegun"):
+                raise
+            if len(versions) == 1:
+                return [(versions[0], Outcome("left", str(error)))]
+            half = len(versions) // 2
+            return self._ask(versions[:half], step=step, dry=dry) + self._ask(
+                versions[half:], step=step, dry=dry
+            )
+        return list(zip(versions, outcomes, strict=True))
+
+    def _step(self, step: str, entries: Sequence[dict[str, Any]], **more: Any) -> list[Outcome]:
+        for pause_s in (*PAUSES_S, None):
+            try:
+                return self._client.restore_step(step, entries, **more).outcomes
+            except Unavailable:
+                if pause_s is None or self._source.stopped.wait(pause_s):
+                    raise
+            except Invalid as error:
+                if error.code == "NoSuchPath":
+                    raise AtollError(
+                        "this peer's version cannot restore a backup; upgrade all peers first"
+                    ) from None
+                raise
+        raise AssertionError("the last attempt returns or raises")
+
+    def _fail(self, name: str, error: AtollError) -> None:
+        self.damaged += isinstance(error, Damaged)
+        if not self.tally.count(name, error):
+            raise GaveUp(str(error))
+
+    def _doubt(self, text: str) -> None:
+        self.doubts += 1
+        self._say(f"atoll: {text}")
+
+    def _note(self, text: str) -> None:
+        if text and (text in self.notes or len(self.notes) < NOTES_MOST):
+            self.notes[text] += 1
+
+
+def _batches(found: Iterable[Found]) -> Iterator[list[Found]]:
+    batch, size = [], 0
+    for one in found:
+        batch.append(one)
+        size += one.record.sent.size
+        if len(batch) == BATCH or size >= BATCH_BYTES:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch
+
+
+def _entry(described: Described) -> dict[str, Any]:
+    return described._asdict() | {"key": described.key.decode(), "hash": described.hash or ""}
+
+
+def _name_of(folder: str) -> str:
+    area, key, whole = key_of(folder)
+    return f"{area}/{key.decode(errors='replace')}{'' if whole else '...'}"
+
+
+def _which(found: Found) -> str:
+    return "" if found.current else f" (the old version {found.record.slot})"

@@ -1,0 +1,182 @@
+"""A backup's target for blocking callers. It has no method that writes."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import AsyncIterator, Awaitable, Generator, Iterator, Sequence
+from concurrent.futures import CancelledError
+from contextlib import suppress
+from typing import TypeVar
+
+from peer.errors import AtollError, Corrupt, Denied, Invalid, NotFound, Unavailable
+from peer.offsite import marks, records
+from peer.offsite.ciphers import PLAIN, Cipher
+from peer.offsite.folders import Folder, folders_in, read_folder
+from peer.offsite.names import Record
+from peer.offsite.opening import open_store
+from peer.offsite.records import Described
+from peer.offsite.store import Address, Credentials, TargetError
+
+T = TypeVar("T")
+RECORDS_AT_ONCE = 16
+FOLDERS_A_PAGE = 100
+_KINDS: dict[str, type[AtollError]] = {
+    **dict.fromkeys(("keys", "forbidden"), Denied),
+    **dict.fromkeys(("no-bucket", "missing"), NotFound),
+    **dict.fromkeys(("unreachable", "slow", "throttled"), Unavailable),
+}
+
+
+class Damaged(Corrupt):
+    """A file of the backup is lost, or not as it was written. Another run would find the same."""
+
+    code = "BackupDamaged"
+
+
+class Source:
+    """Thread-safe. The store runs on an event loop in a thread of its own."""
+
+    def __init__(self, address: Address, credentials: Credentials | None) -> None:
+        self.address = address
+        self._store = open_store(address, credentials)
+        self._cipher = PLAIN
+        self.stopped = threading.Event()
+        self._loop = asyncio.new_event_loop()
+        self._thread = threading.Thread(target=self._loop.run_forever, name="target", daemon=True)
+        self._thread.start()
+
+    def open(self, identities: Cipher | None) -> marks.Marks:
+        """Read whose backup this is. Raises unless the private key is the right one."""
+        found = self._wait(marks.Marks.find(self._store))
+        if found is None:
+            inside = [name for name in self._wait(self._store.folders("")) if not name.startswith(".")][:5]
+            raise NotFound(
+                f"there is no backup at {self.address}: it lacks {marks.MARKER}"
+                + (f", and has {', '.join(inside)}" if inside else "")
+                + "; give the address that `atoll backup add` got"
+                + (", and see that the disk is mounted" if self.address.folder else ""),
+                code="NoBackupThere",
+            )
+        if found.marker.fingerprint != PLAIN.fingerprint:
+            if identities is None:
+                raise Invalid(
+                    "the backup is encrypted; give the file with its private key as --identity FILE"
+                )
+            if found.marker.fingerprint not in identities.fingerprints:
+                raise Denied(
+                    "the backup is encrypted to another key than the one of --identity; give the private key whose "
+                    "public key was --encrypt-to"
+                )
+            self._cipher = identities
+        elif (
+            identities is not None
+        ):  # whoever can write there could have put it in place of the encrypted one
+            raise Invalid("this backup is not encrypted; if that is as you expect, leave out --identity")
+        return found
+
+    def claims(self, at_us: int | None) -> marks.Claims | None:
+        return self._wait(marks.read_claims(self._store, at_us))
+
+    def salt(self, found: marks.Marks) -> bytes:
+        """Empty if the target has lost it."""
+        return self._wait(found.read_salt(self._store, self._cipher)) or b""
+
+    def areas(self) -> list[str]:
+        return [name.removesuffix("/") for name in self._wait(self._store.folders(""))]
+
+    def folder(self, name: str) -> Folder:
+        return self._wait(read_folder(self._store, name))
+
+    def folders(self, prefix: str) -> Iterator[Folder]:
+        for page in self._each(_pages(folders_in(self._store, prefix))):
+            yield from page
+
+    def describe(self, wanted: Sequence[Record]) -> list[Described | AtollError]:
+        """Read records, several at a time; return for each what it says, or why it cannot be read."""
+        turns = asyncio.Semaphore(RECORDS_AT_ONCE)
+
+        async def one(record: Record) -> Described | AtollError:
+            try:
+                async with turns:
+                    return await records.read_record(self._store, self._cipher, record)
+            except TargetError as error:
+                return _of_file(error)
+
+        async def every() -> list[Described | AtollError]:
+            return await asyncio.gather(*map(one, wanted))
+
+        return self._wait(every())
+
+    def content(self, record: Record, described: Described) -> Generator[bytes, None, None]:
+        """The plain bytes. If they are wrong, it raises before the last block."""
+        try:
+            yield from self._each(records.read_content(self._store, self._cipher, record, described))
+        except AtollError as error:
+            if isinstance(error.__cause__, TargetError):
+                raise _of_file(error.__cause__) from None
+            raise
+
+    def stop(self) -> None:
+        """Make all calls raise Unavailable, also those that are waiting."""
+        self.stopped.set()
+        asyncio.run_coroutine_threadsafe(_cancel_others(), self._loop).result()
+
+    def close(self) -> None:
+        self.stop()
+        for work in (self._loop.shutdown_asyncgens(), self._store.close()):
+            asyncio.run_coroutine_threadsafe(work, self._loop).result()
+        self._loop.call_soon_threadsafe(self._loop.stop)
+        self._thread.join()
+        self._loop.close()
+
+    def _each(self, items: AsyncIterator[T]) -> Iterator[T]:
+        try:
+            while (item := self._wait(anext(items, None))) is not None:
+                yield item
+        finally:
+            with suppress(
+                AtollError, RuntimeError
+            ):  # after an interruption it is still running; `close` ends it
+                self._wait(records.close(items))  # type: ignore[arg-type]
+
+    def _wait(self, work: Awaitable[T]) -> T:
+        async def run() -> T:
+            return await work
+
+        try:
+            if self.stopped.is_set():
+                getattr(work, "close", lambda: None)()
+                raise CancelledError
+            return asyncio.run_coroutine_threadsafe(run(), self._loop).result()
+        except CancelledError:
+            raise Unavailable("interrupted") from None
+        except TargetError as error:
+            raise _usual(error) from error
+
+
+async def _pages(folders: AsyncIterator[Folder]) -> AsyncIterator[list[Folder]]:
+    page = []
+    async for folder in folders:
+        page.append(folder)
+        if len(page) == FOLDERS_A_PAGE:
+            yield page
+            page = []
+    yield page
+
+
+async def _cancel_others() -> None:
+    others = asyncio.all_tasks() - {asyncio.current_task()}
+    for task in others:
+        task.cancel()
+    await asyncio.gather(*others, return_exceptions=True)
+
+
+def _usual(error: TargetError) -> AtollError:
+    """The error of the kind that decides the exit code. It has the status of the target's failures, so that no advice
+    about the cluster's keys is added."""
+    return _KINDS.get(error.cause, AtollError)(str(error), code=error.code, status=error.status)
+
+
+def _of_file(error: TargetError) -> AtollError:
+    return Damaged(str(error)) if error.cause in ("missing", "damaged") else _usual(error)
