@@ -10,6 +10,7 @@ COPIER-3  A new file's time is above all listed ones of its slot. A slower write
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from peer.backup.items import NOTHING_NOTED, Area, Changed, Item
@@ -176,17 +177,19 @@ class Copier:
         name, copied = folder_of(job.area.name, key), False
         for _ in range(PASSES):
             folder = await read_folder(self._store, name)  # COPIER-1
-            items = self._by_digest(job.area, key, await job.area.read(key, noted))
             files = job.files
-            try:
+            with suppress(Changed):
+                items = self._by_digest(job.area, key, await job.area.read(key, noted))
+                if not self._cipher.suffix and any(map(_is_secret, items.values())):
+                    return True
                 await self._write(job, key, folder, items)
-            except Changed:
-                continue
-            if job.files == files:
-                return True
-            if self._by_digest(job.area, key, await job.area.read(key)).keys() == items.keys():  # COPIER-3
-                return True
-            copied = True
+                copied = True
+                if job.files == files:
+                    return True
+                if (
+                    self._by_digest(job.area, key, await job.area.read(key)).keys() == items.keys()
+                ):  # COPIER-3
+                    return True
         if not copied:
             raise Changed
         return False
@@ -329,6 +332,11 @@ class Copier:
 def _above(folder: Folder, slot: str) -> int:
     files = folder.slots.get(slot)
     return files[-1].time_us + 1 if files else 0
+
+
+def _is_secret(item: Item) -> bool:
+    """Whether it is of an encrypted bucket. A plain backup leaves that out, but may not know of the change yet."""
+    return bool(item.version and item.state.get("encrypted"))
 
 
 def _is_sound(job: _Job, folder: Folder, record: Record) -> bool:

@@ -133,6 +133,16 @@ async def test_every_time_comes_back_and_tags_send_no_content(encrypted: bool) -
 
 
 @run
+async def test_a_plain_backup_neither_copies_nor_removes_what_has_become_encrypted() -> None:
+    world = CopierWorld()
+    world.put(KEY, b"open")
+    await world.sync(KEY)
+    world.put(KEY, b"secret")
+    world.keys[KEY]["null"].state["encrypted"] = True
+    assert (await world.sync(KEY)).files == 0
+
+
+@run
 async def test_another_salt_writes_records_but_no_content() -> None:
     world = CopierWorld()
     world.put(KEY, b"data")
