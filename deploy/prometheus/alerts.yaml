@@ -269,6 +269,58 @@ groups:
           description: Puts and repairs through it are slow. Its log says why it cannot use ISA-L.
           runbook: docs/troubleshoot.md#health-codes
 
+  - name: atoll-backups
+    rules:
+      - alert: AtollBackupFailing
+        expr: max by (job, backup) (atoll_backup_state{state="failing"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup {{ $labels.backup }} cannot copy"
+          description: "`atoll backup status` says why, and what to do. It catches up by itself afterwards."
+          runbook: docs/backup.md#watch
+      - alert: AtollBackupLate
+        expr: max by (job, backup) (atoll_backup_state{state="late"}) > 0
+        for: 45m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup {{ $labels.backup }} does not keep up"
+          description: "`atoll backup status` says what it waits for."
+          runbook: docs/backup.md#watch
+      - alert: AtollBackupStale
+        expr: max by (job, backup) (atoll_backup_behind_seconds) > 86400
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup {{ $labels.backup }} is {{ $value | humanizeDuration }} behind"
+          description: "What has changed since then exists only in this cluster."
+          runbook: docs/backup.md#watch
+      - alert: AtollBackupHeld
+        expr: max by (job) (atoll_cluster_conditions{code="backup_held"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A backup waits for an operator after `atoll recover epoch`"
+          description: "Restore what the cluster has lost, then run `atoll backup add NAME --confirm`."
+          runbook: docs/backup.md#watch
+      - alert: AtollBackupDamaged
+        expr: max by (job) (atoll_cluster_conditions{code="backup_damaged"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A check has found files of a backup lost or changed"
+          description: "`atoll backup status` names them. Find out what happened at the target, then check again with --all."
+          runbook: docs/backup.md#watch
+      - alert: AtollBackupRemoved
+        expr: |
+          max by (job, backup) (max_over_time(atoll_backup_behind_seconds[1d]))
+            unless on (job, backup) atoll_backup_behind_seconds
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup {{ $labels.backup }} is gone"
+          description: "If nobody meant to remove it, see in `atoll audit` who did."
+          runbook: docs/backup.md#watch
+
   - name: atoll-surroundings
     rules:
       - alert: AtollClockSkew

@@ -29,6 +29,7 @@ applied       /v1/applied
 versions      /v1/buckets/{bucket}/versions
 past          reads objects as they were at an earlier time
 rewind        /v1/buckets/{bucket}/rewind
+backups       /v1/backups
 restore       /v1/restore
 tags          /v1/buckets/{bucket}/tags
 details       /v1/buckets/{bucket}/details: all that is stored about an object

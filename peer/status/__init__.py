@@ -17,6 +17,7 @@ opinions         whether the peers agree on who is alive
 work             how the background workers are doing, and what holds them back
 plans            what a change of the ring means: how full the peers get, and what may fail afterwards
 forecast         what such a change writes, and the space and safety that a code gives
+backups          how each backup stands, and the warnings about it
 reasons          a sentence for each fault of a peer
 service          whether clients' requests keep failing by Atoll's own fault
 redundancy       whether every object has its copies

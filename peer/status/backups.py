@@ -63,6 +63,7 @@ class Standing:
         if not report["leads"] and not self.problem and self.behind_s > FAILS_LONG_S:
             where = f" of the machine {report['machine']}" if report["machine"] else ""
             self.problem, self._cause = f"no peer{where} is copying now", "peers"
+        self._is_late = self.behind_s > (LATE_S if report["complete_us"] else FIRST_LATE_S)
         self._faults = self._find_faults()
 
     def _since(self, then_us: int) -> float:
@@ -82,7 +83,7 @@ class Standing:
             why = f"its last check found {counted(check['found'], 'key')} lost or damaged at the target"
             todo = f"Check the target, then run `atoll backup check {self.name} --all`."
             found["damaged"] = f"{why}; {check['mended']:,} could be copied again", todo
-        if not self.problem and self.behind_s > (LATE_S if report["complete_us"] else FIRST_LATE_S):
+        if not self.problem and self._is_late:
             why = (
                 "it does not keep up with the changes"
                 if report["complete_us"]
@@ -118,7 +119,7 @@ class Standing:
                 "remedy": todo,
             }
             for state, (why, todo) in self._faults.items()
-            if state != "failing" or self._since(since_us) >= FAILS_LONG_S
+            if state != "failing" or self._since(since_us) >= FAILS_LONG_S or self._is_late
         ]
 
     def summary(self) -> BackupSummary:

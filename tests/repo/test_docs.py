@@ -13,6 +13,7 @@ from pathlib import Path
 import click
 import pytest
 
+from peer.base.remedies import REMEDIES
 from peer.replication import messages
 from peer.status import disks
 from tests import ROOT
@@ -217,7 +218,7 @@ def test_documented_exit_codes_match_the_code() -> None:
 
 def test_every_health_code_is_explained() -> None:
     """Goal: troubleshoot.md has a meaning and a remedy for each code that a reason or warning of the verdict can have."""
-    codes = set(disks.CODES.values())
+    codes = {*disks.CODES.values(), *(code for code in REMEDIES if code.startswith("backup_"))}
     for name in ("answers", "health", "reasons", "redundancy", "members", "service", "machines", "coding"):
         for node in ast.walk(ast.parse((ROOT / "peer" / "status" / f"{name}.py").read_text())):
             codes |= set(_codes_in(node))

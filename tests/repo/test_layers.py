@@ -322,6 +322,7 @@ ONLY_IN = {
     r"\b(as_system|acting_for)\b": (
         *("access/", "objects/callers.py"),
         "backup/objects.py",  # no caller's rights may make a key look deleted
+        *("backup/setup.py", "backup/trial.py"),  # whether a bucket or a trial's file exists, for operators
         "objects/renames.py",  # it finishes what the gate has allowed (RENAME-5)
         *(
             "runtime/peer.py",

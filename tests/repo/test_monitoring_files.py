@@ -17,6 +17,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
 from peer.api.context import OPERATIONS
+from peer.metrics import backups
 from peer.metrics.cluster import FLAGS, PARTITIONS, STATES, VERDICTS
 from peer.metrics.healing import HINTS
 from tests import ROOT
@@ -37,6 +38,7 @@ VALUES: dict[tuple[str, str], tuple[str, ...]] = {
     ("atoll_gossip_members", "state"): STATES,
     ("atoll_ring_partitions", "state"): PARTITIONS,
     ("atoll_cluster_verdict", "verdict"): VERDICTS,
+    ("atoll_backup_state", "state"): backups.STATES,
     ("atoll_peer_flag", "flag"): FLAGS,
     ("atoll_hints_total", "event"): HINTS,
     ("atoll_http_requests_total", "operation"): tuple(OPERATIONS),
@@ -46,12 +48,20 @@ VALUES: dict[tuple[str, str], tuple[str, ...]] = {
 LABELS = {
     "atoll_cluster_conditions": {"kind", "code"},
     "atoll_http_requests_total": {"api", "operation", "code"},
+    "atoll_backup_state": {"backup", "state"},
+    "atoll_backup_behind_seconds": {"backup"},
     "atoll_coding_space_bytes": {"space"},
     "atoll_coding_survived_losses": {"of"},
 }
 """The labels of families that may have no sample yet."""
-LATER = ("atoll_cluster_conditions", "atoll_http_requests_total", "atoll_tls_", "atoll_coding_")
-"""Families whose samples appear only with a condition, the first answer with a status, a certificate, or a code."""
+LATER = (
+    "atoll_cluster_conditions",
+    "atoll_http_requests_total",
+    "atoll_tls_",
+    "atoll_coding_",
+    "atoll_backup_",
+)
+"""Families whose samples appear only with a condition, the first answer with a status, a certificate, a code or a backup."""
 
 
 @pytest.fixture(scope="module")
@@ -255,6 +265,13 @@ def puts(coded: int, copies: int) -> dict[str, str]:
     }
 
 
+def backup(state: str, behind_s: str) -> dict[str, str]:
+    return {
+        f'atoll_backup_state{{backup="a",state="{state}"}}': STEADY,
+        'atoll_backup_behind_seconds{backup="a"}': behind_s,
+    }
+
+
 RECODING = DEGRADED | conditions("reason", "fragments_moving", "chunks_moving")
 STORIES: list[tuple[dict[str, str], list[str]]] = [
     (RECODING | WAITING | {CODED: "0+9x40"}, []),
@@ -268,6 +285,12 @@ STORIES: list[tuple[dict[str, str], list[str]]] = [
     (puts(0, 0), []),
     (puts(50, 50), ["AtollStoredAsCopies"]),
     (conditions("warning", "codec_slow"), ["AtollCodecSlow"]),
+    (backup("complete", "3+0x40"), []),
+    (backup("copying", "0+300x40"), []),
+    (backup("late", "900+300x40"), ["AtollBackupLate"]),
+    (backup("failing", "86400+300x40"), ["AtollBackupFailing", "AtollBackupStale"]),
+    ({'atoll_backup_behind_seconds{backup="a"}': "3+0x10"}, ["AtollBackupRemoved"]),
+    (conditions("warning", "backup_held", "backup_damaged"), ["AtollBackupDamaged", "AtollBackupHeld"]),
 ]
 """Series with a sample every five minutes, and the alerts that fire after three hours."""
 

@@ -31,6 +31,7 @@ from peer.client.calls import Call
 from peer.client.model import TAGS
 from peer.machine.settings import MachineConfig
 from peer.runtime.settings import PeerConfig
+from peer.state.records import Backup, BackupCheck
 from tests.support import tui_canned
 from tools.cli.root import cli, run
 from tools.importing import places
@@ -76,6 +77,10 @@ LISTS = {
     "versions": [OBJECT | one for one in ({"marker": True}, {"version": "2"}, {"version": "null"}, {"key": "folder/sub/c"})],
     "events": [],
 } | {name: [RECORD] for name in ("users", "tenants", "keys", "targets", "shares", "uploads")}  # fmt: skip
+BACKUP = dict.fromkeys(Backup.__annotations__, 0) | dict.fromkeys(("copied_up_to", "as_of"), LONG_AGO) | {
+    "name": "box", "to": "/disk", "state": "complete", "buckets": [], "left_out": [],
+    "check": dict.fromkeys(BackupCheck.__annotations__, 0) | {"asked": LONG_AGO, "ended": LONG_AGO},
+}  # fmt: skip
 PLACE = SimpleNamespace(name="peer-1", directory=Path())
 PLAN = SimpleNamespace(
     name="box", into="box", amount=SimpleNamespace(objects=1, size=1, whole=True), exists=False, problem=""
@@ -296,6 +301,8 @@ def _answer(path: str, body: bytes | None) -> dict[str, Any]:
     last = route.rpartition("/")[2]
     if last == "delete":
         return {"results": json.loads(body or b"")["objects"]}
+    if route.startswith("/v1/backups"):
+        return BACKUP | {"backups": [BACKUP]}
     if last == "moves":
         return {"shares": []}
     if last in ("workers", "views", "epochs"):

@@ -92,6 +92,8 @@ TABLE: dict[str, tuple[Try, ...]] = {
             *(f"{method} /v1/users/{{user}}" for method in ("GET", "PATCH", "DELETE")),
             *(f"{method} /v1/tenants/{{tenant}}" for method in ("GET", "PATCH", "DELETE")),
             *("PUT /v1/users/{user}/password", "POST /v1/users/{user}/link", "GET /v1/audit"),
+            *("GET /v1/backups", "PUT /v1/backups/{backup}", "DELETE /v1/backups/{backup}"),
+            "POST /v1/backups/{backup}/check",
             *("GET /v1/dev", "POST /v1/dev/{verb}", "POST /v1/restore"),
             *("POST /v1/targets", "DELETE /v1/targets/{target}", "POST /v1/targets/{target}/test"),
         ),

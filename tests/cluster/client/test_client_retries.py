@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -24,7 +25,7 @@ from tests.support.losing_relay import Relay, losing_relay
 from tests.support.waiting import wait_until
 from tests.support.webhook_world import Hook
 
-READS = """access_keys audit bucket bucket_setting buckets cluster epochs events faults get health history lifecycle
+READS = """access_keys audit backups bucket bucket_setting buckets cluster epochs events faults get health history lifecycle
 list list_page log lookup members node nodes notifications ready ring same_bytes shares stat tags targets
 tenant tenants uploads usage user users versions views workers"""
 NO_REQUESTS = "close from_profile on_trouble send"
@@ -361,6 +362,21 @@ def test_links_are_made_once_and_revoked_for_sure(s: Stage) -> None:
     (link,) = (one for one in s.other.shares() if one.bucket == box)
     assert link.prefix == "theirs/"
     s.other.revoke_share(link.id)
+
+
+@writes("set_backup", "check_backup", "remove_backup")
+def test_a_backup_is_not_added_or_removed_again(s: Stage, tmp_path: Path) -> None:
+    wish = {"to": str(tmp_path), "plain": True, "buckets": [s.bucket()]}
+    try:
+        assert s.lose("set_backup", s.name, **wish, then=lambda: s.other.remove_backup(s.name)) is UNKNOWN
+        assert not s.other.backups()
+        s.other.set_backup(s.name, **wish)
+        assert s.lose("check_backup", s.name).raw["check"]
+        assert s.lose("remove_backup", s.name, then=lambda: s.other.set_backup(s.name, **wish)) is UNKNOWN
+        assert s.lose("remove_backup", s.name) is None
+    finally:
+        for one in s.other.backups():
+            s.other.remove_backup(one.name)
 
 
 @writes("test_target")

@@ -47,6 +47,7 @@ LINES = {
     "bench": " | --endpoint https://one.invalid | list --start 1", "chaos": " | --figures", "sim gossip": " | --stall 2",
     "completion": "bash", "sim registers": " | --story", "sim objects": " | --story", "sim versions": " | --story",
     "sim founding": " | --story", "login": "ann", "logout": "--profile in", "audit": " | --since 30d",
+    "backup add": "box | box box", "backup status": " | box --wait",
     "profile add": "new --endpoint http://new.invalid", "bucket setting": "box tagging",
 }  # fmt: skip
 """The modes of commands, separated by `|`; by default one, with "box" for each required argument. After `!`: one that is
@@ -62,6 +63,7 @@ VALUES = {
     "--depth": "2", "--to": "hook", "peer --tls": "auto", "init --tls": "auto", "serve --tls": "auto",
     "doctor --tls": "auto", "bucket cors --set": "cors.json", "--secrets": "tree", "--prefix": "a",
     "--suffix": "z", "serve --code": "auto", "--secret-file": "more/a",
+    "backup add --to": "/disk", "--to-credentials-file": "keys.json",
     "--at": "2020-03-03", "rewind --to": "2020-03-03",
 }  # fmt: skip
 """By default: a number, another choice, the file "secret", the folder "more" or a word."""

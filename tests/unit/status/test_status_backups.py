@@ -1,0 +1,70 @@
+"""How backups are judged from the peers' reports."""
+
+from __future__ import annotations
+
+from typing import Any, get_args
+
+import pytest
+
+from peer.base.remedies import REMEDIES
+from peer.offsite.store import Cause
+from peer.status.backups import CAUSES, Standing, standings
+
+S = 1_000_000
+NOW = 1_800_000_000 * S
+CHECKED = {"ended_us": NOW - 7200 * S, "found": 0, "mended": 0}
+FAILS = {"problem": "cannot write photos/secret.jpg", "cause": "full"}
+
+
+def report(**changed: Any) -> Any:
+    return {
+        "name": "offsite", "created_us": NOW - 3600 * S, "leads": True, "machine": "", "complete_us": NOW - 3 * S,
+        "left_out": [], "problem": "", "cause": "", "failing_since_us": 0, "held": False, "checked": None,
+    } | changed  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("changed", "state", "warned"),
+    [
+        ({}, "complete", []),
+        ({"checked": CHECKED}, "complete", []),
+        ({"left_out": ["the bucket secret"]}, "partial", []),
+        ({"complete_us": 0}, "copying", []),
+        ({"complete_us": 0, "created_us": NOW - 90_000 * S}, "late", ["late"]),
+        ({"complete_us": NOW - 901 * S}, "late", ["late"]),
+        (FAILS | {"failing_since_us": NOW - 59 * S}, "failing", []),
+        (FAILS | {"failing_since_us": NOW - 60 * S}, "failing", ["failing"]),
+        (FAILS | {"failing_since_us": NOW - S, "complete_us": NOW - 901 * S}, "failing", ["failing"]),
+        (FAILS | {"cause": "of a later version", "failing_since_us": NOW - 60 * S}, "failing", ["failing"]),
+        ({"leads": False, "complete_us": NOW - 61 * S}, "failing", ["failing"]),
+        ({"held": True, "left_out": ["secret"]}, "held", ["held"]),
+        ({"checked": CHECKED | {"found": 2, "mended": 2}}, "damaged", ["damaged"]),
+        ({"held": True, "checked": CHECKED | {"found": 1}}, "held", ["held", "damaged"]),
+    ],
+)
+def test_states_and_warnings(changed: dict[str, Any], state: str, warned: list[str]) -> None:
+    """Goal: only a whole, recent backup is called complete; each warning has a remedy; viewers learn no names."""
+    standing = Standing(report(**changed), NOW)
+    summary, warnings = standing.summary(), standing.warnings()
+    assert (summary["state"], [one["code"] for one in warnings]) == (
+        state,
+        [f"backup_{one}" for one in warned],
+    )
+    assert ("complete" in summary["message"]) == (summary["look"] == "fine") == (state == "complete")
+    assert all(one["code"] in REMEDIES and "{" not in one["remedy"] for one in warnings)
+    assert not any(name in f"{summary} {warnings}" for name in ("secret.jpg", "bucket secret"))
+
+
+def test_every_cause_of_a_target_has_its_words() -> None:
+    assert set(get_args(Cause)) - set(CAUSES) == {"other"}
+
+
+def test_the_leader_counts_and_of_two_the_one_that_claims_less() -> None:
+    def claim(*reports: Any) -> int:
+        (one,) = standings([{"backups": [one], "wall_us": NOW} for one in reports] + [{}])
+        return one.report["complete_us"]
+
+    stored, withdrawn = report(leads=False, complete_us=NOW - S), report(complete_us=0)
+    assert claim(stored, report()) == NOW - 3 * S
+    assert claim(report(), withdrawn, stored) == 0
+    assert claim(report(), report(leads=False, complete_us=0, created_us=NOW)) == 0, "it was added anew"
