@@ -1,5 +1,9 @@
 """What lies at the target of a backup. It knows no cluster, so that a restore needs only the target.
 
+names                the folder of a key, and the names of its files; start here
+folders              a key's versions at any time, and what may be pruned
+records              the bytes of records; reading records and contents with every check
+marks                whose backup it is, which cluster writes it, the keep, claims
 store, opening       what a backup needs of a target; the store for an address
 folder_store         a target that is a folder
 s3_store, s3_requests, s3_faults    a target in an S3 store; its requests; what its refusals mean
