@@ -68,7 +68,7 @@ class CatalogRestore:
             salt = bytes.fromhex(note.salt)
             if step.step in ("begin", "end") and not note.backup:
                 raise ValueError("it names no backup")
-        except ValueError as error:
+        except (ValueError, msgspec.ValidationError) as error:
             raise Invalid(f"the note of the step is malformed: {error}", code="InvalidArgument") from None
         if step.step == "begin":
             return Answer([await self._begin(note.backup, note.at_us, salt, note.encrypted, step.dry)])

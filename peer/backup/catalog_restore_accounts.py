@@ -71,7 +71,10 @@ class AccountsRestore:
             }
         if kind.record is User:
             fields.setdefault("password", "")
-        return column, typed(kind.record(**fields), kind.record)
+        record = typed(kind.record(**fields), kind.record)
+        if column != _column_of(record, column):
+            raise ValueError
+        return column, record
 
     async def _policy(self, new_buckets: bool, dry: bool) -> Outcome:
         policy = await self._keys.policy()
@@ -160,6 +163,17 @@ class AccountsRestore:
             raise _taken(other.name)
         await table.change(other.id, lambda now: now and now._replace(name=name))
         return name
+
+
+def _column_of(record: Any, other: bytes) -> bytes:
+    """The key that a record belongs under; `other` if the record does not say."""
+    if isinstance(record, User | Tenant):
+        return record.id
+    if isinstance(record, AccessKey | Link):
+        return record[0] + record[1]
+    if isinstance(record, Target):
+        return record.name.encode()
+    return record.key if isinstance(record, Proof) else other
 
 
 async def _claim(

@@ -10,14 +10,17 @@ import contextlib
 import json
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from peer.access.policy import denials_of
-from peer.access.rules import BLOCK, OWNERSHIP, POLICY, PRINCIPALS, owner_of
+from peer.access.rules import BLOCK, OWNERSHIP, POLICY, PRINCIPALS, owner_of, policy_in
+from peer.accounts.records import Limits, limits_of
 from peer.accounts.tenants import Tenants
 from peer.backup.catalog_buckets import CLUSTER, FORMER, RESTORING
 from peer.backup.catalog_states import State, from_json, typed, understanding, without
 from peer.backup.steps import Outcome
+from peer.bucketsettings.places import InRecord, InRegister, InRights
+from peer.bucketsettings.table import LIFECYCLE, SETTINGS
 from peer.errors import Conflict, NotFound
 from peer.objects import lifecycle, notifications
 from peer.objects.buckets import MAX_SHARDS, RIGHTS
@@ -137,11 +140,13 @@ class BucketsRestore:
             settings = typed(fields.pop("settings"), dict[str, bytes])
             fields |= {"id": b"", "name": name, "generation": 1, "tenant": bytes.fromhex(fields["tenant"])}
             Bucket(**fields)  # refuses unknown fields
-            record = typed(fields | {"more": without(fields["more"], RIGHTS, RESTORING) or None}, Bucket)
+            record = typed(
+                fields | {"more": without(typed(fields["more"], dict[str, Any]), RIGHTS, RESTORING) or None},
+                Bucket,
+            )
             if not 1 <= record.shards <= MAX_SHARDS or record.versioning not in (NEVER, ENABLED, SUSPENDED):
                 raise ValueError
-            _restricting(rights)
-            typed(json.loads(rights.get(PRINCIPALS, "{}")), dict[str, str])
+            _try_reading(record, rights, settings)
         wanted = Wanted(record, encrypted, rights, settings, [name, record.created_us])
         if into and into != name:
             record = replace(record, name=into, created_us=self._replica.env.wall_us())
@@ -203,6 +208,22 @@ class BucketsRestore:
             page, start = await self._tenants.page(start)
             for tenant in page:
                 yield tenant.id
+
+
+def _try_reading(record: Bucket, rights: Mapping[str, str], settings: Mapping[str, bytes]) -> None:
+    """Raise what requests would raise if these settings were stored."""
+    typed(json.loads(rights.get(PRINCIPALS, "{}")), dict[str, str])
+    policy_in(rights, record.name)
+    places: dict[type, Mapping[str, Any]] = {
+        InRecord: record.more or {},
+        InRights: rights,
+        InRegister: settings,
+    }
+    for setting in SETTINGS:
+        place = InRegister(lifecycle.SETTING) if setting is LIFECYCLE else setting.place
+        if isinstance(place, InRecord | InRights | InRegister) and place.name in places[type(place)]:
+            setting.load(places[type(place)][place.name])
+    typed(list(limits_of(record)), Limits)
 
 
 def _restricting(rights: Mapping[str, str]) -> dict[str, str]:

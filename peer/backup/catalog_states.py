@@ -6,9 +6,10 @@ import contextlib
 from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Any, Final, TypeVar
 
+import msgpack
 import msgspec
 
-from peer.errors import Invalid
+from peer.errors import AtollError, Invalid
 from peer.objects.heads import Bucket, bucket_names
 from peer.replication.ballot import counter_of
 from peer.replication.keys import Space, prefix_end
@@ -64,7 +65,7 @@ def from_json(value: Any) -> Any:
 
 def typed(value: Any, kind: type[T]) -> T:
     """Check the types of a value from a backup, so that no row is stored on which a peer would fail later."""
-    return msgspec.convert(value, kind, builtin_types=(bytes,))
+    return msgspec.convert(msgpack.unpackb(msgpack.packb(value)), kind, builtin_types=(bytes,))
 
 
 @contextlib.contextmanager
@@ -72,7 +73,15 @@ def understanding(what: str) -> Iterator[None]:
     """Turn the errors of a malformed state into Invalid. Their texts are not shown, as they may quote a secret."""
     try:
         yield
-    except (AttributeError, LookupError, TypeError, ValueError, msgspec.ValidationError):
+    except (
+        AttributeError,
+        LookupError,
+        TypeError,
+        ValueError,
+        OverflowError,
+        msgspec.ValidationError,
+        AtollError,
+    ):
         raise Invalid(
             f"the backup describes {what} in a way that this version does not know; upgrade this cluster",
             code="InvalidArgument",
