@@ -408,17 +408,17 @@ class BackupSummary(TypedDict):
 
     name: str
     state: BackupState
-    """complete; partial: up to date, but it leaves something out; copying: for the first time; late; failing; held: it
-    waits for an operator; damaged: the last check found something wrong."""
+    """complete; partial: up to date, but it leaves something out; copying: all that the target lacks, as at
+    first; late; failing; held: it waits for an operator; damaged: the last check found something wrong."""
     look: Look
     told: str
     """What the state means here, as a sentence."""
     message: str
     """The state with its times, in one line."""
     copied_up_to: Time | None
-    """Every change before this time is at the target, except what is left out. Null until the first copy is done."""
+    """Every change before this time is at the target, except what is left out. Null until all has been copied."""
     behind_s: Amount
-    """The age of `copied_up_to`, or else of the backup."""
+    """The age of `copied_up_to`, or else for how long there has been none."""
     checked: Time | None
     """When the last check ended."""
 

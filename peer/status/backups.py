@@ -58,13 +58,21 @@ class Standing:
 
     def __init__(self, report: BackupReport, now_us: int) -> None:
         self.report, self.now_us, self.name = report, now_us, report["name"]
-        self.behind_s = self._since(report["complete_us"] or report["created_us"])
+        self.behind_s = self._since(report["complete_us"] or self._unclaimed_us())
         self.problem, self._cause = report["problem"], report["cause"]
         if not report["leads"] and not self.problem and self.behind_s > FAILS_LONG_S:
             where = f" of the machine {report['machine']}" if report["machine"] else ""
             self.problem, self._cause = f"no peer{where} is copying now", "peers"
         self._is_late = self.behind_s > (LATE_S if report["complete_us"] else FIRST_LATE_S)
         self._faults = self._find_faults()
+
+    def _unclaimed_us(self) -> int:
+        """Since when there is no claim. An old backup loses its claim when its buckets change, or its target's files."""
+        report = self.report
+        if not report["compared_us"] or not report["leads"]:
+            return report["created_us"]
+        began_us = report["comparing"]["began_us"] if report["comparing"] else self.now_us
+        return min(began_us, report["failing_since_us"] or began_us)
 
     def _since(self, then_us: int) -> float:
         return max(0, self.now_us - then_us) / SECOND_US
@@ -83,11 +91,11 @@ class Standing:
             why = f"its last check found {counted(check['found'], 'key')} lost or damaged at the target"
             todo = f"Check the target, then run `atoll backup check {self.name} --all`."
             found["damaged"] = f"{why}; {check['mended']:,} could be copied again", todo
-        if not self.problem and self._is_late:
+        if self._is_late and not self.problem and not report["held"]:
             why = (
                 "it does not keep up with the changes"
                 if report["complete_us"]
-                else "its first copy takes long"
+                else "copying everything takes long"
             )
             found["late"] = why, remedy("backup_late")
         return found
@@ -131,7 +139,7 @@ class Standing:
         message = {
             "complete": f"complete {ago}",
             "partial": f"copied {ago}, but {told}",
-            "copying": told,
+            "copying": f"not whole yet: {told}",
         }.get(state, f"{state}: {told}; {self._extent()}")
         return {
             "name": self.name,
@@ -147,14 +155,14 @@ class Standing:
 
     def _extent(self) -> str:
         if not self.report["complete_us"]:
-            return "it has no whole copy yet"
+            return "its target may lack any data"
         return f"it has copied up to {iso_time(self.report['complete_us'])[:19]}Z"
 
 
 _WELL: Final = {
     "complete": "changes are copied as they happen",
     "partial": "it is not encrypted, so it leaves out secrets or encrypted buckets",
-    "copying": "the first copy is being made",
+    "copying": "all that the target lacks is being copied",
 }
 
 

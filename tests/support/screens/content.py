@@ -8,6 +8,8 @@ import zlib
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
+from pyrage import x25519
+
 from tests.support.cluster_world import Answer, ClusterWorld
 from tests.support.photos import photo
 from tests.support.screens import papers
@@ -144,6 +146,10 @@ def fill(world: ClusterWorld, mark: str = "", *, small: bool = False) -> Content
     _papers(content)
     content.call("POST", "/v1/keys", {"label": "laptop, restic"}, USER)
     _set_up(content)
+    if not small:
+        (folder := world.layout.data.with_name("usb")).mkdir()
+        recipient = str(x25519.Identity.generate().to_public())
+        content.call("PUT", "/v1/backups/usb", {"to": str(folder), "encrypt_to": recipient})
     return content
 
 

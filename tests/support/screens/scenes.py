@@ -232,6 +232,7 @@ SCENES: Final = (
         "links-delete", USER, LOFOTEN, SUNRISE, choose(SUNRISE, keys("Delete", seen="Your link")), costly=True
     ),
     Scene("overview", OPERATOR, ROOM, "Can people work?"),
+    Scene("overview-backup", OPERATOR, ROOM, "Changes are copied as they happen", costly=True),
     Scene("peers", OPERATOR, f"{ROOM}/peers", "peer-2"),
     Scene("peer", OPERATOR, f"{ROOM}/peers/peer-2", "MAC address"),
     Scene(

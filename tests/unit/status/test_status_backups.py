@@ -20,6 +20,7 @@ def report(**changed: Any) -> Any:
     return {
         "name": "offsite", "created_us": NOW - 3600 * S, "leads": True, "machine": "", "complete_us": NOW - 3 * S,
         "left_out": [], "problem": "", "cause": "", "failing_since_us": 0, "held": False, "checked": None,
+        "compared_us": 0, "comparing": None,
     } | changed  # fmt: skip
 
 
@@ -31,7 +32,9 @@ def report(**changed: Any) -> Any:
         ({"left_out": ["the bucket secret"]}, "partial", []),
         ({"complete_us": 0}, "copying", []),
         ({"complete_us": 0, "created_us": NOW - 90_000 * S}, "late", ["late"]),
+        ({"complete_us": 0, "created_us": NOW - 90_000 * S, "compared_us": NOW - S}, "copying", []),
         ({"complete_us": NOW - 901 * S}, "late", ["late"]),
+        ({"complete_us": NOW - 901 * S, "held": True}, "held", ["held"]),
         (FAILS | {"failing_since_us": NOW - 59 * S}, "failing", []),
         (FAILS | {"failing_since_us": NOW - 60 * S}, "failing", ["failing"]),
         (FAILS | {"failing_since_us": NOW - S, "complete_us": NOW - 901 * S}, "failing", ["failing"]),
