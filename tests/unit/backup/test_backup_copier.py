@@ -64,6 +64,7 @@ def flip(world: CopierWorld, name: str) -> None:
 
 @settings(max_examples=examples(50))
 @given(steps)
+@example([("put", 2, True), ("lose", 0, True), ("cut", 2, True), ("remove", 0, True)])
 @run
 async def test_sums_are_equal_exactly_if_a_sync_writes_nothing(history: list[tuple[str, int, bool]]) -> None:
     world = CopierWorld()
