@@ -131,6 +131,7 @@ class Command:
         for line in self._about():
             note(clean(line))
         self._doubts = doubts_about(self._plan.at_us, self._claims, self._marks.pruned_us)
+        self._at = at
 
     def look(self, named: tuple[str, str] | None, into: tuple[str, str] | None) -> None:
         """Count what is to be restored, and print it."""
@@ -141,13 +142,18 @@ class Command:
                     self._doubts += [f"the backup leaves out {what}" for what in self._claims.at.left_out]
             else:
                 self._plan.take(*named, into, lambda: steps.advance(1))
-        for line in (*self._amounts(), *(f"warning: {doubt}" for doubt in self._doubts)):
+        for line in self._amounts():
             note(clean(line))
 
     def run(self, client: Client, jobs: int, dry_run: bool) -> int:
         """Restore, or only list; return the exit code."""
+        from tools.restoring.plan import TOO_LATE
         from tools.restoring.sending import Restore
 
+        if TOO_LATE in self._doubts and self._is_vouched_for(client):
+            self._doubts.remove(TOO_LATE)
+        for doubt in self._doubts:
+            note(clean(f"warning: {doubt}"))
         plan, backup_id = self._plan, self._marks.marker.id
         claimed_us = self._claims.last_us if self._claims else 0
         salt = self._source.salt(self._marks) if plan.everything else b""
@@ -189,6 +195,16 @@ class Command:
         return work.tally.exit_code(partly=plan.everything) or (
             PARTLY if work.doubts or self._doubts else DONE
         )
+
+    def _is_vouched_for(self, client: Client) -> bool:
+        """Whether this cluster writes the backup and calls it complete up to the time. While nothing changes, it tells the
+        target so only once a day."""
+        address = str(self._source.address)
+        return any(
+            (one.to == address or one.to.endswith(f":{address}"))
+            and one.copied_up_to is not None and self._at is not None and one.copied_up_to >= self._at
+            for one in client.backups()
+        )  # fmt: skip
 
     def _about(self) -> Iterator[str]:
         from tools.restoring.plan import listed, when

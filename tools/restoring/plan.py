@@ -16,6 +16,7 @@ from tools.cli.moments import moment_text
 from tools.restoring.source import Damaged, Source
 
 ACCOUNTS, BUCKETS = ".accounts", ".buckets"
+TOO_LATE = "that time is after the one up to which the backup is complete; changes in between may be missing"
 _1970, _MICROSECOND = datetime.fromtimestamp(0, UTC), timedelta(microseconds=1)
 
 
@@ -118,9 +119,7 @@ def doubts_about(at_us: int | None, claims: Claims | None, pruned_us: int) -> li
             "may be missing"
         ]
     if at_us > claims.last_us:
-        return [
-            "that time is after the one up to which the backup is complete; changes in between may be missing"
-        ]
+        return [TOO_LATE]
     return []
 
 
