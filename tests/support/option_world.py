@@ -104,6 +104,10 @@ HANDED_TO: dict[str, dict[str, Any]] = {
         "tools.importing.plan.need_another": None, "tools.importing.plan.plan": [PLAN], "time.sleep": Stopped,
         "Import": SimpleNamespace(close=lambda: None, run=lambda *_: 0, look=lambda *_: False),
     },
+    "backup restore": {
+        "_source": SimpleNamespace(close=int), "_identities": "identities",
+        "Command": SimpleNamespace(look=print, run=lambda client, *given: print(given, client.backups())),
+    },
     "recover export": {"Export": nullcontext(SimpleNamespace(objects=list, problems=[], peers=1))},
     "recover epoch": {"plan": OVERRIDE, "write": None},
     "bench": {"tools.bench.run.run": Stopped},

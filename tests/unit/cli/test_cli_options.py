@@ -47,6 +47,7 @@ LINES = {
     "bench": " | --endpoint https://one.invalid | list --start 1", "chaos": " | --figures", "sim gossip": " | --stall 2",
     "completion": "bash", "sim registers": " | --story", "sim objects": " | --story", "sim versions": " | --story",
     "sim founding": " | --story", "login": "ann", "logout": "--profile in", "audit": " | --since 30d",
+    "backup restore": "--from /disk | box --from /disk",
     "backup add": "box | box box", "backup status": " | box --wait",
     "profile add": "new --endpoint http://new.invalid", "bucket setting": "box tagging",
 }  # fmt: skip
@@ -78,6 +79,7 @@ UNSEEN = (
     r"(user create|user passwd|node remove).* --yes",  # does not stand for a password or a name
     r"node remove.* --plan.* --confirm",  # only permits
     r"bucket lock (locked|.*--mode).* --enable|bucket lock box.* --no-default",  # it is so already
+    r"backup restore.* --(yes|no-input|output)",  # need a backup: test_backup_restore_command.py
     r"demo --quiet --fast",  # has no pauses
     r"init .* --(found|join|replace|cluster-key-file)",  # as its help says, so that a job can reuse the flags of the peers
     r"serve .* --found",  # empty directories found anyway; for lines that were made for `peer`
