@@ -1,8 +1,8 @@
 """The names of folders and files at a target (docs/internals/formats.md has them to the byte).
 
-LAYOUT-1  Different keys have different folders, also after Unicode normalisation, and no folder lies in another.
-LAYOUT-2  A name has at most 824 bytes, and each of its parts at most 255. S3's other 200 bytes are for the address's prefix.
-LAYOUT-3  A name is ours only if this module would write it exactly so. No other is ever read or deleted.
+FILENAME-1  Different keys have different folders, also after Unicode normalisation, and no folder lies in another.
+FILENAME-2  A name has at most 824 bytes, and each of its parts at most 255. That leaves 200 for the address's prefix.
+FILENAME-3  A name is ours only if this module would write it exactly so. No other is ever read or deleted.
 """
 
 from __future__ import annotations
@@ -166,7 +166,7 @@ def key_of(folder: str) -> tuple[str, bytes, bool]:
 
 
 def is_folder(folder: str) -> bool:
-    """Whether this is the folder of a key (LAYOUT-3)."""
+    """Whether this is the folder of a key (FILENAME-3)."""
     if not folder.endswith("@/") or folder.count("@/") > 1 or not _AREA.fullmatch(folder.partition("/")[0]):
         return False
     try:

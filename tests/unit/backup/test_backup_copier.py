@@ -227,6 +227,19 @@ async def test_neither_an_old_nor_a_future_time_hides_a_change_from_a_restore() 
 
 
 @run
+async def test_changes_keep_their_order_when_the_clock_goes_back() -> None:
+    world = CopierWorld()
+    for data in (b"first", b"second"):
+        world.put(KEY, data)
+        await world.sync(KEY)
+        world.ahead_us -= DAY_US
+    assert await world.restored() == {KEY: [b"second"]}
+    world.remove(KEY)
+    await world.sync(KEY)
+    assert await world.restored() == {}
+
+
+@run
 async def test_odd_and_shortened_keys_are_synced_by_their_folders() -> None:
     world = CopierWorld()
     for key in ODD_KEYS:

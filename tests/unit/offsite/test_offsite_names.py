@@ -1,4 +1,4 @@
-"""Goal: the names at a target keep LAYOUT-1 to LAYOUT-3 for every key, and never change."""
+"""Goal: the names at a target keep FILENAME-1 to FILENAME-3 for every key, and never change."""
 
 from __future__ import annotations
 
