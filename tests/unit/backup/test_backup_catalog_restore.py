@@ -86,7 +86,7 @@ def test_everything_works_as_before_also_after_a_second_loss() -> None:
     in_cluster(THIRD, third)
 
 
-@pytest.mark.parametrize("every", [13, pytest.param(1, marks=pytest.mark.full)])
+@pytest.mark.parametrize("every", [9, pytest.param(1, marks=pytest.mark.full)])
 def test_a_restore_that_dies_at_any_write_is_finished_by_the_next(every: int) -> None:
     old = lost()
 
@@ -112,7 +112,10 @@ def test_a_restore_that_dies_at_any_write_is_finished_by_the_next(every: int) ->
         states = await it.states()
         del states[ACCOUNTS][f"1/user-{first.id.hex()}"]
         assert states == old.states
-        assert (await it.accounts.users.find("ann@example.org")).id == old.ann.id
+        for login in ("ann@example.org", "Änn", "admin", "ben", "off"):
+            await it.accounts.users.find(login)
+        for name in ("team", "ben", "off"):
+            await it.accounts.tenants.find(name)
         return True
 
     died = 0
