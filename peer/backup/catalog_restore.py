@@ -77,9 +77,10 @@ class CatalogRestore:
         take: Callable[[str, State], Awaitable[Outcome]]
         if step.step == "account":
             take = partial(self._account, begun=None if step.dry else await self._begun())
+        elif step.step == "bucket":
+            take = partial(self._buckets.before, into=note.into, dry=step.dry, everything=note.everything)
         else:
-            one = self._buckets.before if step.step == "bucket" else self._buckets.after
-            take = partial(one, into=note.into, dry=step.dry)
+            take = partial(self._buckets.after, into=note.into, dry=step.dry)
         outcomes: list[Outcome] = []
         for at in range(0, len(step.entries), AT_ONCE):
             taken = (take(entry.key, entry.state) for entry in step.entries[at : at + AT_ONCE])

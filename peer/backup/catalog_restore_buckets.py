@@ -87,8 +87,9 @@ class BucketsRestore:
                 code="EncryptionKeyMissing", status=409,
             ) from None  # fmt: skip
 
-    async def before(self, name: str, state: State, *, into: str = "", dry: bool = False) -> Outcome:
-        """Make the bucket if it is missing. Refuse one that must not take these objects."""
+    async def before(self, name: str, state: State, *, into: str, dry: bool, everything: bool) -> Outcome:
+        """Make the bucket if it is missing. Refuse one that must not take these objects. The cluster's policy for
+        encryption applies unless `everything` is restored."""
         wanted = await self._wanted(name, state, into)
         await self.need_masters([name] if wanted.encrypted else [])
         bucket = await self._find(wanted.record.name)
@@ -97,20 +98,21 @@ class BucketsRestore:
             need(self._replica.epoch, LEVEL)
             if dry:
                 return Outcome("missing", wanted.note)
-            bucket = await self._create(wanted)
+            encrypted = wanted.encrypted or (not everything and await self._encrypts_new())
+            bucket = await self._create(wanted, encrypted)
         _check_fit(bucket, wanted, name)
         if not wanted.has_made(bucket):
             return Outcome("there")
         if not dry:
             await self._set_rights(bucket, _restricting(wanted.rights))
         notes = [wanted.note] if wanted.note else []
-        if not wanted.encrypted and await self._encrypts_new():
+        if not bucket.key_number and await self._encrypts_new():
             notes.append(
                 f"bucket {bucket.name!r} is plain, as in the backup; see `atoll bucket set --encrypt`"
             )
         return Outcome("restored" if is_new else "there", "; ".join(notes))
 
-    async def after(self, name: str, state: State, *, into: str = "", dry: bool = False) -> Outcome:
+    async def after(self, name: str, state: State, *, into: str, dry: bool) -> Outcome:
         """Give a bucket that `before` has made the rest of its settings."""
         wanted = await self._wanted(name, state, into)
         if dry:
@@ -168,13 +170,20 @@ class BucketsRestore:
         except NotFound:
             return None
 
-    async def _create(self, wanted: Wanted) -> Bucket:
+    async def _create(self, wanted: Wanted, encrypted: bool) -> Bucket:
         record = wanted.record
         more = {RESTORING: wanted.mark} | ({LOCK: list(Default())} if LOCK in (record.more or {}) else {})
-        if wanted.encrypted:
+        if encrypted:
             await self._objects.keys.set_up()
         first = replace(record, more=more, versioning=record.versioning and ENABLED)
-        return await self._buckets.create_like(first, encrypted=wanted.encrypted)
+        bucket = await self._buckets.create_like(first, encrypted=encrypted)
+        try:
+            await self._tenants.check_open(record.tenant)
+        except NotFound:  # TENANT-1
+            if wanted.has_made(bucket):
+                await self._buckets.delete(bucket.name)
+            raise
+        return bucket
 
     async def _encrypts_new(self) -> bool:
         policy = await self._objects.keys.policy()

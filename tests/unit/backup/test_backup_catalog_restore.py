@@ -279,6 +279,18 @@ def test_a_bucket_whose_tenant_is_gone_goes_to_the_operators_and_is_private() ->
     in_cluster(NEW, scenario)
 
 
+@pytest.mark.parametrize("everything", [False, True])
+def test_one_plain_bucket_is_encrypted_where_all_new_ones_are(everything: bool) -> None:
+    async def scenario(it: Cluster) -> None:
+        await it.objects.keys.set_policy(True)
+        (outcome,) = await it.step("bucket", one_bucket("paused"), everything=everything)
+        assert (
+            ("is plain" in outcome.why) == everything == ((await it.buckets.find("paused")).key_number == 0)
+        )
+
+    in_cluster(NEW, scenario)
+
+
 def test_a_malformed_state_is_refused_and_stores_nothing() -> None:
     old = lost()
 
