@@ -3,7 +3,7 @@
 Everything:  `begin`; `account` for turns 1 to 3; the buckets; `account` for turn 4; `end`.
 A bucket:    `bucket`; its versions; `bucket-done`.
 
-RESTORE-1  Accounts are written only between `begin` and `end`, and `begin` needs an empty cluster. So no restore brings
+CATALOG-1  Accounts are written only between `begin` and `end`, and `begin` needs an empty cluster. So no restore brings
     a revoked key or a deleted user back into a cluster that is in use.
 """
 

@@ -1,6 +1,6 @@
 """Takes the states of `.buckets` back in, in two steps.
 
-RESTORE-2  Until its objects are in, a bucket has only the settings that protect them. None that grants access, removes
+CATALOG-2  Until its objects are in, a bucket has only the settings that protect them. None that grants access, removes
     or refuses an object, or tells a webhook. A bucket that no restore has made keeps its own settings.
 """
 
