@@ -98,8 +98,8 @@ def for_identities(text: str) -> Cipher:
 
     if "age-encryption.org/v1" in text or "BEGIN AGE ENCRYPTED FILE" in text:
         raise _invalid("the identity file is protected by a passphrase; give `<(age -d FILE)` in its place")
-    if "PRIVATE KEY-----" in text:
-        return _for_ssh("".join(f"{line}\n" for _, line in _lines(text)).encode())
+    if (begin := text.find("-----BEGIN ")) >= 0:
+        return _for_ssh("".join(f"{line.strip()}\n" for line in text[begin:].strip().splitlines()).encode())
     identities = []
     for number, line in _lines(text):
         try:

@@ -26,6 +26,8 @@ T = TypeVar("T")
 OWN, INCOMING = b".atoll", b".incoming"
 DEADLINE_S: Final = 120.0
 """For one step, such as a write or a page of a listing."""
+ENDING_S: Final = 5.0
+"""How long an operation waits until its files are closed. It keeps a disk that hangs from delaying a peer's stop."""
 STUCK_MOST: Final = 8
 """With so many threads past their deadline, no more are started."""
 BLOCK_BYTES: Final = 1 << 20
@@ -52,14 +54,14 @@ class _Errand:
         self.thread.start()
 
     async def do(self, step: Callable[..., T], *arguments: Any) -> T:
-        return await self._result(self._begin(lambda: step(*arguments)))
+        return await self._result(self._begin(lambda: step(*arguments)), DEADLINE_S)
 
     async def end(self) -> None:
         closed = self._begin(self.held.close)
         self._steps.put(None)
         if not self.is_late:
             with suppress(_DiskError):
-                await self._result(closed)
+                await self._result(closed, ENDING_S)
 
     def _begin(self, step: Callable[[], T]) -> Future[T]:
         done: Future[T] = Future()
@@ -67,9 +69,9 @@ class _Errand:
         self._steps.put((step, done))
         return done
 
-    async def _result(self, done: Future[T]) -> T:
+    async def _result(self, done: Future[T], deadline_s: float) -> T:
         try:
-            async with asyncio.timeout(DEADLINE_S):
+            async with asyncio.timeout(deadline_s):
                 return await asyncio.wrap_future(done)
         except OSError as error:  # TimeoutError is one
             self.is_late = not done.done()
@@ -146,12 +148,13 @@ class FolderStore:
         def remove(held: ExitStack) -> None:
             *above, last = _parts(name)
             with suppress(*_ABSENT):
-                chain = self._descend(held, above)
-                os.unlink(last, dir_fd=chain[-1])
-                os.fsync(chain[-1])  # pruning relies on the order of its deletions
+                folder = self._descend(held, above)
+                os.unlink(last, dir_fd=folder)
+                os.fsync(folder)  # pruning relies on the order of its deletions
                 with suppress(OSError):  # not empty
-                    for parent, part in reversed([*zip(chain, above, strict=False)]):
-                        os.rmdir(part, dir_fd=parent)
+                    for part in reversed(above):
+                        _move(folder, b"..")
+                        os.rmdir(part, dir_fd=folder)
 
         async with self._errand("delete", name) as errand:
             await errand.do(remove, errand.held)
@@ -160,7 +163,7 @@ class FolderStore:
         def touch(held: ExitStack) -> int:
             """The times of a network file system are its server's."""
             try:
-                incoming = self._descend(held, [OWN, INCOMING])[-1]
+                incoming = self._descend(held, [OWN, INCOMING])
                 os.utime(incoming)
             except OSError:
                 return time.time_ns() // 1000
@@ -212,19 +215,18 @@ class FolderStore:
     def _absent(self, what: str = "is not there") -> TargetError:
         return TargetError(f"the folder {self._shown} {what}; is its disk mounted?", "no-bucket")
 
-    def _descend(
-        self, held: ExitStack, parts: builtins.list[bytes], *, create: bool = False
-    ) -> builtins.list[int]:
-        """Open the root, and each folder below the one before."""
+    def _descend(self, held: ExitStack, parts: builtins.list[bytes], *, create: bool = False) -> int:
+        """Open a folder below the root."""
         try:
-            chain = [_hold(held, os.open(self._root, _FOLDER))]
+            folder = os.open(self._root, _FOLDER)
         except FileNotFoundError:
             raise self._absent() from None
         except NotADirectoryError:
             raise TargetError(f"{self._shown} is not a folder", "no-bucket") from None
+        held.callback(os.close, folder)
         for part in parts:
-            chain.append(_enter(held, chain[-1], part, create=create))
-        return chain
+            _move(folder, part, create=create)
+        return folder
 
     def _is_folder(self, held: ExitStack, prefix: str) -> bool:
         try:
@@ -237,7 +239,8 @@ class FolderStore:
         """A new file, and the function that gives it its name."""
         *above, last = _parts(name)
         try:
-            incoming = _enter(held, self._descend(held, [OWN])[-1], INCOMING, create=True)
+            incoming = self._descend(held, [OWN])
+            _move(incoming, INCOMING, create=True)
         except FileNotFoundError:
             raise self._absent("holds no backup") from None
         self._sweep(incoming)
@@ -250,15 +253,13 @@ class FolderStore:
             _sync(file)
             for left in reversed(range(20)):
                 try:
-                    with ExitStack() as folders:
-                        chain = self._descend(folders, above, create=True)
-                        os.rename(temporary, last, src_dir_fd=incoming, dst_dir_fd=chain[-1])
-                        for folder in reversed(chain):  # whoever has made one may not have synced it yet
-                            os.fsync(folder)
-                        return
+                    folder = self._descend(held, above, create=True)
+                    os.rename(temporary, last, src_dir_fd=incoming, dst_dir_fd=folder)
+                    break
                 except FileNotFoundError:  # a deletion has removed an empty folder on the way
                     if not left:
                         raise
+            _sync_upwards(folder, len(above))  # whoever has made one of them may not have synced it yet
 
         return file, commit
 
@@ -276,7 +277,7 @@ class FolderStore:
     def _open(self, held: ExitStack, name: str) -> tuple[BinaryIO, int]:
         *above, last = _parts(name)
         with suppress(*_ABSENT):
-            folder = self._descend(held, above)[-1]
+            folder = self._descend(held, above)
             if stat.S_ISREG(os.stat(last, dir_fd=folder, follow_symlinks=False).st_mode):
                 fd = os.open(last, os.O_RDONLY | os.O_NOFOLLOW, dir_fd=folder)
                 return held.enter_context(os.fdopen(fd, "rb")), os.fstat(fd).st_size
@@ -331,18 +332,16 @@ class FolderStore:
                     pass
                 except FileNotFoundError:
                     raise self._absent("cannot be made, as the one above it is not there") from None
-            chain = self._descend(held, [OWN, INCOMING])
-            self._try_names(chain[-1])
-            with suppress(PermissionError):
-                chain.append(_hold(held, os.open(b"..", _FOLDER, dir_fd=chain[0])))
-            for folder in chain:
-                os.fsync(folder)
+            self._try_names()
+            with suppress(PermissionError):  # of the folder above the root
+                _sync_upwards(self._descend(held, [OWN]), 2)
             undo.pop_all()
 
-    def _try_names(self, incoming: int) -> None:
+    def _try_names(self) -> None:
         with ExitStack() as held:
             trial = secrets.token_hex(16).encode()
-            folder = _enter(held, incoming, trial, create=True)
+            incoming = self._descend(held, [OWN, INCOMING])
+            folder = self._descend(held, [OWN, INCOMING, trial], create=True)
             held.callback(os.rmdir, trial, dir_fd=incoming)
             for name in PROBED:
                 try:
@@ -372,16 +371,23 @@ def _parts(name: str) -> list[bytes]:
     return [part.encode() for part in parts_of(name)]
 
 
-def _hold(held: ExitStack, fd: int) -> int:
-    held.callback(os.close, fd)
-    return fd
-
-
-def _enter(held: ExitStack, parent: int, name: bytes, *, create: bool) -> int:
+def _move(folder: int, name: bytes, *, create: bool = False) -> None:
+    """Make the descriptor stand for a neighbour. One for each level would be hundreds for a deep key."""
     if create:
         with suppress(FileExistsError):
-            os.mkdir(name, 0o700, dir_fd=parent)
-    return _hold(held, os.open(name, _FOLDER | os.O_NOFOLLOW, dir_fd=parent))
+            os.mkdir(name, 0o700, dir_fd=folder)
+    other = os.open(name, _FOLDER | os.O_NOFOLLOW, dir_fd=folder)
+    try:
+        os.dup2(other, folder, inheritable=False)
+    finally:
+        os.close(other)
+
+
+def _sync_upwards(folder: int, levels: int) -> None:
+    os.fsync(folder)
+    for _ in range(levels):
+        _move(folder, b"..")
+        os.fsync(folder)
 
 
 def _create(folder: int, name: bytes) -> int:

@@ -17,12 +17,13 @@ import aiohttp
 
 from peer.offsite.store import Cause
 
+# What a code contains, or a message begins with. Further on, a message may quote the name of a user's file.
 _KEYS: Final = (
-    r"InvalidAccessKeyId|SignatureDoesNotMatch|ExpiredToken|InvalidToken|No such key:|Invalid signature"
+    r"InvalidAccessKeyId|SignatureDoesNotMatch|ExpiredToken|Forbidden: (No such key|Invalid signature)"
 )
-_FULL: Final = r"quota|StorageFull|InsufficientStorage|storage.cap.exceeded"
-_THROTTLED: Final = r"SlowDown|Throttl|TooManyRequests|RequestLimitExceeded"
-_SKEWED: Final = r"RequestTimeTooSkewed|Date is too old"
+_FULL: Final = r"QuotaExceeded|StorageFull|Forbidden: (Bucket size|Object) quota|Cannot upload files, storage cap exceeded"
+_THROTTLED: Final = r"SlowDown|Throttling|TooManyRequests|RequestLimitExceeded"
+_SKEWED: Final = r"RequestTimeTooSkewed|Bad request: Date is too old"
 _ON_THE_WAY: Final = ("BadDigest", "IncompleteBody", "RequestTimeout", "OperationAborted", "InternalError")
 NOT_S3: Final = "its answer is not that of an S3 store; check that the address has the store's S3 port"
 
@@ -63,7 +64,7 @@ class Refusal(NamedTuple):
 
     def _judged(self, now_s: float) -> tuple[Cause, str, bool]:
         def says(pattern: str) -> bool:
-            return bool(re.search(pattern, f"{self.code} {self.message}", re.IGNORECASE))
+            return bool(re.search(pattern, self.code) or re.match(pattern, self.message))
 
         if self.code == "NoSuchBucket":
             return "no-bucket", "the store has no such bucket; create it there, or correct the address", False
@@ -87,7 +88,7 @@ class Refusal(NamedTuple):
             return "throttled", "the store asks for fewer requests; if that lasts, set a lower --limit", True
         if says(_FULL) or self.status == 507:
             return "full", "the store is full or its quota is reached; make room, or raise the quota", False
-        if self.status == 403 or says("WORM|ObjectLocked"):
+        if self.status == 403 or says("Object is WORM|ObjectLocked"):
             return (
                 "forbidden",
                 "the store does not allow it; check the key's rights and the bucket's locks",

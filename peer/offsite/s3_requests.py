@@ -27,6 +27,7 @@ from aiohttp.abc import AbstractResolver, AbstractStreamWriter
 from yarl import URL
 
 from peer.base.sigv4 import UNSIGNED, V4, signature_of, signing_key, text_to_sign
+from peer.base.system import TCP_USER_TIMEOUT
 from peer.errors import Invalid
 from peer.offsite.s3_faults import Fault, Refusal, fault_of
 from peer.offsite.store import Address, Credentials, TargetError
@@ -120,11 +121,18 @@ class _Sending(aiohttp.Payload):
         return self._body.size
 
     async def write(self, writer: AbstractStreamWriter) -> None:
-        async for data in self._body.slices():
-            await writer.write(data)
-            self._moved()
-            if len(data) == SLICE_BYTES:
-                await asyncio.sleep(0)  # a write to a fast store never waits
+        try:
+            async for data in self._body.slices():
+                await writer.write(data)
+                self._moved()
+                if len(data) == SLICE_BYTES:
+                    await asyncio.sleep(0)  # a write to a fast store never waits
+        except (
+            asyncio.CancelledError
+        ):  # the store has refused, and a close would wait until it reads the rest
+            if transport := getattr(writer, "transport", None):
+                transport.abort()
+            raise
 
     def decode(self, encoding: str = "utf-8", errors: str = "strict") -> str:
         raise TypeError("a body is not text")
@@ -270,13 +278,20 @@ class Bucket:
         url = URL(f"{self._address.endpoint}{path}{query and '?'}{query}", encoded=True)
         return url, request.headers | signed
 
+    def _socket(self, info: Any) -> socket.socket:
+        """The kernel ends a connection whose bytes nobody takes. Otherwise it would outlive its request."""
+        made = self._sockets(info) if self._sockets else socket.socket(*info[:3])
+        with suppress(OSError):
+            made.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, int(2000 * STALL_S))
+        return made
+
     def _connected(self) -> aiohttp.ClientSession:
         if self._session is None:
             connector = aiohttp.TCPConnector(
                 ssl=self._trust,
                 limit=0,  # callers bound their requests, and a wait for a connection would look like a slow store
                 resolver=self._resolver() if self._resolver else None,
-                socket_factory=self._sockets,
+                socket_factory=self._socket,
             )
             self._session = aiohttp.ClientSession(
                 connector=connector,

@@ -124,7 +124,9 @@ class Address:
         if not text.isprintable() or len(text) > 2048:
             raise _wrong("the address is too long, or has characters that cannot be printed")
         if text.startswith("/"):
-            return Address(folder=posixpath.normpath("/" + text.lstrip("/")))
+            if (folder := posixpath.normpath("/" + text.lstrip("/"))).endswith(" "):
+                raise _wrong("the folder's name ends with a blank")
+            return Address(folder=folder)
         try:
             parts = urlsplit(text)
             host, port = (parts.hostname or "").encode("idna").decode(), parts.port

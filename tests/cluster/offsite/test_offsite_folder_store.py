@@ -1,0 +1,225 @@
+"""Goal: a folder as a target is durable and private, stays within its root, and says why its disk fails."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import shutil
+import subprocess
+import sys
+import threading
+import tracemalloc
+from collections.abc import AsyncIterator, Callable, Coroutine
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer.offsite import folder_store
+from peer.offsite.folder_store import FolderStore
+from peer.offsite.store import TargetError
+from tests import ROOT
+from tests.support.scripted_store import blocks_of
+from tests.support.waiting import wait_until
+
+
+@pytest.fixture
+def root(tmp_path: Path) -> Path:
+    return tmp_path / "copy"
+
+
+@pytest.fixture
+def store(root: Path) -> FolderStore:
+    asyncio.run((made := FolderStore(str(root))).probe())
+    return made
+
+
+def failure(work: Coroutine[Any, Any, Any]) -> TargetError:
+    with pytest.raises(TargetError) as caught:
+        asyncio.run(work)
+    return caught.value
+
+
+async def names(store: FolderStore, prefix: str = "") -> list[str]:
+    return [one.name async for page in store.list(prefix) for one in page]
+
+
+def inside(root: Path) -> set[str]:
+    return {str(path.relative_to(root)) for path in root.rglob("*")} - {".atoll", ".atoll/.incoming"}
+
+
+def raising(number: int) -> Callable[..., None]:
+    def call(*_: object) -> None:
+        raise OSError(number, os.strerror(number))
+
+    return call
+
+
+def test_files_are_private_and_empty_folders_go(store: FolderStore, root: Path) -> None:
+    for name in ("a/b/c/file", "a/file"):
+        asyncio.run(store.put(name, b"x"))
+    assert {path.stat().st_mode & 0o077 for path in (root, *root.rglob("*"))} == {0}
+    asyncio.run(store.delete("a/b/c/file"))
+    assert inside(root) == {"a", "a/file"}
+
+
+def test_bytes_are_synced_before_the_name_and_each_folder_after_it(
+    store: FolderStore, root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file, synced = root / "a/b/file", []
+    monkeypatch.setattr(os, "fsync", lambda fd: synced.append((os.fstat(fd), file.exists())))
+    asyncio.run(store.put("a/b/file", b"data"))
+    wanted = [(file, False), (file.parent, True), (root / "a", True), (root, True)]
+    assert [(one.st_ino, named) for one, named in synced] == [
+        (path.stat().st_ino, named) for path, named in wanted
+    ]
+    assert synced[0][0].st_size == 4
+
+
+def test_nothing_is_written_where_a_disk_is_not_mounted(store: FolderStore, root: Path) -> None:
+    shutil.rmtree(root)
+    for work in (store.put("a", b""), names(store), store.read("a", 1), store.delete("a")):
+        assert failure(work).cause == "no-bucket"
+    assert "mounted" in str(failure(FolderStore(str(root / "below")).probe())) and not root.exists()
+    root.mkdir()  # the mount point itself
+    for name in ("a/b", ".atoll/complete/1"):
+        assert failure(store.put(name, b"")).cause == "no-bucket"
+    assert not list(root.iterdir())
+
+
+def test_a_listing_whose_disk_goes_away_is_an_error(
+    store: FolderStore, root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(folder_store, "PAGE", 1)
+
+    async def main() -> None:
+        for name in ("a/1", "b/2"):
+            await store.put(name, b"")
+        async for _ in store.list(""):
+            root.rename(root.with_name("away"))
+            root.mkdir()
+
+    assert failure(main()).cause == "no-bucket"
+
+
+def test_links_lead_nowhere(store: FolderStore, root: Path, tmp_path: Path) -> None:
+    (outside := tmp_path / "outside").mkdir()
+    (outside / "file").write_text("theirs")
+    (root / "folder").symlink_to(outside)
+    (root / "link").symlink_to(outside / "file")
+    os.mkfifo(root / "pipe")
+    assert asyncio.run(names(store)) == asyncio.run(names(store, "folder/")) == []
+    assert {failure(store.read(name, 99)).cause for name in ("folder/file", "link", "pipe")} == {"missing"}
+    assert "in the way" in str(failure(store.put("folder/new", b"")))
+    asyncio.run(store.delete("folder/file"))
+    asyncio.run(store.put("link", b"ours"))
+    assert [path.read_text() for path in outside.iterdir()] == ["theirs"]
+
+
+@pytest.mark.parametrize(
+    ("number", "cause"),
+    [(errno.ENOSPC, "full"), (errno.EDQUOT, "full"), (errno.EROFS, "forbidden"), (errno.EIO, "other")],
+)
+def test_a_failed_write_names_its_cause_and_leaves_nothing(
+    store: FolderStore, root: Path, monkeypatch: pytest.MonkeyPatch, number: int, cause: str
+) -> None:
+    monkeypatch.setattr(os, "fsync", raising(number))
+    for work in (store.put("a/b", b"x"), store.put_stream("a/b", blocks_of(b"x"), 1)):
+        error = failure(work)
+        assert error.cause == cause and os.strerror(number) in str(error) and not inside(root)
+
+
+def test_a_disk_that_hangs_is_slow_and_takes_few_threads(
+    store: FolderStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    awake, before = threading.Event(), threading.active_count()
+    with monkeypatch.context() as patch:
+        patch.setattr(folder_store, "DEADLINE_S", 0.01)
+        patch.setattr(os, "fsync", lambda _: awake.wait(60))
+        assert {failure(store.put("a", b"")).cause for _ in range(20)} == {"slow"}
+        assert threading.active_count() - before <= folder_store.STUCK_MOST
+        awake.set()
+    wait_until(lambda: threading.active_count() <= before, "the end of the threads")
+    asyncio.run(store.put("a", b""))
+
+
+@pytest.mark.parametrize(
+    ("change", "words"),
+    [
+        (bytes.lower, "another case"),
+        (lambda name: name * 2, "refuses a name"),
+        (bytes.swapcase, "changes the names"),
+    ],
+)
+def test_a_file_system_that_does_not_keep_names_is_refused(
+    root: Path, monkeypatch: pytest.MonkeyPatch, change: Callable[[bytes], bytes], words: str
+) -> None:
+    create, unlink = folder_store._create, folder_store._unlink
+    monkeypatch.setattr(folder_store, "_create", lambda folder, name: create(folder, change(name)))
+    monkeypatch.setattr(folder_store, "_unlink", lambda folder, name: unlink(folder, change(name)))
+    error = failure(FolderStore(str(root)).probe())
+    assert words in str(error) and "exFAT" in str(error) and not root.exists()
+
+
+def test_a_killed_writer_leaves_no_half_file_and_is_cleaned_up_after(store: FolderStore, root: Path) -> None:
+    program = f"""
+import asyncio, os
+from peer.offsite.folder_store import FolderStore
+async def blocks():
+    yield bytes(100_000)
+    os.kill(os.getpid(), 9)
+asyncio.run(FolderStore({str(root)!r}).put_stream("a/file", blocks(), 0))
+"""
+    assert subprocess.run([sys.executable, "-c", program], cwd=ROOT, timeout=60).returncode == -9
+    (leftover,) = inside(root)
+    assert asyncio.run(names(store)) == []
+    asyncio.run(store.put("b", b""))
+    assert leftover in inside(root), "another process may be writing it"
+    os.utime(root / leftover, (0, 0))
+    asyncio.run(FolderStore(str(root)).put("b", b""))
+    assert inside(root) == {"b"}
+
+
+def test_a_cancelled_write_leaves_nothing(store: FolderStore, root: Path) -> None:
+    async def blocks() -> AsyncIterator[bytes]:
+        yield b"x"
+        asyncio.current_task().cancel()
+        yield b"y"
+
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(store.put_stream("a/b", blocks(), 2))
+    assert not inside(root)
+
+
+def test_a_deletion_that_empties_a_folder_does_not_fail_a_write_into_it(
+    store: FolderStore, root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def overtaken(*names: bytes, **folders: int) -> None:
+        monkeypatch.undo()
+        (root / "a/b").rmdir()
+        os.rename(*names, **folders)
+
+    monkeypatch.setattr(os, "rename", overtaken)
+    asyncio.run(store.put("a/b/file", b"x"))
+    assert (root / "a/b/file").read_bytes() == b"x"
+
+
+@pytest.mark.full
+def test_a_huge_folder_is_listed_in_flat_memory(store: FolderStore, root: Path) -> None:
+    (first := root.with_name("first")).touch()
+    for number in range(8000):
+        (folder := root / f"{number:0250}").mkdir()
+        os.link(first, folder / "file")
+        os.link(first, root / f"{number:0249}")
+
+    async def count() -> int:
+        return sum([len(page) async for page in store.list("")])
+
+    tracemalloc.start()
+    try:
+        assert asyncio.run(count()) == 16_000
+        assert tracemalloc.get_traced_memory()[1] < 2 << 20
+    finally:
+        tracemalloc.stop()
+        shutil.rmtree(root)

@@ -1,0 +1,393 @@
+"""Goal: each way in which an S3 store fails gives an error that names the cause, after a bounded number of attempts."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import hashlib
+import random
+import socket
+import ssl
+import tracemalloc
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import replace
+from email.utils import formatdate
+from functools import partial
+from pathlib import Path
+from time import time
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from peer.errors import Invalid
+from peer.notifications.guard import guarded_socket
+from peer.notifications.webhook import Resolver
+from peer.offsite import s3_requests, s3_store
+from peer.offsite.opening import open_store
+from peer.offsite.store import Address, Credentials, Store, TargetError
+from tests.support.certificates import new_authority, put_pair
+from tests.support.rpc_world import Run
+from tests.support.scripted_store import KEYS, Heard, Step, blocks_of, listing, refusal, reply, scripted
+
+DATA = random.Random(1).randbytes(700_000)
+BEGUN = reply(200, "<InitiateMultipartUploadResult><UploadId>u/+1</UploadId></InitiateMultipartUploadResult>")
+COMPLETED = reply(200, "  \n<?xml version='1.0'?><CompleteMultipartUploadResult/>")
+OK = reply()
+Act = Callable[[Store], Awaitable[Any]]
+
+
+@pytest.fixture(autouse=True)
+def hurried(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(s3_requests, "PAUSES_S", (0, 0, 0))
+    monkeypatch.setattr(s3_store, "PART_BYTES", 400_000)
+
+
+async def put(store: Store) -> None:
+    await store.put("a", b"data")
+
+
+async def put_parts(store: Store) -> None:
+    await store.put_stream("a", blocks_of(DATA, 70_001), len(DATA))
+
+
+async def read(store: Store) -> bytes:
+    return await store.read("a", 1 << 30)
+
+
+async def names(store: Store) -> list[str]:
+    return [one.name async for page in store.list("a/") for one in page]
+
+
+def outcome(act: Act, *steps: Step, **options: Any) -> tuple[Any, list[Heard]]:
+    """What `act` returns or raises, and its requests."""
+
+    async def main() -> tuple[Any, list[Heard]]:
+        async with asyncio.timeout(60), scripted(*steps, **options) as (store, heard):
+            try:
+                return await act(store), heard
+            except TargetError as error:
+                return error, heard
+
+    return asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("answer", "cause", "words", "attempts"),
+    [
+        (refusal(403, "InvalidAccessKeyId"), "keys", "check the credentials", 1),
+        (refusal(403, "SignatureDoesNotMatch", "the-secret-key\n"), "keys", "check the credentials", 1),
+        (refusal(403, "AccessDenied", "no right to QuotaExceeded.txt"), "forbidden", "rights", 1),
+        (refusal(403, "QuotaExceeded"), "full", "quota", 1),
+        (refusal(403, "AccessDenied", "Cannot upload files, storage cap exceeded."), "full", "quota", 1),
+        (refusal(403, "RequestTimeTooSkewed", date=formatdate(time() + 86400)), "other", "differ by 1,", 1),
+        (refusal(404, "NoSuchBucket"), "no-bucket", "create it", 1),
+        (refusal(507, "XMinioStorageFull"), "full", "make room", 1),
+        (refusal(503, "SlowDown"), "throttled", "fewer requests", 4),
+        (reply(429), "throttled", "fewer requests", 4),
+        (reply(502, "<html>"), "unreachable", "out of service", 4),
+        (refusal(500, "InternalError", "x" * 100_000), "other", "the store failed", 4),
+        (refusal(400, "BadDigest"), "other", "BadDigest", 4),
+        (reply(413), "other", "proxy", 1),
+        (reply(307, location="/elsewhere"), "other", "redirects", 1),
+        (reply(301, x_amz_bucket_region="eu-west-1"), "other", "region eu-west-1", 1),
+        (reply(404, "<html>Not found</html>"), "other", "S3 port", 1),
+        (reply(200, "<html>Welcome</html>", etag=""), "other", "S3 port", 1),
+        (b"SSH-2.0-OpenSSH\r\n\r\n", "other", "S3 port", 1),
+        (b"", "unreachable", "connection broke", 8),  # aiohttp sends each attempt twice
+    ],
+    ids=lambda value: "" if isinstance(value, bytes) else None,
+)
+def test_a_refusal_names_its_cause(answer: bytes, cause: str, words: str, attempts: int) -> None:
+    error, heard = outcome(put, answer)
+    assert (error.cause, len(heard)) == (cause, attempts)
+    assert words in str(error) and "/bucket/a" in str(error)
+    assert KEYS.secret_key not in str(error) and str(error).isprintable() and len(str(error)) < 600
+
+
+def test_a_passing_fault_is_outlasted_with_the_whole_body_and_its_md5() -> None:
+    result, heard = outcome(lambda store: store.put("a", DATA), refusal(503, "SlowDown"), b"", OK)
+    assert result is None and [one.body == DATA for one in heard] == [True] * 3
+    assert base64.b64decode(heard[-1].headers["content-md5"]) == hashlib.md5(DATA).digest()
+
+
+def test_a_store_that_hangs_up_on_a_large_body_is_asked_for_its_reason() -> None:
+    async def full(request: Heard) -> bytes:
+        return refusal(507, "XMinioStorageFull") if "expect" in request.headers else b""
+
+    assert outcome(lambda store: store.put("a", DATA), full)[0].cause == "full"
+
+
+def test_the_region_is_learnt_once() -> None:
+    wrong = reply(400, "<Error><Code>AuthorizationHeaderMalformed</Code><Region>mars</Region></Error>")
+
+    async def twice(store: Store) -> None:
+        await put(store)
+        await put(store)
+
+    _, heard = outcome(twice, wrong, OK)
+    assert ["/mars/s3/" in one.headers["authorization"] for one in heard] == [False, True, True]
+
+
+def test_a_closed_port_is_unreachable(run: Run) -> None:
+    async def main(port: int) -> None:
+        store = open_store(Address.parse(f"http://127.0.0.1:{port}/bucket"), KEYS)
+        with pytest.raises(TargetError, match="Connection refused") as caught:
+            await store.probe()
+        await store.close()
+        assert caught.value.cause == "unreachable"
+
+    with socket.socket() as ours:
+        ours.bind(("127.0.0.1", 0))
+        run(main(ours.getsockname()[1]))
+
+
+def test_the_guard_judges_each_connection() -> None:
+    """GUARD-1: the second connection is refused, though the first was allowed."""
+    local = iter([True, False])
+
+    async def twice(store: Store) -> None:
+        await put(store)
+        await put(store)
+
+    error, heard = outcome(
+        twice, OK, sockets=lambda info: guarded_socket(next(local), info), resolver=Resolver
+    )
+    assert (error.cause, len(heard)) == ("forbidden", 1) and "--local" in str(error)
+
+
+def test_only_the_given_authority_is_trusted(tmp_path: Path) -> None:
+    authority, tls = new_authority(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(*put_pair(tmp_path, authority.issue("127.0.0.1")))
+    secured = partial(outcome, put, OK, tls=tls, scheme="https")
+    saved = "\ufeff# Zürich\r\n" + authority.pem.decode().replace("\n", "\r\n")
+    assert secured(keys=replace(KEYS, ca=saved))[0] is None
+    for keys in (KEYS, replace(KEYS, ca=new_authority("Other").pem.decode())):
+        error, heard = secured(keys=keys)
+        assert (error.cause, heard) == ("tls", []) and "not trusted" in str(error)
+    error, _ = outcome(put, OK, scheme="https")
+    assert error.cause == "tls" and "https or http" in str(error)
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        None,
+        Credentials("a", ""),
+        Credentials("a\nb", "s"),
+        replace(KEYS, ca="text"),
+        replace(KEYS, region="a/b"),
+    ],
+)
+def test_keys_come_only_from_the_caller(keys: Credentials | None, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "a")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "s")
+    with pytest.raises(Invalid):
+        open_store(Address.parse("http://127.0.0.1:1/bucket"), keys)
+
+
+async def silent(request: Heard) -> bytes:
+    await asyncio.Event().wait()
+    return b""
+
+
+async def trickling(request: Heard) -> bytes:
+    request.writer.write(reply(content_length=1 << 20))
+    while True:
+        request.writer.write(b"x")
+        await asyncio.sleep(0.02)
+
+
+@pytest.mark.parametrize(
+    ("act", "step"), [(put, silent), (read, silent), (read, trickling), (names, trickling)]
+)
+def test_no_progress_is_slow(act: Act, step: Step, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(s3_requests, "STALL_S", 0.1)
+    assert outcome(act, step)[0].cause == "slow"
+
+
+@pytest.mark.full
+def test_an_upload_that_moves_may_take_longer_than_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(s3_requests, "STALL_S", 3)
+
+    async def leisurely(request: Heard) -> bytes:
+        for left in reversed(range(48)):
+            await request.reader.readexactly(1 << 20)
+            await asyncio.sleep(0.15 if left > 16 else 0)
+        return OK
+
+    assert outcome(lambda store: store.put("a", bytes(48 << 20)), leisurely)[0] is None
+
+
+CUT = reply(200, DATA[:500_000], content_length=len(DATA))
+
+
+async def cut(request: Heard) -> bytes:
+    """It hangs up once the client has had time to read."""
+    request.writer.write(CUT)
+    await asyncio.sleep(0.05)
+    return b""
+
+
+def rest(**headers: object) -> Step:
+    async def step(request: Heard) -> bytes:
+        at = int(request.headers.get("range", "bytes=0-")[6:-1])
+        return reply(206, DATA[at:], **{"content_range": f"bytes {at}-{len(DATA) - 1}/{len(DATA)}"} | headers)
+
+    return step
+
+
+def test_a_short_read_goes_on_or_is_damage() -> None:
+    assert outcome(read, cut, rest())[0] == DATA
+    error, heard = outcome(read, reply(200, b"abc", content_length=9))
+    assert (error.cause, len(heard)) == ("damaged", 4) and "ended early" in str(error)
+
+
+@pytest.mark.parametrize("then", [reply(200, DATA), rest(etag='"other"')], ids=["no ranges", "changed"])
+def test_a_download_is_never_joined_from_parts_that_do_not_fit(then: Step) -> None:
+    begun = asyncio.Event()
+
+    async def cut_after_a_block(request: Heard) -> bytes:
+        request.writer.write(CUT)
+        await begun.wait()
+        return b""
+
+    async def get(store: Store) -> None:
+        async for _ in store.get("a"):
+            begun.set()
+
+    assert outcome(get, cut_after_a_block, then)[0].cause == "damaged"
+
+
+def test_a_listing_is_decoded_and_passes_empty_pages() -> None:
+    pages = listing("a/", "a/x+y%2B%01", token="t+/="), listing(token="u"), listing("a/z")
+    found, heard = outcome(names, *pages)
+    assert found == ["a/x y+\x01", "a/z"] and "continuation-token=t%2B%2F%3D&" in heard[1].target
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        [listing("a/x", token="t")],
+        [listing(f"a/{number % 3}", token=str(number % 3)) for number in range(12)] + [listing()],
+        [listing("a/x", token="")],
+        [listing("b/x")],
+        [reply(200, "<ListBucketResult><Contents>")],
+        [reply(200, "<ListAllMyBucketsResult/>")],
+        [reply(200, "<ListBucketResult><Contents><Key>a/x</Key></Contents></ListBucketResult>")],
+    ],
+    ids=["same page", "circle", "no token", "other keys", "cut", "other answer", "no size"],
+)
+def test_a_listing_that_cannot_be_whole_is_an_error(steps: list[Step]) -> None:
+    assert isinstance(outcome(names, *steps)[0], TargetError)
+
+
+def test_the_time_is_the_stores() -> None:
+    async def dated(request: Heard) -> bytes:
+        return reply(200, "<ListBucketResult/>", date=formatdate(1000, usegmt=True))
+
+    assert outcome(lambda store: store.now_us(), dated)[0] == 1000_000_000
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        [OK, refusal(507, "XMinioStorageFull")],
+        [OK, OK, refusal(200, "InvalidPart")],
+        [OK, OK, refusal(404, "NoSuchUpload"), listing("a", size=3)],
+    ],
+    ids=["part", "error after 200", "upload lost"],
+)
+def test_a_failed_upload_is_aborted(steps: list[Step]) -> None:
+    error, heard = outcome(put_parts, BEGUN, *steps, OK)
+    assert isinstance(error, TargetError)
+    assert (heard[-1].method, heard[-1].target) == ("DELETE", "/bucket/a?uploadId=u%2F%2B1")
+
+
+def test_a_cancelled_upload_is_aborted() -> None:
+    async def cancelled(store: Store) -> None:
+        task = asyncio.create_task(put_parts(store))
+        await sending.wait()
+        task.cancel()
+        await asyncio.wait([task])
+        assert task.cancelled()
+
+    async def hanging(request: Heard) -> bytes:
+        sending.set()
+        return await silent(request)
+
+    sending = asyncio.Event()
+    assert outcome(cancelled, BEGUN, hanging, OK)[1][-1].method == "DELETE"
+
+
+def test_an_upload_is_complete_though_the_answer_was_lost() -> None:
+    steps = BEGUN, OK, OK, b"", refusal(404, "NoSuchUpload"), listing("a", size=len(DATA))
+    result, heard = outcome(put_parts, *steps)
+    assert result is None and heard[1].body + heard[2].body == DATA
+
+
+def test_the_parts_of_a_terabyte_are_not_in_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(s3_requests, "HELD_BYTES", 1 << 20)
+    sent, came = hashlib.md5(), hashlib.md5()
+
+    async def blocks() -> AsyncIterator[bytes]:
+        for number in range(30):
+            sent.update(block := bytes([number]) + DATA)
+            yield block
+
+    async def hashing(request: Heard) -> bytes:
+        left = int(request.headers["content-length"])
+        while left:
+            came.update(data := await request.reader.read(left))
+            left -= len(data)
+        return OK
+
+    tracemalloc.start()
+    try:
+        result, heard = outcome(
+            lambda store: store.put_stream("a", blocks(), 1 << 40), hashing, spool=tmp_path
+        )
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert result is None and peak < 8 << 20 and not list(tmp_path.iterdir())
+    assert sent.digest() == came.digest() == base64.b64decode(heard[0].headers["content-md5"])
+
+
+@pytest.mark.parametrize("size", [0, 75 << 30, 1 << 40, 5 << 40])
+def test_any_object_fits_into_the_parts_that_s3_allows(size: int) -> None:
+    parts = [s3_store.part_bytes(size, number) for number in range(1, 10_001)]
+    assert sum(parts) >= 1.5 * size and max(parts) <= 5 << 30
+
+
+@pytest.mark.parametrize(
+    ("text", "normal"),
+    [
+        (" HTTPS://S3.Example.org:443/copy/ ", "https://s3.example.org/copy"),
+        ("http://[::1]:9000//copy//a b/ü/", "http://[::1]:9000/copy/a%20b/%C3%BC"),
+        ("//mnt/disk/./atoll/", "/mnt/disk/atoll"),
+    ],
+)
+def test_an_address_has_one_normal_form(text: str, normal: str) -> None:
+    assert str(Address.parse(text)) == normal and Address.parse(normal) == Address.parse(text)
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["", "disk", "~/disk", "s3://copy", "https://host", "https://host:x/copy", "https://me:hidden@host/copy",
+     "https://host/copy?hidden", "https://host/copy/../other", "https://host/copy/%00", f"https://host/copy/{'a' * 200}"],
+)  # fmt: skip
+def test_a_wrong_address_is_refused_without_quoting_it(text: str) -> None:
+    with pytest.raises(Invalid, match="write the target like") as caught:
+        Address.parse(text)
+    assert "hidden" not in str(caught.value)
+
+
+@given(st.sampled_from(["/", "http://", "https://host/copy/"]), st.text("a/.%2F :[]ü\\", max_size=12))
+def test_the_text_of_an_address_reads_as_the_same_address(start: str, rest: str) -> None:
+    try:
+        address = Address.parse(start + rest)
+    except Invalid:
+        return
+    assert Address.parse(str(address)) == address

@@ -1,0 +1,193 @@
+"""Goal: a folder, Atoll, MinIO and Garage do the same behind `Store`, and their refusals are understood."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import random
+import secrets
+import time
+from collections.abc import AsyncIterator, Iterator
+from contextlib import aclosing, asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import uvloop
+
+from peer.offsite import folder_store, s3_requests, s3_store
+from peer.offsite.names import folder_of
+from peer.offsite.opening import open_store
+from peer.offsite.store import Address, Credentials, Store, TargetError
+from tests.support import other_stores
+from tests.support.s3_comparison import Account
+from tests.support.scripted_store import blocks_of
+
+FULL = pytest.mark.full
+S3 = ["atoll", pytest.param("minio", marks=FULL), pytest.param("garage", marks=FULL)]
+KEYS = [
+    *("a", "a/b", "a-", "a b+c", "a//b", "..", "a/", "%2F", "\x01\n", "\u00e4", "a\u0308", "A", "\U0001f3dd", "xl.meta"),
+    *("&<>'\"=;,#?~!$()[]{}^`", "k" * 1024, "d/" * 500),
+]  # fmt: skip
+LARGE = random.Random(1).randbytes((8 << 20) + 1)
+
+
+@pytest.fixture(scope="module")
+def atoll(request: pytest.FixtureRequest) -> Account:
+    world = request.getfixturevalue("cluster")
+    return Account(world.place(0).s3_url, *world.credentials)
+
+
+@pytest.fixture(scope="module")
+def minio(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Account]:
+    with other_stores.minio(tmp_path_factory.mktemp("minio")) as root:
+        yield root
+
+
+@pytest.fixture(scope="module")
+def garage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Account]:
+    with other_stores.garage(tmp_path_factory.mktemp("garage")) as key:
+        yield key
+
+
+def new_bucket(account: Account, *, locked: bool = False) -> str:
+    name = f"target-{secrets.token_hex(4)}"
+    headers = {"x-amz-bucket-object-lock-enabled": "true"} if locked else {}
+    assert account.send("PUT", name, headers=headers).status == 200
+    if locked:
+        rule = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>"
+        told = f"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{rule}</ObjectLockConfiguration>"
+        assert account.send("PUT", name, {"object-lock": ""}, told.encode()).status == 200
+    return name
+
+
+@asynccontextmanager
+async def opened(account: Account, path: str) -> AsyncIterator[Store]:
+    """The region is not given."""
+    store = open_store(Address.parse(f"{account.url}/{path}"), Credentials(account.access, account.secret))
+    try:
+        yield store
+    finally:
+        await store.close()
+
+
+async def sizes(store: Store, prefix: str = "") -> dict[str, int]:
+    entries = [one async for page in store.list(prefix) for one in page]
+    assert len({one.name for one in entries}) == len(entries)
+    return {one.name: one.size for one in entries}
+
+
+async def conforms(store: Store) -> None:
+    await store.probe()
+    assert await sizes(store) == {}
+    folders = [folder_of("photos", key.encode()) for key in KEYS]
+    files = {f"{folder}{name}": folder.encode() * at for at, name in enumerate("01") for folder in folders}
+    before_us = await store.now_us()
+    await asyncio.gather(*(store.put(name, data) for name, data in files.items()))
+    listed = await sizes(store)
+    assert listed == {name: len(data) for name, data in files.items()}
+    assert len(list(itertools.groupby(name.rpartition("/")[0] for name in listed))) == len(folders)
+    assert [await store.read(name, len(data)) for name, data in files.items()] == list(files.values())
+    after_us = await store.now_us() + 1_000_000
+    assert all([before_us <= one.modified_us <= after_us async for page in store.list("") for one in page])
+    assert list(await sizes(store, "photos/a/b@/")) in (
+        ["photos/a/b@/0", "photos/a/b@/1"],
+        ["photos/a/b@/1", "photos/a/b@/0"],
+    )
+    assert await sizes(store, "nothing/") == {} and await store.folders("nothing/") == []
+    assert await store.folders("photos/") == sorted({f"photos/{one.split('/')[1]}/" for one in folders})
+
+    for data in (b"", b"small", LARGE):
+        await store.put_stream("streams/one", blocks_of(data, 999_999), len(data) // 2)
+        assert await store.read("streams/one", len(data)) == data
+    async with aclosing(store.get("streams/one")) as blocks:
+        assert LARGE.startswith(await anext(blocks))
+    with pytest.raises(ConnectionError, match="of the source"):
+        await store.put_stream("streams/failed", blocks_of(LARGE, then=ConnectionError("of the source")), 0)
+    assert await sizes(store, "streams/") == {"streams/one": len(LARGE)}
+
+    for name, most, cause in [
+        ("streams/one", 10, "damaged"),
+        ("streams/failed", 10, "missing"),
+        ("streams", 10, "missing"),
+    ]:
+        with pytest.raises(TargetError) as caught:
+            await store.read(name, most)
+        assert caught.value.cause == cause
+    for name in ("", "../out", "/out", "a//b", "a/./b", "a/"):
+        with pytest.raises(TargetError, match="not a name"):
+            await store.put(name, b"")
+    await asyncio.gather(*map(store.delete, [*files, "streams/one", "never/there"]))
+    assert await sizes(store) == {}
+
+
+def test_a_folder_conforms(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(folder_store, "PAGE", 7)
+    uvloop.run(conforms(open_store(Address.parse(str(tmp_path / "copy")))))
+
+
+@pytest.mark.parametrize(
+    ("kind", "locked"),
+    [
+        ("atoll", False),
+        *(
+            pytest.param(*one, marks=FULL)
+            for one in [("atoll", True), ("minio", False), ("minio", True), ("garage", False)]
+        ),
+    ],
+)
+def test_an_s3_store_conforms(
+    kind: str, locked: bool, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(s3_store, "PAGE", 7)
+    account = request.getfixturevalue(kind)
+    bucket = new_bucket(account, locked=locked)
+    assert account.send("PUT", f"{bucket}/beside", body=b"theirs").status == 200
+
+    async def main() -> None:
+        async with opened(account, f"{bucket}/ü +{'p' * 195}") as store:
+            await conforms(store)
+
+    uvloop.run(main())
+    assert account.send("GET", bucket, {"uploads": ""}).xml.find("Upload") is None
+
+
+@pytest.mark.parametrize("kind", S3)
+def test_real_refusals_are_understood(
+    kind: str, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    account = request.getfixturevalue(kind)
+    bucket = new_bucket(account)
+
+    def refused(account: Account, bucket: str) -> list[TargetError]:
+        async def main() -> list[TargetError]:
+            async with opened(account, bucket) as store:
+                works = store.probe(), store.read("a", 1), store.put("a", LARGE), store.delete("a")
+                return await asyncio.gather(*works, return_exceptions=True)
+
+        return uvloop.run(main())
+
+    for wrong in (replace(account, secret="wrong" * 8), replace(account, access="GK" + "0" * 24)):
+        assert [error.cause for error in refused(wrong, bucket)] == ["keys"] * 4
+    assert [error.cause for error in refused(account, "no-such-bucket")] == ["no-bucket"] * 4
+    behind = SimpleNamespace(time=lambda: time.time() - 3 * 86400, strftime=time.strftime, gmtime=time.gmtime)
+    monkeypatch.setattr(s3_requests, "time", behind)
+    for error in refused(account, bucket):
+        assert "differ by 4,320 minutes" in str(error)
+
+
+@FULL
+def test_a_key_that_may_not_delete_does_all_else(minio: Account, tmp_path: Path) -> None:
+    bucket = new_bucket(minio, locked=True)
+    user = other_stores.minio_user(minio, tmp_path, "adder", "s3:PutObject", "s3:GetObject", "s3:ListBucket")
+
+    async def main() -> None:
+        async with opened(user, bucket) as store:
+            await store.probe()
+            await store.put_stream("a", blocks_of(LARGE), len(LARGE))
+            with pytest.raises(TargetError) as caught:
+                await store.delete("a")
+            assert caught.value.cause == "forbidden" and await store.read("a", len(LARGE)) == LARGE
+
+    uvloop.run(main())
