@@ -37,8 +37,7 @@ async def restore(call: Call) -> Restored:
     try:
         rest = _Rest(body)
         step = await rest.step()
-        if step.step == "begin" and not step.dry:
-            call.audit("backup.restore", str(step.note.get("about", ""))[:200])
+        _audit(call, step)
         with call.permit.everywhere():
             answer = await (_versions(call, step, rest) if step.step == "version" else _catalog(call, step))
         while await rest.read():  # a client reads no answer before it has sent all
@@ -46,6 +45,16 @@ async def restore(call: Call) -> Restored:
         return answer
     finally:
         body.done()
+
+
+def _audit(call: Call, step: Step) -> None:
+    """Audit the first step of a restore. For a single bucket, that is the bucket's."""
+    if step.dry:
+        return
+    if step.step == "begin":
+        call.audit("backup.restore", str(step.note.get("about", ""))[:200])
+    elif step.step == "bucket" and step.entries and not step.note.get("everything"):
+        call.audit("backup.restore", str(step.note.get("into") or step.entries[0].key)[:200])
 
 
 async def _catalog(call: Call, step: Step) -> Restored:

@@ -35,6 +35,9 @@ from peer.replication.replica import Replica
 
 LEVEL: Final = 3
 NOT_FOR_OTHERS: Final = "without its policy, ACL, lifecycle rules and notifications"
+EXPIRES: Final = (
+    "restored versions keep their age, so the bucket's lifecycle rules may delete them again soon"
+)
 
 
 class Wanted(NamedTuple):
@@ -102,7 +105,7 @@ class BucketsRestore:
             bucket = await self._create(wanted, encrypted)
         _check_fit(bucket, wanted, name)
         if not wanted.has_made(bucket):
-            return Outcome("there")
+            return Outcome("there", EXPIRES if await self._expires(bucket) else "")
         if not dry:
             await self._set_rights(bucket, _restricting(wanted.rights))
         notes = [wanted.note] if wanted.note else []
@@ -132,6 +135,11 @@ class BucketsRestore:
 
         await self._buckets.reconfigure(await self._buckets.find(bucket.name, fresh=True), finished)
         return Outcome("restored")
+
+    async def _expires(self, bucket: Bucket) -> bool:
+        content = await self._objects.settings.of(bucket, lifecycle.SETTING)
+        rules = () if content is None else lifecycle.Lifecycle.decode(content).rules
+        return any(rule.enabled and (rule.days or rule.date or rule.old_days) for rule in rules)
 
     async def _wanted(self, name: str, state: State, into: str) -> Wanted:
         check_bucket_name(into or name)

@@ -6,8 +6,6 @@ from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta, Struct
 
-from peer.base.shapes import Count
-
 ENTRIES_MOST: Final = 1000
 
 
@@ -22,7 +20,7 @@ class Entry(Struct):
     null: bool = False
     hash: str = ""
     """BLAKE3 of the content, in hex. Without it only the size is checked."""
-    size: Count | None = None
+    size: Annotated[int, Meta(ge=0, le=2**62)] | None = None
     """Null if it has no content."""
     current: bool = False
     """Whether it was the newest version of its key."""

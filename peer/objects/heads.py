@@ -170,7 +170,7 @@ class Head(NamedTuple):
     @property
     def holder(self) -> bytes:
         """The attempt in the references to its chunks. It is the head's own, unless the bytes were stored again
-        (`rewriting`)."""
+        (`rewriting`, `restoring`)."""
         held: bytes = (self.more or {}).get(HOLDER, self.attempt)
         return held
 

@@ -23,6 +23,8 @@ VERSION-8  Reads, listings and garbage collection ask the head first, then histo
 A **null version** has no id. It lies in the head, or in a row that all null versions of the key share. That row does
 not count while the head is a null version.
 
+A restore from a backup adds versions at old places, by the rules of `peer.objects.restoring`.
+
 `tools/sim/versions.py` is a model of these rules. If one of them is left out, the simulator finds a schedule that loses a
 version or brings back a removed one.
 """

@@ -184,6 +184,7 @@ class _Restore:
                     return result
             elif is_stranded:
                 above = await versions.settle_anew(look)
+                result.wrote = True
             elif differs:
                 await versions.describe(look.same.version, partial(self._as_saved, wanted))
                 result.wrote = True

@@ -33,6 +33,11 @@ def losing_relay(world: ClusterWorld) -> Iterator[Relay]:
     class Handler(BaseHTTPRequestHandler):
         def pass_on(self) -> None:
             body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            if "Transfer-Encoding" in self.headers:
+                del self.headers["Transfer-Encoding"]
+                while size := int(self.rfile.readline(), 16):
+                    body += self.rfile.read(size + 2)[:-2]
+                self.rfile.readline()
             answer = world.call(self.command, self.path, body, dict(self.headers), authorised=False)
             if relay.wanted is not None and relay.wanted(self.command, self.path):
                 relay.wanted = None

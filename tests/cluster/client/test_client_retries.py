@@ -17,6 +17,7 @@ from typing import Any
 
 import pytest
 
+from peer.base.etag import etag_of
 from peer.client import AsyncClient, Client, NotFound, UnknownOutcome, parts
 from tests.support.client_adapter import BlockingAsyncClient
 from tests.support.cluster_world import PATIENCE_S, ClusterWorld
@@ -168,6 +169,18 @@ def test_removing_a_version_spares_the_next_one_with_its_id(s: Stage) -> None:
     version = s.other.put(box, "k", b"4").version
     assert s.lose("delete", box, "k", version=version, then=s.puts("k", b"5")).version == version
     assert s.content() == {"k": b"5"}
+
+
+@writes("restore_step")
+@pytest.mark.parametrize("kind", [Client])
+def test_a_restore_adds_nothing_twice(s: Stage) -> None:
+    box = s.bucket(versions=True)
+    s.other.put(box, "k", b"newer")
+    state = {"modified_us": 1, "etag": etag_of(b"then")}
+    entry = {"area": box, "key": "k", "version": "0" * 31 + "1", "state": state, "size": 4, "current": True}
+    answer = s.lose("restore_step", "version", [entry], content=lambda: iter([b"then"]))
+    assert answer.outcomes[0].outcome == "there" and s.content() == {"k": b"then"}
+    assert len(list(s.other.versions(box))) == 3
 
 
 @writes("rewind_page")

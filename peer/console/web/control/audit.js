@@ -39,6 +39,7 @@ const DID = /** @type {Record<string, string>} */ ({
   "target.delete": "deleted the target for notifications",
   "backup.set": "added or changed the backup",
   "backup.check": "began a check of the backup",
+  "backup.restore": "began a restore of",
   "backup.remove": "removed the backup",
   "factor.begin": "began to set up codes by",
   "factor.confirm": "switched on codes by",

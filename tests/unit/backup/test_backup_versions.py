@@ -1,0 +1,568 @@
+"""Versions out of a bucket and back in, on virtual time, while garbage is collected."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+from collections.abc import Awaitable, Callable
+from typing import Any, NamedTuple
+
+import pytest
+from blake3 import blake3
+
+from peer.backup.items import Changed, Item
+from peer.backup.objects import BucketArea, key_of_row
+from peer.backup.states import saved_of
+from peer.base.times import DAY_US
+from peer.bucketsettings import table
+from peer.errors import AtollError, Invalid, NotFound
+from peer.objects import callers
+from peer.objects.completion import RequestedPart
+from peer.objects.events import events_space
+from peer.objects.heads import ENABLED, NEVER, NULL, SUSPENDED, Head, place_in, version_at
+from peer.objects.history import Row
+from peer.objects.layout import PART_LISTS, named_in
+from peer.objects.locks import COMPLIANCE, GOVERNANCE, UNLOCKED, Lock
+from peer.objects.masters import Masters
+from peer.objects.naming import NAMING
+from peer.objects.notifications import RULES, Rule, stored
+from peer.objects.restoring import Content, Result, _Versions
+from peer.objects.store import Objects
+from peer.objects.upload import Sealed
+from peer.replication.chunks.rows import split_names
+from peer.replication.messages import ACCEPT, NO_GATE
+from tests.support.effort import only
+from tests.support.objects_encrypted import SECRET, Encrypted
+from tests.support.objects_told import ALL
+from tests.support.objects_world import Body, configure, whole
+from tests.support.replication_chunks import Store, simulate_stores
+from tests.support.replication_collected import PASS_S, collected
+from tests.support.replication_world import POWER, World
+from tests.support.waiting import until
+
+KEY = b"a/key"
+CHUNKED = 1000  # times a word, more than lies beside a head
+
+
+def large(word: str) -> bytes:
+    return word.encode().ljust(30) * CHUNKED
+
+
+class Copy(NamedTuple):
+    """A version as a backup holds it."""
+
+    key: bytes
+    version: str
+    null: bool
+    state: dict[str, Any]
+    content: bytes | None
+
+
+class Site(Encrypted):
+    """Three peers that collect garbage, and a bucket."""
+
+    def __init__(self, world: World, stores: tuple[Store, ...]) -> None:
+        self.collectors = collected(*stores, naming=NAMING)
+        super().__init__(world, stores)
+
+    def gateway(self, number: int, *masters: bytes) -> Objects:
+        one, garbage = self.stores[number], self.collectors[number].garbage
+        return Objects(one.peer.replica, one.chunks, one.pool, garbage=garbage, masters=Masters(masters))
+
+    def area(self, bucket: str = "bucket") -> BucketArea:
+        return BucketArea(self.c._replica, self.c, bucket)
+
+    async def store(self, content: bytes, key: bytes = KEY, **more: Any) -> Head:
+        return await self.a.put("bucket", key, Body(content), size=len(content), content_type="x/y", **more)
+
+    async def backup(self, bucket: str = "bucket") -> list[Copy]:
+        """Oldest first. A scan and the reads of its keys must agree."""
+        area = self.area(bucket)
+        scanned = [(key, item) async for key, item in area.scan()]
+        read = [(key, item) for key in dict(scanned) for item in await area.read(key)]
+        assert sorted(map(_facts, scanned)) == list(map(_facts, read))
+        return [Copy(key, one.version, one.null, one.state, await _bytes_of(one)) for key, one in read]
+
+    async def restore_one(
+        self, one: Copy, *, current: bool = False, by: Objects | None = None, bucket: str = "bucket",
+        sends: bool = True, dry: bool = False,
+    ) -> Result:  # fmt: skip
+        size = None if one.content is None else len(one.content)
+        saved = saved_of(
+            one.version, one.null, size, one.state, self.b.chunk_bytes, elsewhere=bucket != "bucket"
+        )
+        content = (
+            Content(Body(one.content), blake3(one.content).hexdigest()) if one.content and sends else None
+        )
+        return await (by or self.b).restoring.put(bucket, one.key, saved, content, current=current, dry=dry)
+
+    async def restore(self, copies: list[Copy], order: list[Copy] | None = None, **more: Any) -> list[Result]:
+        newest = {one.key: one for one in copies}
+        return [
+            await self.restore_one(one, current=one is newest[one.key], **more) for one in order or copies
+        ]
+
+    async def purge(self) -> None:
+        for one in (await self.a.versions("bucket")).entries:
+            await self.a.delete("bucket", one.key, version=one.head.version, bypass=True)
+
+    async def contents(self) -> list[bytes | None]:
+        return [one.content for one in await self.backup()]
+
+    async def current(self, key: bytes = KEY) -> bytes | None:
+        with contextlib.suppress(NotFound):
+            return b"".join([piece async for piece in whole(self.c, await self.c.find("bucket", key))])
+        return None
+
+    async def is_tidy(self) -> None:
+        """After garbage collection, the disks hold the references that the versions need, and no others."""
+        await asyncio.sleep(4 * PASS_S)
+        heads = [one.head for one in (await self.a.versions("bucket")).entries]
+        needed = {
+            name + head.holder for head in heads for names, _ in named_in(head) for name in split_names(names)
+        }
+        await until(
+            lambda: all({row[2:] for row in one.peer.disk.tables["refs"]} >= needed for one in self.stores)
+        )
+        keys = {row[2:] for row in self.stores[0].peer.disk.tables["refs"] if row[2:] in self.lasting}
+        await until(
+            lambda: all(
+                {row[2:] for row in one.peer.disk.tables["refs"]} == needed | keys for one in self.stores
+            ),
+            300,
+        )
+
+    lasting: set[bytes]
+    """The references of buckets' keys."""
+
+
+def _facts(pair: tuple[bytes, Item]) -> tuple[Any, ...]:
+    key, item = pair
+    return key, item.version, item.null, item.modified_us, item.size, item.state
+
+
+async def _bytes_of(item: Item) -> bytes | None:
+    return None if item.content is None else b"".join([block async for block in item.content()])
+
+
+def simulate(
+    scenario: Callable[[Site], Awaitable[None]], versioning: int = ENABLED, *, encrypted: bool = False
+) -> None:
+    async def run(world: World, *stores: Store) -> None:
+        it = Site(world, stores)
+        if encrypted:
+            await it.a.keys.set_policy(True)
+        await it.a.buckets.create("bucket", 2)
+        if versioning != NEVER:
+            await it.a.buckets.set_versioning("bucket", versioning)
+        it.lasting = {row[2:] for one in stores for row in one.peer.disk.tables["refs"]}
+        await scenario(it)
+
+    simulate_stores(run)
+
+
+async def fill(it: Site) -> None:
+    """Versions of every kind, in a bucket that had none so far."""
+    await it.store(large("null beneath"), b"beneath")
+    await it.a.buckets.set_versioning("bucket", ENABLED)
+    await it.store(b"", b"beneath")
+    await it.store(SECRET * CHUNKED, b"between", tags={"a": "é"}, metadata={"m": "1"}, acl="public-read")
+    await it.store(b"gone", b"deleted")
+    await it.a.buckets.set_versioning("bucket", SUSPENDED)
+    await it.store(SECRET, b"between")
+    await it.a.delete("bucket", b"deleted", batch="label")
+    await it.a.buckets.set_versioning("bucket", ENABLED)
+    token = callers.CALLER.set(callers.Caller(user=b"someuser"))
+    await it.store(
+        b"top", b"between", seal=lambda: Sealed("b28354b543375bfa94dabaeda722927f", {"crc32": "AAAAAA=="})
+    )
+    callers.CALLER.reset(token)
+    await it.store(large("renamed"), b"from\0%")
+    await it.a.renames.rename(await it.a.find("bucket", b"from\0%"), "bucket", b"to")
+    await it.a.rewinding.hide("bucket", b"beneath", None, "rewind", ("other", b"k"))  # type: ignore[arg-type]
+    upload = await it.a.multipart.begin(
+        "bucket", b"parts", content_type="", more={"x-atoll-cut": "a", "new": b"\1"}
+    )
+    part = await it.a.multipart.put_part("bucket", b"parts", upload, 7, Body(b"tiny"), size=4)
+    await it.a.multipart.complete("bucket", b"parts", upload, [RequestedPart(7, part.etag)])
+
+
+@pytest.mark.parametrize(
+    ("seed", "encrypted"), only([(0, False), (1, True)], [(n, n % 2) for n in range(2, 12)])
+)
+def test_all_comes_back_as_it_was_in_any_order_and_once(seed: int, encrypted: bool) -> None:
+    """Goal: also when garbage collection knows the old attempts as dead (RESTORE-3); and it is collected when removed."""
+
+    async def scenario(it: Site) -> None:
+        await fill(it)
+        before = await it.backup()
+        fields = {name for one in before for name in one.state}
+        assert fields >= {
+            "origin",
+            "went",
+            "paired",
+            "batch",
+            "parts",
+            "sums",
+            "user",
+            "acl",
+            "tags",
+            "metadata",
+        }
+        await it.purge()
+        await it.is_tidy()
+        assert await it.backup() == []
+        asked = await it.restore(before, dry=True)
+        assert [(one.is_due, one.wants_content) for one in asked] == [
+            (True, bool(one.content)) for one in before
+        ]
+        assert await it.backup() == []
+        order = random.Random(seed).sample(before, len(before)) if seed else before
+        assert all(one == Result(wrote=True) for one in await it.restore(before, order))
+        await it.is_tidy()
+        assert await it.backup() == before
+        assert [await it.current(key) for key in (b"between", b"deleted", b"parts")] == [
+            b"top",
+            None,
+            b"tiny",
+        ]
+        assert all(one == Result() for one in await it.restore(before, sends=False))
+        assert bool(it.on_disks(SECRET)) != encrypted
+        for key in {one.key for one in before}:
+            await it.store(large("later"), key)
+        await it.is_tidy()
+        after = await it.backup()
+        assert [one for one in after if one.content != large("later")] == before
+        assert {one.content for one in {one.key: one for one in after}.values()} == {large("later")}
+        await it.purge()
+        await it.is_tidy()
+
+    simulate(scenario, NEVER, encrypted=encrypted)
+
+
+def test_a_long_list_of_parts_lies_in_chunks_that_last() -> None:
+    async def scenario(it: Site) -> None:
+        await it.store(large("x"))
+        (one,) = await it.backup()
+        await it.purge()
+        one.state["parts"] = [[number, 300, {"crc32": "AAAAAA=="}] for number in range(1, 101)]
+        await it.restore([one])
+        await it.is_tidy()
+        assert PART_LISTS in ((await it.a.find("bucket", KEY)).head.more or {})
+        assert await it.backup() == [one]
+        await it.purge()
+        await it.is_tidy()
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("versioning", [ENABLED, SUSPENDED], ids=["enabled", "suspended"])
+def test_beneath_newer_versions_it_is_current_again_once_and_nothing_is_lost(versioning: int) -> None:
+    """Goal (RESTORE-4): a newer null version stays, too. No event is sent."""
+
+    async def scenario(it: Site) -> None:
+        await it.store(large("one"))
+        await it.store(b"two", acl="public-read")
+        before = await it.backup()
+        await it.purge()
+        await it.store(large("newer"))
+        known = await it.a.buckets.find("bucket", fresh=True)
+        await it.a.buckets.set_more(known, RULES, stored([Rule("all", "hooks", ALL)]), obeyed=True)
+        assert (await it.restore(before, dry=True))[-1].replaces
+        await asyncio.gather(*(it.restore(before, by=one) for one in it.all))
+        assert all(one == Result() for one in await it.restore(before, sends=False))
+        await it.is_tidy()
+        after = await it.backup()
+        assert [one.content for one in after] == [*(one.content for one in before), large("newer"), b"two"]
+        assert [one.version for one in after[: len(before)]] == [one.version for one in before]
+        assert after[-1].state["acl"] == "public-read" and await it.current() == b"two"
+        assert not (await it.a._replica.scans.page(events_space(POWER), b"", b"", 9, NO_GATE)).entries
+
+    simulate(scenario, versioning)
+
+
+def test_a_marker_hides_no_newer_object() -> None:
+    async def scenario(it: Site) -> None:
+        await it.store(b"old")
+        await it.a.delete("bucket", KEY)
+        before = await it.backup()
+        await it.purge()
+        await it.store(b"new")
+        assert "stays" in (await it.restore(before))[-1].why
+        assert await it.contents() == [b"old", None, b"new"]
+
+    simulate(scenario)
+
+
+def test_without_versions_the_current_one_replaces_and_the_others_are_left() -> None:
+    async def scenario(it: Site) -> None:
+        await it.a.buckets.create("kept", 1)
+        await it.a.buckets.set_versioning("kept", ENABLED)
+        await it.put(KEY, b"old", "kept")
+        await it.a.delete("kept", KEY)
+        await it.put(KEY, large("then"), "kept")
+        before = await it.backup("kept")
+        await it.store(large("now"))
+        results = await it.restore(before)
+        assert [(one.is_refused, one.replaces) for one in results] == [
+            (True, False),
+            (True, False),
+            (False, True),
+        ]
+        assert await it.restore_one(before[-1], current=True, sends=False) == Result()
+        await it.a.buckets.set_versioning("bucket", ENABLED)
+        await it.restore(before)
+        assert await it.contents() == [b"old", None, large("then")]
+        assert (await it.a.find("bucket", KEY)).head.version == NULL
+        for one in (await it.a.versions("kept")).entries:
+            await it.a.delete("kept", KEY, version=one.head.version)
+        await it.is_tidy()
+
+    simulate(scenario, NEVER)
+
+
+def test_a_place_from_a_clock_that_was_ahead_stays_beneath_later_puts() -> None:
+    """Goal: RESTORE-1."""
+
+    async def scenario(it: Site) -> None:
+        await it.store(b"ahead")
+        (one,) = await it.backup()
+        await it.purge()
+        await it.restore([one._replace(version=version_at(it.world.ballot(DAY_US)))])
+        await it.store(b"later")
+        assert await it.contents() == [b"ahead", b"later"]
+
+    simulate(scenario)
+
+
+def test_locks_come_back_and_never_get_weaker() -> None:
+    async def scenario(it: Site) -> None:
+        await configure(it.a, table.LOCK, table.Retention())
+        until_us = it.a._replica.env.wall_us() + DAY_US
+
+        async def locks() -> list[Lock]:
+            return [Lock(*one.state.get("lock", ())) for one in await it.backup()]
+
+        await it.store(b"free")
+        head = await it.store(b"locked", lock=Lock(GOVERNANCE, until_us), tags={"then": "1"})
+        free, locked = before = await it.backup()
+        await it.purge()
+        await configure(it.a, table.LOCK, table.Retention(COMPLIANCE, 9))
+        await it.restore(before)
+        assert await it.backup() == before
+        await it.a.lock("bucket", KEY, lambda _: UNLOCKED, bypass=True)
+        await it.a.retag("bucket", KEY, {"now": "2"})
+        assert await it.restore_one(locked, sends=False) == Result(wrote=True, replaces=True)
+        assert await it.backup() == before
+        stronger = Lock(COMPLIANCE, until_us - 1, True)
+        await it.a.lock("bucket", KEY, lambda _: stronger, head.version, bypass=True)
+        assert await it.restore_one(locked, sends=False) == Result()
+        await it.restore([free], sends=False)
+        assert await locks() == [UNLOCKED, stronger, UNLOCKED]
+
+        await it.a.buckets.create("other", 1)
+        assert "object lock" in (await it.restore_one(locked, current=True, bucket="other")).why
+        locked.state["lock"][1] = 1
+        assert (await it.restore_one(locked, current=True, bucket="other")).wrote
+        assert "lock" not in (await it.backup("other"))[0].state
+
+    simulate(scenario)
+
+
+def test_what_was_encrypted_goes_only_into_an_encrypted_bucket() -> None:
+    """Goal: also through a peer whose record of the bucket is outdated. Notes of renames stay with their name."""
+
+    async def scenario(it: Site) -> None:
+        await it.store(SECRET * CHUNKED, b"from")
+        await it.a.renames.rename(await it.a.find("bucket", b"from"), "bucket", KEY)
+        one = (await it.backup())[0]
+        await it.a.keys.set_policy(False)
+        await it.b.buckets.create("other", 1)
+        assert "not encrypted" in (await it.restore_one(one, current=True, bucket="other")).why
+        await it.a.buckets.encrypt("other")
+        assert (await it.restore_one(one, current=True, bucket="other")).wrote
+        (there,) = await it.backup("other")
+        assert there.content == one.content and not it.on_disks(SECRET)
+        assert one.state.keys() - there.state.keys() == {"origin"}
+
+    simulate(scenario, encrypted=True)
+
+
+@pytest.mark.parametrize("content", [b"small", large("large")], ids=["small", "large"])
+def test_wrong_content_changes_nothing(content: bytes) -> None:
+    async def scenario(it: Site) -> None:
+        await it.store(content)
+        (one,) = await it.backup()
+        await it.purge()
+        saved = saved_of(one.version, False, len(content), one.state, it.b.chunk_bytes, elsewhere=False)
+        right = blake3(content).hexdigest()
+        for sent, digest in ((content[:-1] + b"!", right), (content[:-1], ""), (content + b"!", "")):
+            with pytest.raises(Invalid):
+                await it.b.restoring.put("bucket", KEY, saved, Content(Body(sent), digest), current=True)
+        assert await it.backup() == []
+        await it.is_tidy()
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("dies", [False, True], ids=["goes on", "is repeated"])
+@pytest.mark.parametrize("older", [False, True], ids=["alone", "above another"])
+def test_a_row_that_the_removal_of_the_current_version_missed_becomes_current(
+    older: bool, dies: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: RESTORE-2."""
+
+    async def scenario(it: Site) -> None:
+        if older:
+            await it.store(b"older")
+        middle, newest = await it.store(large("middle")), await it.store(b"newest")
+        *before, _ = await it.backup()
+        await it.a.delete("bucket", KEY, version=middle.version)
+        await it.a.retag("bucket", KEY, {"so that": "the head is newer than the tombstone"})
+        insert = _Versions.insert
+
+        async def late(*arguments: Any) -> bytes:
+            await it.a.delete("bucket", KEY, version=newest.version)
+            above = await insert(*arguments)
+            assert not above and await it.current() != large("middle")
+            if dies:
+                raise ConnectionError
+            return above
+
+        monkeypatch.setattr(_Versions, "insert", late)
+        with contextlib.suppress(ConnectionError):
+            await it.restore_one(before[-1])
+        if dies:
+            assert (await it.restore_one(before[-1], sends=False)).wrote
+        assert await it.current() == large("middle")
+        await it.is_tidy()
+        assert await it.backup() == before
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("seed", only(range(2), range(2, 60)))
+def test_restores_race_with_clients_on_a_bad_network(seed: int) -> None:
+    """Goal: no acknowledged version is lost, the newest is current, each is readable, and no reference is left over."""
+    rng = random.Random(seed)
+
+    async def scenario(it: Site) -> None:
+        for number in range(6):
+            await it.a.buckets.set_versioning("bucket", SUSPENDED if number == seed % 7 else ENABLED)
+            await (it.a.delete("bucket", KEY) if rng.random() < 0.25 else it.store(large(f"saved {number}")))
+        await it.a.buckets.set_versioning("bucket", ENABLED)
+        before = await it.backup()
+        await it.purge()
+        kept: set[str] = set()
+
+        async def client(by: Objects) -> None:
+            for number in range(8):
+                await asyncio.sleep(rng.random() * 0.05)
+                with contextlib.suppress(AtollError):
+                    if (dice := rng.random()) < 0.3:
+                        await by.delete("bucket", KEY, version=(await by.delete("bucket", KEY)).version)
+                    elif dice < 0.6:
+                        await by.delete("bucket", KEY, version=rng.choice(before).version)
+                    elif dice < 0.97:
+                        head = await it.put(KEY, large(f"brief {number}"), by=by)
+                        await by.delete("bucket", KEY, version=head.version)
+                    else:
+                        kept.add((await it.put(KEY, b"stays", by=by)).version)
+
+        async def restorer(by: Objects) -> None:
+            for _ in range(12):
+                await asyncio.sleep(rng.random() * 0.05)
+                with contextlib.suppress(AtollError):
+                    await it.restore_one(rng.choice(before), by=by)
+
+        async def weather() -> None:
+            for _ in range(12):
+                sender, to = rng.sample(it.world.peers, 2)
+                with it.world.late(
+                    rng.choice((0.01, 0.1, 3.0)), ACCEPT, sender=sender, to=rng.choice((to, None))
+                ):
+                    await asyncio.sleep(rng.random() * 0.1)
+
+        await asyncio.gather(weather(), *map(client, it.all[:2]), *map(restorer, it.all[1:]))
+        await asyncio.sleep(10)
+        present = await it.backup()
+        assert await it.current() == (present[-1].content if present else None)
+        for one in before:
+            await it.restore_one(one)
+        known = await it.a.buckets.find("bucket")
+        if (head := await it.a.current(known, KEY)) is not None:
+            await it.a.history(known, KEY).note_copy(head)  # as upkeep does
+        await it.is_tidy()
+        after = await it.backup()
+        assert [one for one in after if one in before] == before and kept <= {one.version for one in after}
+        assert await it.current() == after[-1].content
+
+    simulate(scenario)
+
+
+# --- reading
+
+
+@pytest.mark.parametrize(("versioning", "reads"), [(NEVER, 1), (ENABLED, 2)])
+def test_a_key_takes_few_reads_and_a_scan_none(versioning: int, reads: int) -> None:
+    async def scenario(it: Site) -> None:
+        for key in (b"a", b"a", b"b"):
+            await it.store(b"small", key)
+        await asyncio.sleep(1)
+        area, counts = it.area(), it.c._replica.registers.counts
+        await area.read(b"b")
+        began = counts["reads"]
+        with callers.acting_for(b"stranger"):
+            assert len([one async for one in area.scan()]) == 1 + reads
+            assert counts["reads"] == began
+            assert await _bytes_of((await area.read(b"a"))[-1]) == b"small"
+        assert counts["reads"] == began + reads
+        assert [key async for key, _ in area.scan(b"b")] == [b"b"]
+        assert await it.area("missing").read(b"a") == [one async for one in it.area("missing").scan()] == []
+
+    simulate(scenario, versioning)
+
+
+@pytest.mark.parametrize("old", [False, True], ids=["head", "history"])
+def test_a_noted_value_of_a_minority_cannot_appear_after_the_reading(old: bool) -> None:
+    async def scenario(it: Site) -> None:
+        first, second = await it.store(b"one"), await it.store(b"two")
+        history = it.a.history(await it.a.buckets.find("bucket"), KEY)
+        head, row = (first, history.row_of(Row.of(first))) if old else (second, history.row)
+        assert key_of_row(row) == (history._known.id, KEY)
+        await asyncio.sleep(1)
+        lone, ballot = it.world.peers[0], it.world.ballot()
+        value = lone.stored(row).value.replace(head.encode(), head._replace(tags={"late": "1"}).encode())
+        side = b"one" if old else b"two"
+        await lone.ask(ACCEPT, row, ballot, value, side, history._known.generation)
+        assert lone.stored(row).ballot == ballot
+        it.world.isolate(lone)
+        read = await it.area().read(KEY, {row: ballot})
+        it.world.join_up()
+        it.world.isolate(it.world.peers[1])
+        assert [one.state for one in await it.area().read(KEY)] == [one.state for one in read]
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("versioning", [NEVER, ENABLED])
+def test_the_times_of_changes_are_known_and_gone_content_says_so(versioning: int) -> None:
+    async def scenario(it: Site) -> None:
+        area, now_us = it.area(), it.a._replica.env.wall_us
+        head = await it.store(large("x"))
+        await asyncio.sleep(100)
+        began_us = now_us()
+        await it.a.retag("bucket", KEY, {"a": "b"})
+        await asyncio.sleep(100)
+        (item,) = await area.read(KEY)
+        assert item.modified_us == head.modified_us and began_us <= item.changed_us < began_us + 10**6
+        assert place_in(item.version) == head.place
+        began_us = now_us()
+        await it.purge()
+        await asyncio.sleep(100)
+        assert began_us <= await area.gone_us(KEY, item.version, item.null) < began_us + 10**6
+        with pytest.raises(Changed):
+            await _bytes_of(item)
+
+    simulate(scenario, versioning)
