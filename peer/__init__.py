@@ -8,6 +8,8 @@ Layers, upper ones import lower ones only (tests/repo/test_layers.py keeps it so
     console                      the page for browsers
     status                       what a peer knows and reports of the cluster
     http                         what every HTTP surface shares
+    backup                       keeps a copy elsewhere, and takes in what a restore sends
+    offsite                      what lies at a backup's target
     bucketsettings               the table of the settings of buckets
     access                       who may do what: the gate that every request passes
     notifications                tells targets what happens to objects

@@ -1,1 +1,42 @@
-"""Keeps a copy of buckets, their settings and the accounts at a target, and takes in what a restore sends."""
+"""Keeps a copy of buckets, their settings and the accounts at a target, and takes in what a restore sends.
+
+    records                   the rows of backups
+    setup                     adds, changes and removes one
+    trial                     tries a new target
+    reaching                  opens a target behind the guard of webhooks
+    service                   this peer's part in all backups; who leads
+    options                   periods and bounds
+    journal                   the rows that this peer has committed lately
+    continuity                whether the journals have missed a change
+    leader                    rounds and claims
+    backlog                   the keys that wait, and who gets them
+    comparison                compares both sides; prunes; checks
+    worker                    syncs keys for leaders
+    target                    one backup on one peer: what it covers, its limit, its right to write
+    copier                    syncs, prunes and verifies one key
+    items                     what is copied: versions of keys in areas
+    objects                   a bucket as an area
+    states                    the state of an object's version
+    catalog                   the areas of accounts and buckets
+    catalog_accounts          the first of them
+    catalog_buckets           the second
+    catalog_states            what they share
+    steps                     what a restore sends
+    catalog_restore           its steps that concern no object
+    catalog_restore_accounts  those for accounts
+    catalog_restore_buckets   those for buckets
+
+BACKUP-1  The **claim** "complete up to T" means that every key's state at T, or a later one, is at the target. It is
+    never made without enough peers for every partition, and is withdrawn while the target is known to lack something.
+    In a bucket without versions, states in between can be missing.
+BACKUP-2  Nothing at the target is deleted until `keep` after it was replaced or deleted here, whatever clients, lifecycle
+    rules or the deletion of a bucket do. Address and recipient never change, a shorter `keep` applies only after the
+    longer one has passed, and removing a backup deletes nothing.
+BACKUP-3  A target names the cluster that writes it, and no other writes or deletes there. After `recover epoch` no
+    deletion is recorded, nothing is pruned and nothing claimed until an operator confirms.
+BACKUP-4  A restore needs only the target and the private key. Every object is checked against its hash. Locks are never
+    shorter than they were.
+
+A put costs a backup one entry in memory on each owner. The cluster keeps no list of what it has copied: the names at the
+target (`peer.offsite`) say it. Start at `leader`.
+"""

@@ -17,12 +17,14 @@ from peer.accounts.sealing import Sealer
 from peer.accounts.tables import Change, Table
 from peer.errors import NotFound
 from peer.offsite.store import Credentials
+from peer.replication.keys import PREFIX_BYTES
 from peer.replication.replica import Replica
 
 SPACE: Final = 20
 LEVEL: Final = 1
 """No format level is needed: an earlier peer stores these rows, and never looks at them."""
 ROWS_MOST: Final = 1000
+_SPACE_ID: Final = SPACE.to_bytes(8, "big")
 _BACKUP, _PROGRESS, _RESTORED = b"b", b"p", b"r"
 
 
@@ -80,7 +82,7 @@ class Progress(NamedTuple):
     """How far a backup is. Its leader writes it; others only ask for a check."""
 
     term: int = 0
-    """Raised by each new leader. An earlier one then writes no more."""
+    """Drawn by each new leader. An earlier one then writes no more."""
     scope: str = ""
     """What the claim is about: a digest of the backup's identity, buckets and generation."""
     complete_us: int = 0
@@ -97,7 +99,12 @@ class Progress(NamedTuple):
     asked_all: bool = False
     checked: dict[str, Any] | None = None
     """The last check that has ended, as `peer.state.backups.CheckReport`."""
+    left_out: tuple[str, ...] = ()
     more: dict[str, Any] | None = None
+
+    def is_of(self, scope: str) -> bool:
+        """False if it is of an earlier backup with the same name."""
+        return self.scope.partition(" ")[0] == scope.partition(" ")[0]
 
 
 class Restored(NamedTuple):
@@ -109,6 +116,11 @@ class Restored(NamedTuple):
     """The target's salt, with which this cluster can take it over."""
     complete: bool = False
     more: dict[str, Any] | None = None
+
+
+def is_backup_row(row: bytes) -> bool:
+    """Whether a row of the table SYSTEM holds a `Backup`."""
+    return row.startswith(_SPACE_ID, 3) and row.startswith(_BACKUP, PREFIX_BYTES)
 
 
 class BackupTable:

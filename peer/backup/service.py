@@ -1,36 +1,336 @@
-"""The backups of the cluster, as one peer takes part in them."""
+"""The backups of the cluster, as one peer takes part in them: it keeps a journal, syncs keys, and may lead.
+
+A peer that knows of no backup sends and reads nothing. The owners of the rows notice a new one when they commit it, and
+greet its leader; all others hear from the leader.
+"""
 
 from __future__ import annotations
 
-from peer.backup.records import Backup, BackupTable, Progress
+import asyncio
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final, cast
+
+from peer.accounts.sealing import Sealer
+from peer.backup import catalog
+from peer.backup.backlog import Failure
+from peer.backup.comparison import label_of
+from peer.backup.journal import Cursor, Journal
+from peer.backup.leader import Host, Leader
+from peer.backup.options import DEFAULT, Options
+from peer.backup.records import Backup, BackupTable, Progress, is_backup_row, unseal
+from peer.backup.target import Target, cause_of, scope_of, setting_of
+from peer.backup.worker import BackupWorker
+from peer.errors import AtollError, Unavailable
+from peer.objects.store import Objects
+from peer.offsite.store import Address, Credentials, Store
+from peer.replication import messages
+from peer.replication.env import Reply, RowStore, answer_later
+from peer.replication.keys import HISTORY, OBJECT, SYSTEM, prefix_end
+from peer.replication.messages import BACKUP_WAKE, FAILED, OK
+from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
-from peer.state.backups import BackupReport
+from peer.state.backups import BackupReport, CheckReport
+
+log = logging.getLogger(__name__)
+
+WAKE_S: Final = 2.0
+
+OpenStore = Callable[[Address, Credentials | None, bool], Store]
+"""Gets address, credentials, and whether the address may be a local one."""
+
+
+@dataclass(slots=True)
+class _Part:
+    """This peer's part in one backup."""
+
+    progress: Progress
+    scope: str
+    complete_us: int = 0
+    """The claim, as it was last stored or told."""
+    target: Target | None = None
+    leader: Leader | None = None
+    task: asyncio.Task[None] | None = None
+    failure: Failure | None = None
+    """Why this peer cannot take the lead."""
+    greeted: str = ""
+    """The member that it takes for the leader."""
 
 
 class Backups:
-    """One for each peer."""
+    """One for each peer. Call `begin` once its identity is confirmed, and run `worker`."""
 
-    def __init__(self, replica: Replica) -> None:
-        self._replica = replica
+    def __init__(
+        self, replica: Replica, rows: RowStore, objects: Objects, sealer: Sealer, open_store: OpenStore,
+        options: Options = DEFAULT,
+    ) -> None:  # fmt: skip
+        self._replica, self._env = replica, replica.env
+        self._rows = rows
+        self._objects = objects
+        self._sealer = sealer
+        self._open_store = open_store
+        self._options = options
         self.table = BackupTable(replica)
         self.known: dict[str, Backup] = {}
+        self.worker = BackupWorker(replica, options, self._waiting)
+        self._journal = Journal(replica.env, options.journal_bytes)
+        self._parts: dict[str, _Part] = {}
+        self._older: set[str] = set()
+        """Members whose version has no backups."""
+        self._outdated = asyncio.Event()
+        self._refreshing = asyncio.Lock()
+        self._begun = False
+        replica.acceptor.on_row = self._on_row
+        replica.serve(messages.BackupPull, self._on_pull)
+        replica.serve(messages.BackupSync, self._on_sync, votes=False)
+        replica.serve(messages.BackupWake, self._on_wake, votes=False)
 
-    def reports(self) -> list[BackupReport]:
-        """What this peer knows of each backup, from memory."""
-        return []
+    def begin(self) -> None:
+        self._begun = True
+        self._env.spawn(self._run(), "backups")
+
+    async def close(self) -> None:
+        """Close the stores, after the peer's tasks have ended."""
+        for part in self._parts.values():
+            if part.target is not None:
+                await part.target.store.close()
+
+    def open_store(self, backup: Backup) -> Store:
+        """A new store, which the caller closes."""
+        return self._open_store(
+            Address.parse(backup.address), unseal(self._sealer, backup).credentials, backup.local
+        )
 
     async def wake(self) -> None:
-        """Have all living peers read the table anew."""
-        self.known = {one.name: one for one in await self.table.all()}
+        """Have all living peers read the rows anew. One that misses this does so within `refresh_s`."""
+        with suppress(AtollError):
+            await self._refresh()
+        replica = self._replica
+        others = [
+            one.id for one in replica.epoch.everybody if one.id != replica.me and replica.may_be_alive(one.id)
+        ]
+        if others:
+            await Poll(self._env, replica.send, (BACKUP_WAKE, 0, True), others, WAKE_S).run()
 
     async def check(self, name: str, everything: bool) -> int:
         """Ask for a check, durably. Return the `asked_us` by which its report is known."""
-        await self.table.find(name)
-        now_us = self._replica.env.wall_us()
+        backup = await self.table.find(name)
+        now_us = max(self._env.wall_us(), backup.created_us)
 
         def ask(now: Progress) -> Progress:
-            return now._replace(asked_us=max(now_us, now.asked_us + 1), asked_all=everything)
+            is_open = now.asked_us > (now.checked or {}).get("asked_us", 0)
+            return now._replace(
+                asked_us=max(now_us, now.asked_us + 1), asked_all=everything or (is_open and now.asked_all)
+            )
 
         progress = await self.table.change_progress(name, ask)
         await self.wake()
         return progress.asked_us
+
+    # --- reports
+
+    def reports(self) -> list[BackupReport]:
+        """What this peer knows of each backup, from memory."""
+        return [self._report(backup, self._parts[name]) for name, backup in self.known.items()]
+
+    def _report(self, backup: Backup, part: _Part) -> BackupReport:
+        leader, target, scope = part.leader, part.target, part.scope
+        stored = leader.progress if leader else part.progress
+        stored = stored if stored.is_of(scope) else Progress(asked_us=stored.asked_us)
+        failure = leader.trouble() if leader else part.failure
+        oldest = leader.backlog.oldest() if leader else None
+        running = leader.comparisons if leader else []
+        checks = [one.check for one in running if one.plan.why == "check" or one.check["found"]]
+        return BackupReport(
+            name=backup.name, id=backup.id, created_us=backup.created_us, machine=backup.machine,
+            leads=leader is not None or part.failure is not None,
+            complete_us=leader.complete_us if leader else part.complete_us,
+            left_out=leader.left_out if leader else list(stored.left_out),
+            problem=failure.message if failure else "", cause=failure.cause if failure else "",
+            failing_since_us=failure.since_us if failure else 0,
+            held=self._replica.epoch.generation != backup.generation,
+            waiting=len(leader.backlog) if leader else 0, oldest=label_of(oldest) if oldest else "",
+            copied=target.copied if target else 0, copied_bytes=target.copied_bytes if target else 0,
+            comparing=running[0].report.copy() if running else None, compared_us=stored.compared_us,
+            pruning_refused=leader.pruning_refused if leader else "", asked_us=stored.asked_us,
+            checking=checks[0].copy() if checks else None, checked=cast(CheckReport | None, stored.checked),
+        )  # fmt: skip
+
+    def _waiting(self) -> int:
+        return sum(len(part.leader.backlog) for part in self._parts.values() if part.leader is not None)
+
+    # --- rows and messages
+
+    def _on_row(self, row: bytes, ballot: bytes) -> None:
+        table = row[0]
+        if table == SYSTEM and is_backup_row(row):
+            self._outdated.set()
+        elif self._journal.id and (table in (OBJECT, HISTORY) or catalog.key_of_row(row) is not None):
+            self._journal.note(row, ballot)
+
+    def _on_pull(self, message: messages.BackupPull, reply: Reply) -> None:
+        if not self.known:
+            self._outdated.set()
+        for part in self._parts.values():
+            if part.scope == message.scope:
+                part.complete_us = message.complete_us
+        entries, cursor, end = self._journal.pull(Cursor(message.journal, message.number))
+        reply((OK, entries, *cursor, end))
+
+    def _on_sync(self, message: messages.BackupSync, reply: Reply) -> None:
+        backup = self.known.get(message.name)
+        if backup is None or setting_of(backup) != message.setting or not self._begun:
+            self._outdated.set()
+            raise Unavailable("this peer has other settings of the backup")
+        self.worker.on_sync(self._target(backup), message, reply)
+
+    def _on_wake(self, message: messages.BackupWake, reply: Reply) -> None:
+        async def refresh(reply: Reply) -> None:
+            await self._refresh()
+            reply((OK,))
+
+        if self._begun and (message.changed or not self.known):
+            return answer_later(self._env, refresh, reply, "backups")
+        return reply((OK,))
+
+    def _answered(self, member: str, reply: Any) -> None:
+        if isinstance(reply, AtollError):
+            reply = (FAILED, reply.code)
+        if reply[0] != FAILED:
+            self._older.discard(member)
+        elif reply[1] == "NotImplemented":
+            self._older.add(member)
+
+    # --- following the rows, and leading
+
+    async def _run(self) -> None:
+        prefix = self.table.prefix
+        with suppress(AtollError):
+            if self._rows.scan("rows", prefix, prefix_end(prefix), 1):
+                self._outdated.set()
+        due_s = 0.0
+        while True:
+            if not self.known:
+                await self._outdated.wait()
+            if self._outdated.is_set() or self._env.now() >= due_s:
+                self._outdated.clear()
+                try:
+                    await self._refresh()
+                    due_s = self._env.now() + self._options.refresh_s
+                except AtollError as error:
+                    self._outdated.set()
+                    log.debug("the backups cannot be read: %s", error)
+                for part in self._parts.values():
+                    part.greeted = ""
+                self._older &= {one.id for one in self._replica.epoch.everybody}
+                for member in sorted(self._older):
+                    self._greet(member)
+            self._elect()
+            await self._env.sleep(self._options.round_s / 2)
+
+    async def _refresh(self) -> None:
+        try:
+            async with self._refreshing:
+                found = {backup.name: backup for backup in await self.table.all()}
+                stored = {name: await self.table.progress(name) for name in found}
+                self._follow(found, stored)
+        except AtollError:
+            self._outdated.set()
+            raise
+
+    def _follow(self, found: dict[str, Backup], stored: dict[str, Progress]) -> None:
+        for name, before in self.known.items():
+            if name not in found or setting_of(found[name]) != setting_of(before):
+                self._drop(self._parts.pop(name))
+        if found and not self.known:
+            self._outdated.set()  # `_run` waits for it
+        self.known = found
+        for name, backup in found.items():
+            part = self._parts.setdefault(name, _Part(stored[name], scope_of(backup)))
+            stored_us = stored[name].complete_us if stored[name].scope == part.scope else 0
+            part.complete_us = stored_us and max(stored_us, part.complete_us)
+            part.progress = stored[name]
+            if part.target is not None:
+                part.target.backup = backup
+            if part.leader is not None:
+                part.leader.asked(stored[name])
+        if not found:
+            self._journal.stop()
+
+    def _drop(self, part: _Part) -> None:
+        self._resign(part)
+        if part.target is not None:
+            self.worker.drop(part.target)
+            self._env.spawn(self._close_later(part.target.store), "backup store")
+
+    async def _close_later(self, store: Store) -> None:
+        """Cancelled uploads need their store to clean up."""
+        try:
+            await self._env.sleep(self._options.retry_most_s)
+        finally:
+            await store.close()
+
+    def _target(self, backup: Backup) -> Target:
+        part = self._parts[backup.name]
+        if part.target is None:
+            part.target = Target(
+                self._replica, self._objects, self._sealer, self._options, backup, self.open_store(backup),
+                self._is_paused, partial(self.worker.did, 0),
+            )  # fmt: skip
+        return part.target
+
+    def _is_paused(self) -> bool:
+        return self.worker.paused
+
+    def _leader_of(self, backup: Backup) -> str | None:
+        """The first living member that can lead: an owner of the rows if possible; for a folder, one of its machine."""
+        replica = self._replica
+        owners = replica.owners_of_row(self.table.prefix).everyone
+        able = [one.id for one in replica.epoch.everybody if backup.machine in ("", one.zone)]
+        ranked = (*(member for member in owners if member in able), *able)
+        return next((one for one in ranked if replica.may_be_alive(one) and one not in self._older), None)
+
+    def _elect(self) -> None:
+        for name, backup in self.known.items():
+            part, leader = self._parts[name], self._leader_of(backup)
+            if leader != self._replica.me:
+                self._resign(part)
+                if leader is not None and leader != part.greeted:
+                    self._greet(leader)
+            elif part.task is None:
+                part.task = self._env.spawn(self._lead(name, part), "backup leader")
+            part.greeted = leader or ""
+
+    def _greet(self, member: str) -> None:
+        self._replica.send(member, (BACKUP_WAKE, 0, False), WAKE_S, partial(self._answered, member))
+
+    def _resign(self, part: _Part) -> None:
+        if part.task is not None:
+            part.task.cancel()
+        if part.leader is not None:
+            part.progress = part.leader.progress
+        part.task = part.leader = part.failure = None
+
+    async def _lead(self, name: str, part: _Part) -> None:
+        change = partial(self.table.change_progress, name)
+        host = Host(self._replica, self._options, change, self._is_paused, self._older, self._answered)
+        while True:
+            try:
+                part.leader = Leader(host, self._target(self.known[name]), part.progress, part.complete_us)
+                await part.leader.take_lead()
+                part.failure = None
+                await part.leader.run()
+                part.progress = await self.table.progress(name)
+            except Exception as error:  # noqa: BLE001 - WORK-2
+                known = (
+                    error if isinstance(error, AtollError) else self._env.failed("a backup's leader", error)
+                )
+                since_us = part.failure.since_us if part.failure else self._env.wall_us()
+                part.failure = Failure(
+                    "peers" if isinstance(known, Unavailable) else cause_of(known), str(known), since_us
+                )
+            part.leader = None
+            await self._env.sleep(self._options.round_s * (1 + self._env.rng.random()))

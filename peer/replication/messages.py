@@ -30,7 +30,7 @@ HINTS, HINTED, HINT_KEEP, REPAIR = 60, 61, 62, 63
 PURGE_PROMISE, PURGE, FLOORS = 75, 76, 77
 NAMED, ATTEMPTS, DROP, REFERENCES, HELD = 70, 71, 72, 73, 74
 USAGE = 80
-BACKUP_SET = 93
+BACKUP_PULL, BACKUP_SYNC, BACKUP_WAKE, BACKUP_SET = 90, 91, 92, 93
 
 NAMES = {number: name for name, number in list(globals().items()) if name.isupper()}
 """Operation -> its name."""
@@ -479,6 +479,45 @@ class Metrics(NamedTuple):
     tag: f.Tag
 
 
+class BackupPull(NamedTuple):
+    """Reply: OK, [ballot and row key of each entry] | None if the journal does not reach back so far, the journal's id,
+    the `number` to go on with, the journal's end; `complete_us`: the sender's claim about the backup with this `scope`"""
+
+    tag: f.Tag
+    journal: f.Count
+    number: f.Count
+    scope: Annotated[str, f.text]
+    complete_us: f.Count
+
+
+class BackupSync(NamedTuple):
+    """Reply: OK, [an outcome for each of `tickets`]; `orders`: [ticket, area, key, by folder, lane, [damaged file],
+    [[row key, ballot]]], see `peer.backup.worker`"""
+
+    tag: f.Tag
+    name: Annotated[str, f.text]
+    setting: f.Value
+    session: f.Count
+    bytes_per_s: f.Count
+    after_us: f.Count
+    orders: Annotated[
+        tuple[tuple[int, str, bytes, bool, int, tuple[str, ...], tuple[tuple[bytes, bytes], ...]], ...],
+        f.many(
+            f.row(
+                f.count, f.text, f.value, f.flag, f.count, f.many(f.text), f.many(f.row(f.row_key, f.ballot))
+            )
+        ),
+    ]
+    tickets: Annotated[tuple[int, ...], f.many(f.count)]
+
+
+class BackupWake(NamedTuple):
+    """Reply: OK; the replier reads the rows of backups if they have `changed`, or if it knows of none"""
+
+    tag: f.Tag
+    changed: f.Flag
+
+
 class BackupSet(NamedTuple):
     """Reply: OK, HTTP status, code and message of a refusal, or 0, "", ""; `wish`: the body of the request, as msgpack"""
 
@@ -495,7 +534,8 @@ RECORDS: Mapping[int, type[Message]] = {
     COPY_LEAVES: CopyLeaves, COPY_LIST: CopyList, COPY_FETCH: CopyFetch, HINTS: Hints, HINTED: Hinted,
     HINT_KEEP: HintKeep, REPAIR: Repair, PURGE_PROMISE: PurgePromise, PURGE: Purge, FLOORS: Floors,
     NAMED: Named, ATTEMPTS: Attempts, DROP: Drop, REFERENCES: References, HELD: Held, USAGE: Usage, HISTORY: History,
-    METRICS: Metrics, BACKUP_SET: BackupSet,
+    METRICS: Metrics,
+    BACKUP_PULL: BackupPull, BACKUP_SYNC: BackupSync, BACKUP_WAKE: BackupWake, BACKUP_SET: BackupSet,
     FOUNDING: Founding, ADD_FRAGMENT_REFS: AddFragmentRefs, LOCATE: Locate, CODED: Coded,
 }  # fmt: skip
 """Operation -> the type of its record."""
@@ -503,6 +543,7 @@ RECORDS: Mapping[int, type[Message]] = {
 GROW = {
     EPOCH_RELEASE, EPOCH_DECIDED, EPOCH_GET, MERGED, INFO, HOLDS, COPY_FETCH, HINT_KEEP, PURGE, FLOORS, NAMED, ATTEMPTS,
     DROP, REFERENCES, HELD, USAGE, HISTORY, FOUNDING, METRICS, LOCATE, CODED,
+    BACKUP_PULL, BACKUP_SYNC, BACKUP_WAKE,
 }  # fmt: skip
 """Operations to which a later version may add fields: unknown ones at the end are ignored. Other operations are refused
 if they have unknown fields."""

@@ -100,6 +100,8 @@ class Worker(ABC):
     """The longest pause of a worker that knows when something is due (`due_s`)."""
     per_second: float | None = None
     """Items a second at most; None: no limit."""
+    paused = False
+    """For a worker whose tasks go on between its steps."""
 
     def __init__(self, env: Env) -> None:
         self.env = env
@@ -279,6 +281,7 @@ class Workers:
         """Run this worker from now on. A pause or limit that is stored for its name applies (WORK-3)."""
         self._all[worker.name] = worker
         worker.per_second = self._rates.get(worker.name, worker.per_second) or None
+        worker.paused = worker.name in self._paused
         self._states[worker.name] = "idle"
         self._env.spawn(self._run(worker), f"worker {worker.name}")
 
@@ -342,6 +345,8 @@ class Workers:
         """Make these the paused workers, once that is durable. Raises as `_keep`."""
         await self._keep(_PAUSED, sorted(paused))
         self._paused = paused
+        for name, worker in self._all.items():
+            worker.paused = name in paused
 
     async def _keep(self, key: bytes, what: Any) -> None:
         """Store a setting durably. Raises Full or another AtollError if that fails."""

@@ -17,6 +17,7 @@ from peer.accounts.usage import lacks_of
 from peer.api.context import OPERATIONS, ApiContext
 from peer.api.ringadmin import RingAdmin
 from peer.api.server import ApiServer
+from peer.backup.reaching import guarded_store
 from peer.backup.service import Backups
 from peer.backup.setup import Setup
 from peer.base import erasure, logs
@@ -310,7 +311,7 @@ class Assembly:
         targets = Targets(self.replica, self.accounts.sealer, Webhooks())
         self.sender = Sender(self.replica, self.rows, objects, targets)
         self.running.notifications = self.sender.info
-        self.backups = Backups(self.replica)
+        self.backups = Backups(self.replica, self.rows, objects, self.accounts.sealer, guarded_store)
         self.running.backups = self.backups.reports
         note = partial(self.reporter.process, "client_hidden", level=WARNING)
         proxies = Proxies(parse_networks(config.trusted_proxies), note, self.env.now)

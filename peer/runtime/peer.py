@@ -212,6 +212,8 @@ class Peer:
             with as_system():  # their tasks inherit it
                 for worker in (self._parts.upkeep, self._parts.sweep, self._parts.sender):
                     self._parts.healing.workers.add(worker)
+            self._parts.healing.workers.add(self._parts.backups.worker)
+            self._parts.backups.begin()
             self._parts.env.spawn(self._parts.widened.look(), "widened denies")
             self._parts.healing.workers.add(self._parts.accounts.counting)
             if self._parts.keys.founding:
@@ -323,7 +325,7 @@ class Peer:
             await membership.stop(leave=not membership.superseded)
         await parts.listener.close()
         await parts.env.close()
-        for part in (parts.peers, parts.exchange, parts.bulk, parts.bulk_server):
+        for part in (parts.backups, parts.peers, parts.exchange, parts.bulk, parts.bulk_server):
             await part.close()
         await asyncio.to_thread(parts.disk.close)
         await asyncio.to_thread(parts.files.close)

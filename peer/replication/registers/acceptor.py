@@ -99,6 +99,8 @@ class Acceptor:
         self.on_commit: Callable[[bytes, bytes | None, bytes], None] = lambda key, old, new: None
         """Called after each commit of an accept: the row's key, its previous accepted ballot (None: no row), the new
         one."""
+        self.on_row: Callable[[bytes, bytes], None] = lambda key, ballot: None
+        """As `on_commit`, for the journal of backups. It is called before the accept is answered."""
         self.on_damage: Callable[[bytes], None] = lambda key: None
         """Called when a damaged row is about to be replaced."""
         self.sums: Sums | None = None
@@ -428,6 +430,7 @@ class Acceptor:
         else:
             self.bad.pop(key, None)
             self.on_commit(key, old, ballot)
+            self.on_row(key, ballot)
             reply((OK,))
         for resume in waiting:
             resume()

@@ -1,0 +1,296 @@
+"""The keys that a leader wants synced, and the peers that it hands them to (`peer.backup.worker`).
+
+A key has one job at a time. A change that is noted while the job is out makes it run once more. A job is never given up:
+after a failure it waits, and goes to the next peer that can do it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, deque
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, Final
+
+from peer.backup.options import Options
+from peer.backup.worker import DONE, FAILED, LARGER, OF_ALL_KEYS, RUNS, Order
+from peer.errors import AtollError
+from peer.replication.messages import BACKUP_SYNC
+from peer.replication.quorum import ask
+from peer.replication.replica import Replica
+
+POLL_S: Final = 5.0
+SILENT_MOST: Final = 3
+"""After so many polls without an answer a peer's jobs go to others."""
+NOTED_MOST: Final = 1000
+"""The most rows that go with one order. A key with more is synced several times."""
+
+Watcher = Callable[[bool | None], None]
+"""Called once: with whether the job has written anything, or with None when it keeps failing for a reason of its own."""
+
+
+@dataclass(slots=True, eq=False)
+class Job:
+    order: Order
+    partition: int | None
+    round: int
+    """The first round that needs it."""
+    noted: dict[bytes, bytes] = field(default_factory=dict)
+    urgent: bool = False
+    out: bool = False
+    again: int | None = None
+    """The first round that needs it to run once more."""
+    tries: int = 0
+    """Decides which peer gets it."""
+    failures: int = 0
+    watchers: list[Watcher] = field(default_factory=list)
+    sent: Sequence[tuple[bytes, bytes]] = ()
+    sent_watchers: int = 0
+    """How much of `noted` and `watchers` the present run answers for."""
+
+
+@dataclass(slots=True)
+class Failure:
+    cause: str
+    message: str
+    since_us: int
+
+
+class _Peer:
+    """What waits for one member, by lane, and what it is working on, by ticket."""
+
+    def __init__(self, lanes: int) -> None:
+        self.queues: list[tuple[deque[Job], deque[Job]]] = [(deque(), deque()) for _ in range(lanes)]
+        self.out: dict[int, Job] = {}
+        self.task: asyncio.Task[None] | None = None
+        self.pause_s = self.resume_s = 0.0
+
+
+class Backlog:
+    """The open jobs of one leader."""
+
+    def __init__(
+        self, replica: Replica, options: Options, name: str, setting: bytes,
+        peers_for: Callable[[int | None], Sequence[str]], terms: Callable[[], tuple[int, int]],
+        ended: Callable[[bool], None],
+    ) -> None:  # fmt: skip
+        """`peers_for(partition)`: who can sync its keys, the best first. `terms()`: the bytes a second that each busy
+        peer may send, and the claim. `ended(wrote)` is called for each job that is done."""
+        self._replica = replica
+        self._env = replica.env
+        self._options = options
+        self._head = (name, setting, replica.env.rng.getrandbits(62))
+        self._peers_for = peers_for
+        self._terms = terms
+        self._ended = ended
+        self._jobs: dict[tuple[str, bytes, bool], Job] = {}
+        self._peers: dict[str, _Peer] = {}
+        self._needs: Counter[int] = Counter()
+        self._failures: dict[Job, Failure] = {}
+        self._ticket = self._latest = 0
+        self._closed = False
+
+    def __len__(self) -> int:
+        return len(self._jobs)
+
+    def orders(self) -> list[Order]:
+        return [job.order for job in self._jobs.values()]
+
+    def busy(self) -> set[str]:
+        """The members that have work."""
+        return {member for member, peer in self._peers.items() if peer.task is not None}
+
+    def first_round(self) -> int | None:
+        """The earliest round that is not done."""
+        return min(self._needs, default=None)
+
+    def oldest(self) -> Order | None:
+        return next((job.order for job in self._jobs.values()), None)
+
+    def failure(self) -> tuple[Order, Failure] | None:
+        """The job that has been failing for the longest time."""
+        return next(((job.order, failure) for job, failure in self._failures.items()), None)
+
+    def hold(self, round: int) -> None:
+        """Count a round as not done until `release`."""
+        self._needs[round] += 1
+
+    def release(self, round: int) -> None:
+        self._needs[round] -= 1
+        if not self._needs[round]:
+            del self._needs[round]
+
+    def add(
+        self, order: Order, partition: int | None, round: int, noted: Mapping[bytes, bytes] | None = None,
+        watcher: Watcher | None = None,
+    ) -> bool:  # fmt: skip
+        """Have a key synced by a reading that begins from now on. Keys with `noted` rows go first. Return False if there
+        is no room."""
+        job, self._latest = self._jobs.get(order[:3]), max(self._latest, round)
+        if job is None:
+            if len(self._jobs) >= self._options.backlog and watcher is None:
+                return False
+            job = self._jobs[order[:3]] = Job(order, partition, round, urgent=bool(noted))
+            self.hold(round)
+            self._queue(job)
+        else:
+            self._once_more(job, round)
+            if order.distrusted:
+                job.order = job.order._replace(distrusted=order.distrusted)
+        for row, ballot in (noted or {}).items():
+            job.noted[row] = max(ballot, job.noted.get(row, b""))
+        if watcher is not None:
+            job.watchers.append(watcher)
+        return True
+
+    def _once_more(self, job: Job, round: int) -> None:
+        if round < job.round:
+            self.hold(round)
+            self.release(job.round)
+            job.round = round
+        if job.out:
+            job.again = round if job.again is None else min(job.again, round)
+
+    def close(self) -> None:
+        """Stop. The peers drop their jobs when they are not polled any more."""
+        self._closed = True
+        for peer in self._peers.values():
+            if peer.task is not None:
+                peer.task.cancel()
+
+    def _queue(self, job: Job) -> None:
+        if self._closed:
+            return
+        able = self._peers_for(job.partition)
+        member = able[job.tries % len(able)]
+        peer = self._peers.get(member) or self._peers.setdefault(member, _Peer(len(self._options.lanes)))
+        peer.queues[job.order.lane][not job.urgent].append(job)
+        if peer.task is None:
+            peer.task = self._env.spawn(self._feed(member, peer), "backup jobs")
+
+    async def _feed(self, member: str, peer: _Peer) -> None:
+        """Send a member its jobs and ask for their outcomes, until none is left or it is silent."""
+        silent = 0
+        try:
+            while (peer.out or any(map(any, peer.queues))) and silent < SILENT_MOST:
+                new = self._take(peer)
+                if not peer.out:
+                    await self._env.sleep(min(POLL_S, max(0.0, peer.resume_s - self._env.now())))
+                    silent = SILENT_MOST if member not in self._peers_for(None) else silent
+                    continue
+                tickets = tuple(peer.out)
+                message = (BACKUP_SYNC, self._replica.tag, *self._head, *self._terms(), new, tickets)
+                try:
+                    reply = await ask(self._env, self._replica.send, member, message, POLL_S)
+                except AtollError:
+                    silent += 1 if self._replica.may_be_alive(member) else SILENT_MOST
+                    await self._env.sleep(self._options.retry_s / 2)
+                    continue
+                silent = 0
+                self._outcomes(peer, tickets, reply[1])
+        finally:
+            peer.task = None
+            del self._peers[member]
+        for job in (*peer.out.values(), *(job for lane in peer.queues for queue in lane for job in queue)):
+            job.tries += job.out
+            job.out, job.again = False, None
+            self._queue(job)
+
+    def _take(self, peer: _Peer) -> list[Any]:
+        """Move jobs from a peer's queues to `out`; only one at a time while its target fails. Return them as sent."""
+        if self._env.now() < peer.resume_s:
+            return []
+        new: list[Any] = []
+        rows = 0
+        out = Counter(job.order.lane for job in peer.out.values())
+        for lane, (urgent, others) in enumerate(peer.queues):
+            most = 1 if peer.pause_s else self._options.lanes[lane][1] * (2 if lane == 0 else 1)
+            while out[lane] < most and rows < NOTED_MOST and (urgent or others):
+                # Each eighth job is one of a comparison, so that changes cannot starve it.
+                job = (urgent if urgent and (self._ticket % 8 or not others) else others).popleft()
+                self._ticket += 1
+                out[lane] += 1
+                peer.out[self._ticket] = job
+                job.out, job.sent_watchers = True, len(job.watchers)
+                noted = self._noted_of(job)
+                rows += len(noted)
+                new.append((self._ticket, *job.order, noted))
+        return new
+
+    def _noted_of(self, job: Job) -> Sequence[tuple[bytes, bytes]]:
+        """The ballots that the reading must reach: a journal may note a value before it is chosen."""
+        job.sent = list(job.noted.items())[:NOTED_MOST]
+        if len(job.sent) < len(job.noted):
+            job.again = job.round
+        return job.sent
+
+    def _outcomes(self, peer: _Peer, tickets: Sequence[int], outcomes: Sequence[Any]) -> None:
+        worked = failed = False
+        for ticket, (status, *more) in zip(tickets, outcomes, strict=True):
+            if status == RUNS:
+                continue
+            job = peer.out.pop(ticket)
+            job.out = False
+            if status == DONE:
+                worked = True
+                if not more[1] and job.again is None:
+                    job.again = self._latest + 1
+                self._done(job, more[0])
+                continue
+            job.again = None
+            if status == FAILED:
+                failed |= more[0] in OF_ALL_KEYS
+                self._failed(job, more[0], more[1])
+                continue
+            if status == LARGER:
+                job.order = job.order._replace(lane=min(more[0], len(peer.queues) - 1))
+            self._queue(job)
+        if worked:
+            peer.pause_s = peer.resume_s = 0.0
+        elif failed:
+            peer.pause_s = min(self._options.retry_most_s, max(self._options.retry_s, 2 * peer.pause_s))
+            peer.resume_s = self._env.now() + peer.pause_s
+            self._pass_on(peer)
+
+    def _pass_on(self, peer: _Peer) -> None:
+        """Give what waits for a failing peer to one that does not fail, if there is one."""
+        failing = {member for member, other in self._peers.items() if other.pause_s}
+        if failing.issuperset(self._peers_for(None)):
+            return
+        for queue in (queue for lane in peer.queues for queue in lane):
+            for job in [queue.popleft() for _ in range(len(queue))]:
+                job.tries += 1
+                self._queue(job)
+
+    def _done(self, job: Job, wrote: bool) -> None:
+        self._failures.pop(job, None)
+        watchers, job.watchers = job.watchers[: job.sent_watchers], job.watchers[job.sent_watchers :]
+        del self._jobs[job.order[:3]]
+        if job.again is not None:
+            for row, ballot in job.sent:
+                if job.noted[row] == ballot:
+                    del job.noted[row]
+            order = job.order._replace(lane=0, distrusted=job.order.distrusted if job.watchers else ())
+            again = Job(order, job.partition, job.again, job.noted, True, watchers=job.watchers)
+            self._jobs[order[:3]] = again
+            self.hold(again.round)
+            self._queue(again)
+        self.release(job.round)
+        for watcher in watchers:
+            watcher(wrote)
+        self._ended(wrote)
+
+    def _failed(self, job: Job, cause: str, message: str) -> None:
+        before = self._failures.get(job)
+        self._failures[job] = Failure(cause, message, before.since_us if before else self._env.wall_us())
+        job.tries += 1
+        job.failures += 1
+        most_s = self._options.retry_most_s
+        if cause not in OF_ALL_KEYS and job.failures >= 3:
+            most_s *= 5
+            watchers, job.watchers = job.watchers, []
+            for watcher in watchers:
+                watcher(None)
+        delay_s = min(most_s, self._options.retry_s * 2 ** min(job.failures - 1, 20))
+        self._env.call_later(delay_s, partial(self._queue, job))

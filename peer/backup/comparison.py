@@ -1,0 +1,408 @@
+"""Compares the cluster with the target. It fills gaps, prunes, and is the first half of a check.
+
+Each side is listed once, and each version adds a digest to one of a fixed number of sums, chosen by its key's folder. So
+memory is flat, and the two listings need no common order. Only an area whose sums differ is listed again, and only keys
+of the differing sums are looked at.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from array import array
+from collections.abc import AsyncIterator
+from functools import partial
+from typing import Any, Final, NamedTuple, Protocol
+from zlib import crc32
+
+from peer.backup.backlog import Backlog
+from peer.backup.catalog import BUCKETS
+from peer.backup.options import Options
+from peer.backup.target import Target
+from peer.backup.worker import Order, lane_of
+from peer.errors import Invalid
+from peer.objects.heads import Bucket
+from peer.objects.names import check_bucket_name
+from peer.offsite.folders import Folder, folders_in, read_folder
+from peer.offsite.marks import Pruning, thin_claims
+from peer.offsite.names import folder_of, key_of
+from peer.replication.keys import OBJECT, Space, partition_in
+from peer.replication.replica import Replica
+from peer.state.backups import CheckReport, ComparisonReport
+
+log = logging.getLogger(__name__)
+
+MASK: Final = (1 << 64) - 1
+OPEN_MOST: Final = 5000
+"""The most jobs of a comparison that wait at a time."""
+REMEMBERED_MOST: Final = 50_000
+"""Folders of differing sums beyond this number are synced without a closer look."""
+BATCH: Final = 200
+AT_ONCE: Final = 4
+SLICE_S: Final = 0.02
+"""A listing lets others run after this long."""
+TOUCHED: Final = 1 << 20
+FINDINGS_MOST: Final = 20
+
+
+class Plan(NamedTuple):
+    why: str
+    areas: frozenset[str] = frozenset()
+    """Empty: all."""
+    asked_us: int = 0
+    reads_all: bool = False
+
+    @property
+    def fills(self) -> bool:
+        """Whether it is to fill a gap. Then a difference is expected, and no loss."""
+        return self.why in ("first", "gap")
+
+
+class Lead(Protocol):
+    """What a comparison needs of the leader."""
+
+    backlog: Backlog
+
+    @property
+    def number(self) -> int:
+        """That of the present round."""
+
+    async def next_round(self) -> None:
+        """Wait until the journals have told all that has happened so far, or have a gap."""
+
+    async def may_read(self) -> None:
+        """Wait while the worker is paused."""
+
+    async def withdraw(self) -> None: ...
+
+
+class _Key(NamedTuple):
+    key: bytes
+    folder: str
+    summand: int
+    size: int
+    versions: int
+
+
+def label_of(order: Order) -> str:
+    """A key for people."""
+    key = key_of(order.key.decode().partition("\n")[0])[1] if order.by_folder else order.key
+    return f"{order.area}/{key.decode(errors='backslashreplace')}"
+
+
+class Comparison:
+    """One that fills a gap keeps the round in which it began from being claimed, until `close`. So does any other from
+    its first finding on."""
+
+    def __init__(self, replica: Replica, options: Options, target: Target, lead: Lead, plan: Plan) -> None:
+        self._replica, self._env = replica, replica.env
+        self._options = options
+        self._target = target
+        self._lead = lead
+        self.plan = plan
+        now_us = self._env.wall_us()
+        self.report = ComparisonReport(
+            why=plan.why, began_us=now_us, looked=0, bytes=0, listed=False, done=0, done_bytes=0
+        )
+        self.check = CheckReport(
+            all=plan.reads_all, asked_us=plan.asked_us, began_us=now_us, ended_us=0, keys=0, read=0, read_bytes=0,
+            found=0, mended=0, findings=[],
+        )  # fmt: skip
+        self.pruning_refused = ""
+        self.missed: set[str] | None = None if plan.fills else set()
+        """The areas that the journals have missed changes of since it began; None for all."""
+        self._held: int | None = None
+        self._touched = bytearray(0 if plan.fills else TOUCHED)
+        self._open = 0
+        self._ended = asyncio.Event()
+        self._sliced_s = self._env.now()
+        self._buckets: dict[str, Bucket] = {}
+        self._sample: list[str] = []
+        self._folders = 0
+        if plan.fills:
+            self._hold()
+        else:
+            for order in lead.backlog.orders():
+                self.touch(order)
+
+    def touch(self, order: Order) -> None:
+        """Note that a key has changed, so that a difference is no loss."""
+        if self._touched:
+            for folder in _folders_of(order):
+                self._touched[crc32(folder.encode()) % TOUCHED] = 1
+
+    def close(self) -> None:
+        if self._held is not None:
+            self._lead.backlog.release(self._held)
+            self._held = None
+
+    def _hold(self) -> None:
+        if self._held is None:
+            self._held = self._lead.number
+            self._lead.backlog.hold(self._held)
+
+    def stored(self) -> dict[str, Any]:
+        """What `Progress` keeps of a comparison that has ended."""
+        now_us = self._env.wall_us()
+        fields: dict[str, Any] = {} if self.plan.areas else {"compared_us": now_us}
+        if self.plan.why == "check" or self.check["found"]:
+            fields["checked"] = {**self.check, "ended_us": now_us}
+        return fields
+
+    async def run(self) -> None:
+        """Return when all that differed is copied, or keeps failing. After an error it may be called again."""
+        target, report = self._target, self.report
+        await self._settle(0)
+        report.update({"looked": 0, "bytes": 0, "listed": False, "done": 0, "done_bytes": 0})
+        self.check.update({"read": 0, "read_bytes": 0})
+        self._sample, self._folders = [], 0
+        marks = await target.marks()
+        pruning = None
+        if not (target.held or self.plan.areas or self.plan.why == "first"):
+            pruning = await marks.pruning(target.store, self._env.wall_us(), target.backup.keep_s)
+        sums = array("Q", bytes(8 * self._options.groups))
+        differing = [area for area in await self._areas() if await self._differs(area, sums, pruning)]
+        report["listed"], self.check["keys"] = True, report["looked"]
+        await self._read_sample()
+        for area in differing:
+            await self._mend(area, sums)
+        if pruning is not None:
+            await thin_claims(target.store, marks.pruned_us)
+            if pruning.refused:
+                self.pruning_refused = f"the target refused to delete {pruning.refused:,} old files"
+        await self._settle(0)
+
+    async def _areas(self) -> list[str]:
+        """The catalog, the buckets that are covered, and those at the target that are wanted and gone."""
+        target = self._target
+        if self.plan.areas:
+            return sorted(self.plan.areas)
+        there = [folder[:-1] for folder in await target.store.folders("") if not folder.startswith(".")]
+        self._buckets = {bucket.name: bucket async for bucket in target.all_buckets()}
+        names = sorted(name for name in {*there, *self._buckets} if self._covers(name))
+        return [*target.catalog.areas, *names]
+
+    def _covers(self, name: str) -> bool:
+        bucket = self._buckets.get(name)
+        if bucket is not None:
+            return self._target.catalog.covers(bucket)
+        try:
+            check_bucket_name(name)
+        except Invalid:
+            return False  # somebody else's folder
+        return self._target.wants(name)
+
+    # --- the listings
+
+    async def _keys(self, area: str) -> AsyncIterator[_Key]:
+        last: _Key | None = None
+        async for key, item in self._target.area(area).scan():
+            summand = self._target.copier.summand(area, key, item)
+            if last is not None and last.key == key:
+                last = _Key(
+                    key, last.folder, last.summand + summand, last.size + (item.size or 0), last.versions + 1
+                )
+            else:
+                if last is not None:
+                    yield last
+                last = _Key(key, folder_of(area, key), summand, item.size or 0, 1)
+            await self._give_way()
+        if last is not None:
+            yield last
+
+    async def _at_target(self, area: str) -> AsyncIterator[Folder]:
+        async for folder in folders_in(self._target.store, f"{area}/"):
+            if area != BUCKETS or self._covers(key_of(folder.name)[1].decode(errors="replace")):
+                yield folder
+            await self._give_way()
+
+    async def _give_way(self) -> None:
+        """WORK-1 and WORK-4. Time that was spent waiting does not count as work."""
+        if self._env.now() - self._sliced_s >= SLICE_S:
+            await self._env.sleep(0)
+            await self._replica.throttle.give_way(SLICE_S)
+            await self._lead.may_read()
+            self._sliced_s = self._env.now()
+
+    def _group(self, folder: str) -> int:
+        return crc32(folder.encode()) % self._options.groups
+
+    async def _differs(self, area: str, sums: array[int], pruning: Pruning | None) -> bool:
+        """Add an area's keys to the sums, and subtract its folders, which are pruned and read back on the way."""
+        total = keys = size = 0
+        batch: list[Folder] = []
+        async for folder in self._at_target(area):
+            summand, group = folder.summand(), self._group(folder.name)
+            sums[group] = (sums[group] - summand) & MASK
+            total -= summand
+            self._draw(folder)
+            if self.plan.reads_all or (pruning is not None and _may_prune(folder, pruning)):
+                batch.append(folder)
+            if len(batch) >= BATCH:
+                await self._tend(batch, pruning)
+        await self._tend(batch, pruning)
+        async for one in self._keys(area):
+            group = self._group(one.folder)
+            sums[group] = (sums[group] + one.summand) & MASK
+            total, keys, size = total + one.summand, keys + 1, size + one.size
+            self.report["looked"] += 1
+            self.report["bytes"] += one.size
+        if not total:
+            self._count(keys, size)
+        return bool(total)
+
+    def _count(self, keys: int, size: int) -> None:
+        self.report["done"] = min(self.report["looked"], self.report["done"] + keys)
+        self.report["done_bytes"] = min(self.report["bytes"], self.report["done_bytes"] + size)
+
+    async def _tend(self, batch: list[Folder], pruning: Pruning | None) -> None:
+        async def tend(folder: Folder) -> None:
+            if self.plan.reads_all:
+                await self._read_back(folder)
+            if pruning is not None and not self._target.held and _may_prune(folder, pruning):
+                await self._target.guard(self._options.guard_s)
+                await self._target.copier.prune(folder, pruning)
+
+        await self._replica.throttle.each(batch, tend, AT_ONCE)
+        batch.clear()
+
+    async def _mend(self, area: str, sums: array[int]) -> None:
+        """List both sides again, and order the keys that differ."""
+        there: dict[str, int] = {}
+        batch: list[tuple[Order, int | None]] = []
+        """With the key's size; None if the cluster may lack it."""
+        async for folder in self._at_target(area):
+            if sums[self._group(folder.name)] and (summand := folder.summand()):
+                if len(there) < REMEMBERED_MOST:
+                    there[folder.name] = summand
+                else:
+                    batch.append((_order_of(area, [folder.name]), None))
+                    await self._order(batch, BATCH, sure=False)
+        await self._order(batch, 0, sure=False)
+        sure = len(there) < REMEMBERED_MOST
+        async for one in self._keys(area):
+            if not sums[self._group(one.folder)] or there.pop(one.folder, 0) == one.summand:
+                self._count(1, one.size)
+                continue
+            batch.append(
+                (Order(area, one.key, False, lane_of(self._options, one.size, one.versions)), one.size)
+            )
+            await self._order(batch, BATCH, sure=sure)
+        shortened = [name for name in there if not key_of(name)[2]]
+        for name in there:
+            if key_of(name)[2]:
+                batch.append((_order_of(area, [name]), None))
+                await self._order(batch, BATCH, sure=sure)
+        for at in range(0, len(shortened), BATCH):  # they share the scan that looks for their keys
+            batch.append((_order_of(area, shortened[at : at + BATCH]), None))
+        await self._order(batch, 0, sure=sure)
+
+    # --- jobs
+
+    async def _order(self, batch: list[tuple[Order, int | None]], least: int, *, sure: bool) -> None:
+        """Empty a batch of at least `least` into the backlog. `sure`: its keys are known to differ; otherwise one counts as
+        lost only if its job writes something."""
+        if not batch or len(batch) < least:
+            return
+        if self.missed is not None:
+            await self._lead.next_round()
+        for order, size in batch:
+            lost = self._is_unchanged(order)
+            if lost and sure:
+                await self._found(f"{label_of(order)}: the target has lost a file of it", current=True)
+            await self._add(order, size, found=lost and sure, doubted=lost and not sure)
+        batch.clear()
+
+    def _is_unchanged(self, order: Order) -> bool:
+        if self.missed is None or order.area in self.missed or self._target.held:
+            return False
+        return not any(self._touched[crc32(folder.encode()) % TOUCHED] for folder in _folders_of(order))
+
+    async def _add(self, order: Order, size: int | None, *, found: bool, doubted: bool = False) -> None:
+        await self._settle(min(OPEN_MOST, self._options.backlog // 2))
+        bucket, partition = self._buckets.get(order.area), None
+        if bucket is not None and not order.by_folder:
+            space = Space(OBJECT, bucket.id, bucket.shards, self._replica.epoch.partition_power)
+            partition = partition_in(space.row_key(order.key))
+        self._open += 1
+        watcher = partial(self._job_ended, order, size, found, doubted)
+        self._lead.backlog.add(order, partition, self._held or self._lead.number, None, watcher)
+
+    def _job_ended(
+        self, order: Order, size: int | None, found: bool, doubted: bool, wrote: bool | None
+    ) -> None:
+        self._open -= 1
+        self._ended.set()
+        if doubted and wrote and self._is_unchanged(order):
+            self._note(f"{label_of(order)}: the target has lost a file of it")
+            found = True
+        if wrote is not None:
+            self.check["mended"] += found
+            self._count(size is not None, size or 0)
+
+    async def _settle(self, most: int) -> None:
+        while self._open > most:
+            self._ended.clear()
+            await self._ended.wait()
+
+    def _note(self, finding: str) -> None:
+        self.check["found"] += 1
+        if len(self.check["findings"]) < FINDINGS_MOST:
+            self.check["findings"].append(finding)
+            log.warning("backup %s: %r", self._target.backup.name, finding)
+
+    async def _found(self, finding: str, *, current: bool) -> None:
+        self._note(finding)
+        if current:
+            self._hold()
+            await self._lead.withdraw()
+
+    # --- reading back
+
+    def _draw(self, folder: Folder) -> None:
+        """Keep an even sample of the folders that are not too large for it."""
+        if self.plan.why != "check" or self.plan.reads_all:
+            return
+        if sum(entry.size for entry in folder.entries.values()) > self._options.sample_bytes:
+            return
+        self._folders += 1
+        if len(self._sample) < self._options.sample:
+            self._sample.append(folder.name)
+        elif (at := int(self._env.rng.random() * self._folders)) < len(self._sample):
+            self._sample[at] = folder.name
+
+    async def _read_sample(self) -> None:
+        async def read(name: str) -> None:
+            if self.check["read_bytes"] < self._options.sample_bytes:
+                await self._read_back(await read_folder(self._target.store, name))
+
+        await self._replica.throttle.each(self._sample, read, AT_ONCE)
+
+    async def _read_back(self, folder: Folder) -> None:
+        await self._lead.may_read()
+        verified = await self._target.copier.verify(folder)
+        self.check["read"] += 1
+        self.check["read_bytes"] += verified.size
+        current = tuple(one.name for one in verified.damaged if one.current)
+        if not verified.damaged:
+            return
+        order = Order(key_of(folder.name)[0], folder.name.encode(), True, 0, current)
+        damage = next((one for one in verified.damaged if one.current), verified.damaged[0])
+        lost = "" if len(current) == len(verified.damaged) else "; an earlier state of it cannot be restored"
+        self.touch(order)  # so it is not reported once more
+        await self._found(f"{label_of(order)}: {damage.why}{lost}", current=bool(current))
+        if current:
+            await self._add(order, None, found=not lost)
+
+
+def _may_prune(folder: Folder, pruning: Pruning) -> bool:
+    return pruning.goes_on and bool(folder.prunable(pruning.horizon) or folder.orphans(pruning.horizon))
+
+
+def _order_of(area: str, folders: list[str]) -> Order:
+    _, key, whole = key_of(folders[0])
+    return Order(area, key) if whole else Order(area, "\n".join(folders).encode(), True)
+
+
+def _folders_of(order: Order) -> list[str]:
+    return order.key.decode().split("\n") if order.by_folder else [folder_of(order.area, order.key)]

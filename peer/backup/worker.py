@@ -1,0 +1,238 @@
+"""The worker that syncs keys for the leaders of backups.
+
+A leader polls: each message brings new orders, and names all whose outcome it still waits for. So a lost answer loses
+nothing, and what no leader asks for any more is dropped. Keys are copied in **lanes** by their size, so that large ones
+do not hold up small ones.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Mapping
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from peer.backup.items import NOTHING_NOTED, Area, Item
+from peer.backup.options import Options
+from peer.backup.target import LeftOut, Target, cause_of
+from peer.errors import AtollError
+from peer.replication import messages
+from peer.replication.env import Cancellable, Reply
+from peer.replication.messages import OK
+from peer.replication.replica import Replica
+from peer.replication.workers import Worker
+
+UNKNOWN, RUNS, DONE, LARGER, FAILED = range(5)
+"""The outcome of an order begins with one of these. DONE: whether anything was written, and whether the key has settled.
+LARGER: the lane that it needs. FAILED: cause and message. UNKNOWN: it was not tried."""
+OF_ALL_KEYS: Final = frozenset(
+    {"unreachable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "marker", "writer", "paused"}
+)  # fmt: skip
+"""Causes for which the next key will probably fail, too."""
+ANSWER_S: Final = 0.5
+FORSAKEN_S: Final = 30.0
+"""The orders of a leader that has not polled for this long are dropped."""
+READS_AT_ONCE: Final = 4
+"""Of the first lane's contents. Each takes one of the clients' buffers for a moment."""
+VERSION_BYTES: Final = 16 << 10
+"""What each version adds to the size by which a key gets its lane."""
+
+
+class Order(NamedTuple):
+    area: str
+    key: bytes
+    by_folder: bool = False
+    """Whether `key` has the names of folders instead, one a line, as a listing of the target gave them."""
+    lane: int = 0
+    distrusted: tuple[str, ...] = ()
+    """Files in the folder that are damaged."""
+
+
+def lane_of(options: Options, size: int, versions: int) -> int:
+    size += VERSION_BYTES * max(0, versions - 1)
+    return next(
+        (lane for lane, (most, _) in enumerate(options.lanes) if size <= most), len(options.lanes) - 1
+    )
+
+
+class _Larger(Exception):
+    def __init__(self, lane: int) -> None:
+        self.lane = lane
+
+
+class _Session:
+    """The orders of one leader, by ticket."""
+
+    def __init__(self, target: Target, lanes: int) -> None:
+        self.target = target
+        self.after_us = 0
+        self.queues: list[deque[tuple[int, Order, dict[bytes, bytes]]]] = [deque() for _ in range(lanes)]
+        self.running: list[dict[int, asyncio.Task[None]]] = [{} for _ in range(lanes)]
+        self.outcomes: dict[int, tuple[Any, ...]] = {}
+        self.poll: tuple[tuple[int, ...], Reply, Cancellable] | None = None
+        self.forsaken: Cancellable | None = None
+
+    def keep(self, tickets: tuple[int, ...]) -> None:
+        """Drop all other orders."""
+        self.outcomes = {ticket: self.outcomes[ticket] for ticket in tickets if ticket in self.outcomes}
+        self.queues = [deque(one for one in queue if one[0] in self.outcomes) for queue in self.queues]
+        for running in self.running:
+            for ticket in [ticket for ticket in running if ticket not in self.outcomes]:
+                running.pop(ticket).cancel()
+
+    def give_back(self, outcome: tuple[Any, ...]) -> None:
+        """End the orders that have not begun."""
+        for queue in self.queues:
+            while queue:
+                self.outcomes[queue.popleft()[0]] = outcome
+
+    def answer(self) -> None:
+        if self.poll is not None:
+            (tickets, reply, timer), self.poll = self.poll, None
+            timer.cancel()
+            reply((OK, [self.outcomes.get(ticket, (UNKNOWN,)) for ticket in tickets]))
+
+
+class BackupWorker(Worker):
+    name = "backup"
+    every_s = rest_most_s = 60.0
+
+    def __init__(self, replica: Replica, options: Options, waiting: Callable[[], int]) -> None:
+        """`waiting()`: the keys in the backlogs of the backups that this peer leads."""
+        super().__init__(replica.env)
+        self._replica = replica
+        self._options = options
+        self._waiting = waiting
+        self._sessions: dict[int, _Session] = {}
+        self._reads = asyncio.Semaphore(READS_AT_ONCE)
+
+    def queue(self) -> int:
+        return self._waiting() or sum(
+            len(one) for at in self._sessions.values() for one in (*at.queues, *at.running)
+        )
+
+    def slowed_by(self) -> str:
+        if any(session.target.is_limited() for session in self._sessions.values()):
+            return "the backup's limit of bytes a second"
+        return super().slowed_by()
+
+    def on_sync(self, target: Target, message: messages.BackupSync, reply: Reply) -> None:
+        session = self._sessions.get(message.session)
+        if session is None:
+            session = self._sessions[message.session] = _Session(target, len(self._options.lanes))
+        session.answer()
+        target.bytes_per_s, session.after_us = message.bytes_per_s, message.after_us
+        for ticket, area, key, by_folder, lane, distrusted, noted in message.orders:
+            if ticket not in session.outcomes:
+                order = Order(area, key, by_folder, min(lane, len(session.queues) - 1), distrusted)
+                session.queues[order.lane].append((ticket, order, dict(noted)))
+                session.outcomes[ticket] = (RUNS,)
+        session.keep(message.tickets)
+        if self.paused:
+            session.give_back((FAILED, "paused", paused_on(self._replica)))
+        if session.forsaken is not None:
+            session.forsaken.cancel()
+        session.forsaken = self.env.call_later(FORSAKEN_S, partial(self._drop, message.session))
+        session.poll = message.tickets, reply, self.env.call_later(ANSWER_S, session.answer)
+        self.wake()
+
+    def drop(self, target: Target) -> None:
+        """Stop all work for a target."""
+        for number in [number for number, session in self._sessions.items() if session.target is target]:
+            self._drop(number)
+
+    def _drop(self, number: int) -> None:
+        if (session := self._sessions.pop(number, None)) is not None:
+            session.keep(())
+            session.answer()
+
+    async def step(self) -> bool:
+        """Fill the free lanes, and wait until one is free again."""
+        for session in self._sessions.values():
+            for (_, most), queue, running in zip(
+                self._options.lanes, session.queues, session.running, strict=True
+            ):
+                most = min(self._replica.throttle.lanes(most), int(self.per_second or most) or 1)
+                while queue and len(running) < most:
+                    ticket, order, noted = queue.popleft()
+                    running[ticket] = self.env.spawn(
+                        self._do(session, ticket, order, noted), "backup of a key"
+                    )
+        if not any(any(session.running) for session in self._sessions.values()):
+            return False
+        await self.rest(ANSWER_S)
+        return True
+
+    async def _do(self, session: _Session, ticket: int, order: Order, noted: dict[bytes, bytes]) -> None:
+        target = session.target
+        outcome: tuple[Any, ...]
+        try:
+            area = _InLane(target.area(order.area), order.lane, self._options, self._reads, self._replica)
+            synced = await target.sync(
+                area, order.key, order.by_folder, noted, order.distrusted, session.after_us
+            )
+            outcome = DONE, synced.files > 0, synced.settled
+            self.did()
+            self.last_error = ""
+        except LeftOut:
+            outcome = DONE, False, True
+        except _Larger as larger:
+            outcome = LARGER, larger.lane
+        except Exception as error:  # noqa: BLE001 - the leader waits for an outcome whatever happens
+            known = error if isinstance(error, AtollError) else self.env.failed("the backup of a key", error)
+            outcome = FAILED, cause_of(known), str(known)
+            self.last_error = str(known)
+            if outcome[1] in OF_ALL_KEYS:
+                session.give_back((UNKNOWN,))
+        if session.running[order.lane].pop(ticket, None) is not None:
+            session.outcomes[ticket] = outcome
+        if not session.queues[order.lane]:
+            session.answer()
+        self.wake()
+
+
+def paused_on(replica: Replica) -> str:
+    member = replica.epoch.member(replica.me)
+    return f"the worker `backup` is paused on {member.name if member else replica.me}"
+
+
+class _InLane:
+    """An area that refuses keys which are too large for a lane, and reads contents with regard for clients (WORK-4)."""
+
+    def __init__(
+        self, area: Area, lane: int, options: Options, reads: asyncio.Semaphore, replica: Replica
+    ) -> None:
+        self.name, self.gone_us, self.scan = area.name, area.gone_us, area.scan
+        self._area = area
+        self._lane = lane
+        self._options = options
+        self._reads = reads
+        self._replica = replica
+
+    async def read(self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED) -> list[Item]:
+        items = await self._area.read(key, noted)
+        lane = lane_of(self._options, sum(item.size or 0 for item in items), len(items))
+        if lane > self._lane:
+            raise _Larger(lane)
+        read = self._gently if self._lane else self._at_once
+        return [item._replace(content=item.content and partial(read, item.content)) for item in items]
+
+    async def _at_once(self, content: Callable[[], AsyncIterator[bytes]]) -> AsyncIterator[bytes]:
+        async with self._reads:
+            blocks = [block async for block in content()]
+        for block in blocks:
+            yield block
+
+    async def _gently(self, content: Callable[[], AsyncIterator[bytes]]) -> AsyncIterator[bytes]:
+        env, blocks = self._replica.env, content()
+        try:
+            while True:
+                began_s = env.now()
+                if (block := await anext(blocks, None)) is None:
+                    return
+                await self._replica.throttle.give_way(env.now() - began_s)
+                yield block
+        finally:
+            if close := getattr(blocks, "aclose", None):
+                await close()
