@@ -30,7 +30,7 @@ HINTS, HINTED, HINT_KEEP, REPAIR = 60, 61, 62, 63
 PURGE_PROMISE, PURGE, FLOORS = 75, 76, 77
 NAMED, ATTEMPTS, DROP, REFERENCES, HELD = 70, 71, 72, 73, 74
 USAGE = 80
-BACKUP_PULL, BACKUP_SYNC, BACKUP_WAKE, BACKUP_SET = 90, 91, 92, 93
+BACKUP_PULL, BACKUP_SYNC, BACKUP_WAKE, BACKUP_SET = 81, 82, 83, 93
 
 NAMES = {number: name for name, number in list(globals().items()) if name.isupper()}
 """Operation -> its name."""

@@ -246,7 +246,7 @@ def test_a_deselected_bucket_is_left_alone_and_a_deleted_one_is_recorded(alone: 
     alone.verify()
     assert alone.check(everything=False)["found"] == 0
     assert (alone.there("two"), alone.there("three")) == ([b"two"], [])
-    assert [one.parent.name for one in alone.folder.glob(".buckets/*/*.gone")] == ["three@"]
+    assert [one.parent.name for one in alone.folder.glob(".buckets/*/*_deleted_*")] == ["three@"]
 
 
 @pytest.mark.full
