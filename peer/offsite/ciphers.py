@@ -224,7 +224,7 @@ class _Turns:
     def __init__(self, work: Callable[[_Turns], None]) -> None:
         self._loop = asyncio.get_running_loop()
         self._given: queue.SimpleQueue[bytes] = queue.SimpleQueue()
-        self._answers: asyncio.Queue[bytes | BaseException] = asyncio.Queue()
+        self._answers: asyncio.Queue[bytes | Exception] = asyncio.Queue()
         self._input: io.BytesIO | None = None
         self._at_end = False
         self._written: list[bytes] = []
@@ -235,7 +235,7 @@ class _Turns:
         """Return what is written until more input is needed. Empty `data` ends the input."""
         self._given.put(data)
         answer = await self._answers.get()
-        if isinstance(answer, BaseException):
+        if isinstance(answer, Exception):
             raise answer
         return answer
 
@@ -261,16 +261,18 @@ class _Turns:
         pass
 
     def _run(self, work: Callable[[_Turns], None]) -> None:
+        failure: Exception | None = RuntimeError("pyrage has panicked")
         try:
             work(self)
-            if not self._at_end:
-                raise TargetError("the encrypted file has bytes after its end", "damaged")
-        except BaseException as error:  # noqa: BLE001 - `give` raises it
-            self._answer(error)
-        else:
-            self._answer()
+            failure = (
+                None if self._at_end else TargetError("the encrypted file goes on after its end", "damaged")
+            )
+        except Exception as error:  # noqa: BLE001 - `give` raises it
+            failure = error
+        finally:
+            self._answer(failure)
 
-    def _answer(self, error: BaseException | None = None) -> None:
+    def _answer(self, error: Exception | None = None) -> None:
         written, self._written = b"".join(self._written), []
         with suppress(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(self._answers.put_nowait, error or written)
