@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from pathlib import Path
 
 from peer.notifications.guard import check_target, guarded_socket
 from peer.notifications.webhook import Resolver
@@ -10,8 +11,12 @@ from peer.offsite.opening import open_store
 from peer.offsite.store import Address, Credentials, Store
 
 
-def guarded_store(address: Address, credentials: Credentials | None, local: bool) -> Store:
-    return open_store(address, credentials, sockets=partial(guarded_socket, local), resolver=Resolver)
+def guarded_store(
+    address: Address, credentials: Credentials | None, local: bool, spool: Path | None = None
+) -> Store:
+    return open_store(
+        address, credentials, sockets=partial(guarded_socket, local), resolver=Resolver, spool=spool
+    )
 
 
 async def need_allowed(address: Address, local: bool) -> None:

@@ -311,7 +311,8 @@ class Assembly:
         targets = Targets(self.replica, self.accounts.sealer, Webhooks())
         self.sender = Sender(self.replica, self.rows, objects, targets)
         self.running.notifications = self.sender.info
-        self.backups = Backups(self.replica, self.rows, objects, self.accounts.sealer, guarded_store)
+        open_store = partial(guarded_store, spool=config.data)
+        self.backups = Backups(self.replica, self.rows, objects, self.accounts.sealer, open_store)
         self.running.backups = self.backups.reports
         note = partial(self.reporter.process, "client_hidden", level=WARNING)
         proxies = Proxies(parse_networks(config.trusted_proxies), note, self.env.now)
