@@ -31,7 +31,7 @@ from peer.objects.restoring import Content, Result, _Versions
 from peer.objects.store import Objects
 from peer.objects.upload import Sealed
 from peer.replication.chunks.rows import split_names
-from peer.replication.messages import ACCEPT, NO_GATE
+from peer.replication.messages import ACCEPT, DROP, NO_GATE
 from tests.support.effort import only
 from tests.support.objects_encrypted import SECRET, Encrypted
 from tests.support.objects_told import ALL
@@ -239,6 +239,34 @@ def test_all_comes_back_as_it_was_in_any_order_and_once(seed: int, encrypted: bo
         await it.is_tidy()
 
     simulate(scenario, NEVER, encrypted=encrypted)
+
+
+def test_the_late_collection_of_a_removed_version_leaves_the_restored_one() -> None:
+    """Goal: RESTORE-3."""
+
+    async def scenario(it: Site) -> None:
+        await it.store(large("x"))
+        before = await it.backup()
+        with it.world.late(2.0, DROP):
+            await it.purge()
+            await it.restore(before)
+            await asyncio.sleep(5)
+        await it.is_tidy()
+        assert await it.backup() == before
+
+    simulate(scenario)
+
+
+def test_small_bytes_are_readable_whatever_their_etag() -> None:
+    async def scenario(it: Site) -> None:
+        await it.store(b"small")
+        (one,) = await it.backup()
+        await it.purge()
+        one.state["etag"] = "0" * 32 + "-01"
+        await it.restore([one])
+        assert await it.backup() == [one]
+
+    simulate(scenario)
 
 
 def test_a_long_list_of_parts_lies_in_chunks_that_last() -> None:
