@@ -1,0 +1,177 @@
+"""The drills of a backup, with real processes: the loss of a whole cluster, and a root key in the wrong hands."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import pytest
+from botocore.exceptions import ClientError
+
+from peer.errors import AtollError
+from tests import ROOT
+from tests.support import other_stores
+from tests.support.cluster_world import ClusterWorld
+from tests.support.drills import (
+    Target,
+    Writer,
+    assert_equal,
+    assert_people_get_in,
+    backed_up,
+    claim_of,
+    fill,
+    s3_of,
+    site,
+    succeed,
+    survey,
+)
+from tests.support.s3_comparison import Account
+
+
+def targets(usual: str) -> Any:
+    """Run a test with each kind of target; with all but one only among the large tests."""
+    kinds = ("folder", "atoll", "minio", "garage")
+    cases = [pytest.param(kind, marks=() if kind == usual else pytest.mark.full) for kind in kinds]
+    return pytest.mark.parametrize("target", cases, indirect=True)
+
+
+@pytest.fixture
+def target(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Target]:
+    home = tmp_path / "target"
+    home.mkdir()
+    with ExitStack() as running:
+        if request.param == "folder":
+            yield Target.folder(home)
+        elif request.param == "atoll":
+            other = running.enter_context(ClusterWorld(home / "peers", 1, replicas=1))
+            yield Target.bucket(home, Account(other.place(0).s3_url, *other.credentials))
+        else:
+            yield Target.bucket(home, running.enter_context(getattr(other_stores, request.param)(home)))
+
+
+@targets("atoll")
+def test_a_lost_cluster_is_restored_up_to_the_claimed_time(target: Target, tmp_path: Path) -> None:
+    """Goal: BACKUP-1, BACKUP-3, BACKUP-4. Clients write while peers are killed, until all are lost with their disks and
+    keys. A new cluster gets all that status had claimed, and then continues the backup."""
+    with site(tmp_path / "old", peers=3) as old:
+        succeed(old, *target.add)
+        writer = Writer(old)
+        with writer.running():
+            known = fill(old)
+            before = survey(old, known)
+            old.kill(1)
+            writer.wait_for(10)
+            old.restart(1)
+            old.kill(2)
+            writer.wait_for(20)
+            backed_up(old)
+            claimed = claim_of(old)
+            old.kill_all()
+    assert claimed is not None and not old.place(0).directory.exists()
+    if "://" in target.address and shutil.which("rclone") and shutil.which("age"):
+        assert fetch_by_the_manual(target) == b"third"
+
+    with site(tmp_path / "new") as new:
+        assert new.credentials != old.credentials
+        said = succeed(new, *target.restore)
+        assert_equal(before, survey(new, known))
+        writer.assert_all_in(new, claimed)
+        assert_people_get_in(new, known)
+        assert "restored nothing" in succeed(new, *target.restore)
+
+        assert "--confirm" in said and new.atoll(*target.add).returncode != 0
+        succeed(new, *target.add, "--confirm")
+        s3_of(new).put_object(Bucket="empty", Key="after the loss", Body=b"new")
+        backed_up(new)
+        succeed(new, "backup", "check", "offsite", "--all")
+        succeed(new, *target.restore, "empty", "--into", "second")
+        assert s3_of(new).get_object(Bucket="second", Key="after the loss")["Body"].read() == b"new"
+
+
+@targets("folder")
+def test_the_root_key_cannot_destroy_what_was_backed_up(target: Target, tmp_path: Path) -> None:
+    """Goal: BACKUP-2. The root key shortens the time to keep, overwrites and deletes all that it can, and sets the backup
+    up anew. The state from before is still restored."""
+    with site(tmp_path / "old") as old:
+        known = fill(old)
+        before = survey(old, known)
+        succeed(old, *target.add)
+        backed_up(old)
+        good = datetime.now(UTC)
+
+        succeed(old, *target.add, "--keep", "1s")
+        overwrite_all(old)
+        backed_up(old)
+        succeed(old, "backup", "remove", "offsite", "--yes")
+        succeed(old, *target.add, "--keep", "1s", "--confirm")
+        delete_all(old)
+        backed_up(old)
+        time.sleep(2)  # longer than the new time to keep
+        succeed(old, "backup", "check", "offsite")  # prunes what it may
+
+    with site(tmp_path / "new") as new:
+        assert "not restored: empty, odd, photos, sealed" in succeed(new, *target.restore, "--dry-run")
+        succeed(new, *target.restore, "--at", good.isoformat())
+        assert_equal(before, survey(new, known))
+        assert_people_get_in(new, known)
+
+
+def _all_buckets(world: ClusterWorld) -> list[str]:
+    with world.client() as client:
+        return [one.name for tenant in client.tenants() for one in client.buckets(tenant=tenant.name)]
+
+
+def overwrite_all(world: ClusterWorld) -> None:
+    with world.client() as client:
+        for bucket in _all_buckets(world):
+            client.change_bucket(bucket, tenant="operators")
+            for key in [one.key for one in client.list(bucket)]:
+                client.put(bucket, key, b"pay us")
+            client.put(bucket, "how to pay", b"pay us")
+        for user in client.users():
+            client.set_user_password(user.name, "only we know")
+    s3_of(world).delete_bucket_policy(Bucket="photos")
+
+
+def delete_all(world: ClusterWorld) -> None:
+    s3 = s3_of(world)
+    s3.put_object_legal_hold(Bucket="vault", Key="evidence", LegalHold={"Status": "OFF"})
+    with world.client() as client:
+        for bucket in _all_buckets(world):
+            listed = s3.list_object_versions(Bucket=bucket)
+            for one in (*listed.get("Versions", ()), *listed.get("DeleteMarkers", ())):
+                with suppress(ClientError):
+                    bypass = {"BypassGovernanceRetention": True} if bucket == "vault" else {}
+                    s3.delete_object(Bucket=bucket, Key=one["Key"], VersionId=one["VersionId"], **bypass)
+            with suppress(AtollError):
+                client.delete_bucket(bucket)
+        for user in client.users():
+            client.delete_user(user.name)
+        client.delete_tenant("acme")
+    assert _all_buckets(world) == ["vault"]
+
+
+def fetch_by_the_manual(target: Target) -> bytes:
+    """Run the manual's lines for one file, with rclone and age."""
+    section = (ROOT / "docs/backup.md").read_text().partition("## One file without Atoll")[2]
+    lines = section.partition("```sh\n")[2].partition("```")[0]
+    keys = json.loads((target.home / "target.json").read_text())
+    remote = {
+        "TYPE": "s3", "PROVIDER": "Other", "ENDPOINT": target.address.rpartition("/")[0], "REGION": target.region,
+        "ACCESS_KEY_ID": keys["access_key"], "SECRET_ACCESS_KEY": keys["secret_key"],
+    }  # fmt: skip
+    environment = {f"RCLONE_CONFIG_OFFSITE_{name}": value for name, value in remote.items()}
+    environment |= {"PATH": os.environ["PATH"], "HOME": str(target.home), "AWS_EC2_METADATA_DISABLED": "true"}
+    shutil.copy(target.home / "identity.txt", target.home / "backup.key")
+    subprocess.run(
+        ["bash", "-eo", "pipefail", "-c", lines], cwd=target.home, env=environment, check=True, timeout=120
+    )
+    return (target.home / "a.jpg").read_bytes()

@@ -1,0 +1,317 @@
+"""`atoll backup restore` from a folder that a real cluster has written: parts, times, questions, damage, interruptions."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from peer.client import Client
+from peer.errors import NotFound
+from peer.offsite.names import time_text
+from tests.support import forked
+from tests.support.cli_runner import Atoll, Ran
+from tests.support.cluster_world import ClusterWorld
+from tests.support.drills import Target, backed_up, claimed_at_target, site, succeed
+from tests.support.waiting import wait_until
+from tools.cli.profiles import write_profile
+from tools.dev.layout import peer_environment
+from tools.restoring import sending
+from tools.restoring.plan import us_of
+
+LONG = "2026/" + "x" * 900
+DOCS = {"2026/a": b"a, changed", "2026/sub/b": b"b", LONG: b"long", "2026-other": b"c", "late": b"d"}
+DOCS["large"] = bytes(range(256)) * 12_000
+MANY = {f"{number:03}": b"%d" % number for number in range(120)}
+
+
+@dataclass(frozen=True)
+class Made:
+    """A cluster that runs on, the backup that it no longer writes, and a time between its two states."""
+
+    world: ClusterWorld
+    client: Client
+    target: Target
+    then: str
+
+    def objects(self, bucket: str) -> dict[str, bytes]:
+        return {one.key: self.client.get(bucket, one.key).read() for one in self.client.list(bucket)}
+
+    def copied(self, home: Path) -> Made:
+        """The same with a copy of the backup, which may be damaged."""
+        shutil.copytree(self.target.address, home / "copy")
+        return replace(self, target=replace(self.target, address=str(home / "copy")))
+
+    def files(self, folder: str, kind: str) -> list[Path]:
+        return sorted(Path(self.target.address, f"{folder}@").glob(f"*_{kind}_*"))
+
+
+@pytest.fixture(scope="module")
+def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Made]:
+    home = tmp_path_factory.mktemp("restore")
+    target = Target.folder(home)
+    with site(home / "site") as world, world.client() as client:
+        first = {key: body for key, body in DOCS.items() if key != "late"} | {"2026/a": b"a", "gone": b"gone"}
+        for bucket, objects in (("docs", first), ("many", MANY), ("dropped", {"x": b"x"})):
+            client.create_bucket(bucket, shards=1)
+            for key, body in objects.items():
+                client.put(bucket, key, body)
+        succeed(world, *target.add)
+        backed_up(world)
+        then = datetime.now(UTC).isoformat()
+        for key in ("2026/a", "late"):
+            client.put("docs", key, DOCS[key])
+        client.delete("docs", "gone")
+        client.delete("dropped", "x")
+        client.delete_bucket("dropped")
+        claimed_at_target(world, target)
+        client.remove_backup("offsite")
+        yield Made(world, client, target, then)
+
+
+@pytest.fixture
+def atoll(made: Made, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
+    runner = Atoll(tmp_path, monkeypatch)
+    runner.use_real(made.world, 0)
+    monkeypatch.setattr(sending, "BATCH", 3)
+    return runner
+
+
+def advised(ran: Ran) -> list[str]:
+    """The last option --at that a message names."""
+    return ["--at", ran.err.rpartition("--at ")[2].split()[0]]
+
+
+def snapshot(folder: str) -> dict[Path, int]:
+    return {path: path.stat().st_mtime_ns for path in Path(folder).rglob("*")}
+
+
+@pytest.mark.parametrize(
+    ("wanted", "into", "expected"),
+    [
+        ("docs", "whole", DOCS),
+        ("docs/2026", "folder", {key: DOCS[key] for key in ("2026/a", "2026/sub/b", LONG)}),
+        ("s3://docs/2026/sub/", "moved/old", {"old/b": b"b"}),
+        ("docs/2026/sub/b", "inside/old/", {"old/b": b"b"}),
+        (f"docs/{LONG}", "renamed/short", {"short": b"long"}),
+    ],
+    ids=lambda value: str(value)[:12],
+)
+def test_a_part_is_restored_to_another_place(
+    made: Made, atoll: Atoll, wanted: str, into: str, expected: dict[str, bytes]
+) -> None:
+    before = snapshot(made.target.address)
+    ran = atoll(*made.target.restore, wanted, "--into", into)
+    assert ran.code == 0 and "complete up to" in ran.err, ran.err
+    assert made.objects(into.partition("/")[0]) == expected
+    assert snapshot(made.target.address) == before, "the target is only read"
+
+
+def test_it_asks_before_it_replaces_and_leaves_other_keys_alone(made: Made, atoll: Atoll) -> None:
+    line = (*made.target.restore, "docs", "--into", "asked", "--at", made.then)
+    made.client.create_bucket("asked")
+    mine = {"2026/a": b"mine", "only here": b"mine"}
+    for key, body in mine.items():
+        made.client.put("asked", key, body)
+
+    listed = atoll(*line, "--dry-run", "-o", "json")
+    changes = {row["key"]: row["change"] for row in listed.json}
+    assert (listed.code, changes["2026/a"], changes["gone"], len(changes)) == (0, "replace", "restore", 6)
+    refused = atoll(*line)
+    assert refused.code == 6 and "Replace 1 object?" in refused.err and "  asked/2026/a" in refused.err
+    assert made.objects("asked") == mine
+
+    assert atoll(*line, "--yes").code == 0
+    found = made.objects("asked")
+    assert (found["2026/a"], found["gone"], found["only here"], "late" in found) == (
+        b"a",
+        b"gone",
+        b"mine",
+        False,
+    )
+    again = atoll(*line)
+    assert again.code == 0 and "restored nothing" in again.err and "6 there already" in again.err
+
+
+def test_what_is_written_after_the_preview_is_not_replaced(
+    made: Made, atoll: Atoll, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run = sending.Restore.run
+
+    def run_later(*arguments: object, **named: object) -> None:
+        made.client.put("raced", "late", b"mine")
+        run(*arguments, **named)
+
+    made.client.create_bucket("raced")
+    monkeypatch.setattr(sending.Restore, "run", run_later)
+    ran = atoll(*made.target.restore, "docs", "--into", "raced")
+    assert ran.code == 7 and "raced/late: it was written here during the restore" in ran.err, ran.err
+    assert made.objects("raced") == DOCS | {"late": b"mine"}
+
+
+def test_a_name_that_the_backup_lacks_is_answered_with_a_time_that_has_it(made: Made, atoll: Atoll) -> None:
+    for wanted, time, cause, key in (
+        ("docs/gone", (), "docs/gone was deleted on", "gone"),
+        ("dropped/x", (), "the bucket dropped was deleted on", "x"),
+        ("docs/late", ("--at", made.then), "has docs/late only from", "late"),
+        ("docs/gone", ("--at", "2020-01-01"), "before the first complete copy", "gone"),
+    ):
+        line = (*made.target.restore, wanted, "--into", "found")
+        lacking = atoll(*line, *time)
+        assert lacking.code == 3 and cause in lacking.err, lacking.err
+        advice = atoll(*line, *advised(lacking))
+        assert advice.code == 0 and key in made.objects("found"), advice.err
+    assert "it has docs, dropped, many" in atoll(*made.target.restore, "dcos").err
+    assert "has no object or folder docs/2027" in atoll(*made.target.restore, "docs/2027").err
+
+
+def test_a_time_for_which_the_backup_does_not_vouch_is_restored_but_not_called_complete(
+    made: Made, atoll: Atoll, tmp_path: Path
+) -> None:
+    made = made.copied(tmp_path)
+    marks, line = Path(made.target.address, ".atoll"), (*made.target.restore, "docs/2026/sub", "--into")
+    ran = [atoll(*line, "doubt-0", "--at", "now")]
+    (marks / "pruned").mkdir(exist_ok=True)
+    (
+        marks / "pruned" / time_text(us_of(datetime.fromisoformat(made.then) + timedelta(milliseconds=1)))
+    ).touch()
+    ran.append(atoll(*line, "doubt-1", "--at", made.then))
+    shutil.rmtree(marks / "complete")
+    ran.append(atoll(*line, "doubt-2"))
+    for number, cause in enumerate(
+        ("is after the one", "longer ago than the backup keeps", "never completed")
+    ):
+        assert ran[number].code == 7 and cause in ran[number].err.splitlines()[-1], ran[number].err
+        assert made.objects(f"doubt-{number}") == {"2026/sub/b": b"b"}
+
+
+def test_wrong_keys_and_addresses_are_named(made: Made, atoll: Atoll, tmp_path: Path) -> None:
+    other, start = Target.folder(tmp_path / "other"), ("backup", "restore", "--from")
+    (tmp_path / "public").write_text(made.target.recipient)
+    (tmp_path / "wrong.json").write_text(
+        json.dumps({"access_key": made.world.credentials[0], "secret_key": "wrong"})
+    )
+    s3 = f"{made.world.place(0).s3_url}/docs"
+    for line, code, cause in (
+        ((*start, made.target.address), 2, "is encrypted; give the file with its private key"),
+        (replace(made.target, home=other.home).restore, 4, "encrypted to another key"),
+        ((*start, made.target.address, "--identity", "public"), 2, "a public key"),
+        ((*start, made.target.address, "--identity", "nowhere"), 2, "nowhere cannot be read"),
+        (other.restore, 3, "there is no backup at"),
+        ((*start, str(made.target.home)), 3, "and has disk/"),
+        ((*start, s3), 2, "--from-credentials-file"),
+        ((*start, s3, "--from-credentials-file", "wrong.json"), 4, "key"),
+        (made.target.restore, 6, "only into an empty cluster"),
+    ):
+        ran = atoll(*line)
+        assert ran.code == code and cause in ran.err.splitlines()[-1], (line, ran.err)
+
+
+def cut(file: Path) -> None:
+    file.write_bytes(file.read_bytes()[:-9])
+
+
+def change(file: Path) -> None:
+    data = file.read_bytes()
+    file.write_bytes(data[:-9] + bytes([data[-9] ^ 1]) + data[-8:])
+
+
+def swap(file: Path) -> None:
+    kind = file.name.split("_")[1]
+    shutil.copy(next((file.parents[1] / "2026-other@").glob(f"*_{kind}_*")), file)
+
+
+@pytest.mark.parametrize("kind", ["content", "record"])
+@pytest.mark.parametrize("damage", [Path.unlink, cut, change, swap])
+def test_a_damaged_object_is_named_and_the_rest_is_restored(
+    made: Made, atoll: Atoll, tmp_path: Path, kind: str, damage: Callable[[Path], None]
+) -> None:
+    """Goal: BACKUP-4."""
+    made, into = made.copied(tmp_path), f"{damage.__name__}-{kind}"
+    damage(made.files("docs/large", kind)[0])
+    ran = atoll(*made.target.restore, "docs", "--into", into)
+    assert ran.code == 7 and ran.err.count("/large: ") == 1, ran.err
+    assert made.objects(into) == {key: body for key, body in DOCS.items() if key != "large"}
+
+
+def test_objects_outlive_the_record_of_their_bucket(made: Made, atoll: Atoll, tmp_path: Path) -> None:
+    made = made.copied(tmp_path)
+    shutil.rmtree(Path(made.target.address, ".buckets/docs@"))
+    line = (*made.target.restore, "docs", "--into", "by-hand")
+    assert "create the bucket" in atoll(*line).err
+    made.client.create_bucket("by-hand")
+    assert atoll(*line).code == 7 and made.objects("by-hand") == DOCS
+
+
+def test_a_restore_with_a_failure_is_not_finished(made: Made, atoll: Atoll, tmp_path: Path) -> None:
+    """Goal: BACKUP-3. Only a run that has brought everything lets the new cluster take the target over."""
+    made = made.copied(tmp_path)
+    shutil.rmtree(Path(made.target.address, "many"))
+    (content,) = made.files("docs/large", "content")
+    content.rename(tmp_path / "aside")
+    with site(tmp_path / "new") as new:
+        atoll.use_real(new, 0)
+        ran = atoll(*made.target.restore)
+        assert ran.code == 7 and "is finished" not in ran.err, ran.err
+        assert atoll(*made.target.add, "--confirm").code == 6
+        (tmp_path / "aside").rename(content)
+        ran = atoll(*made.target.restore)
+        assert ran.code == 0 and "restored 1 version" in ran.err, ran.err
+        assert atoll(*made.target.add, "--confirm").code == 0
+
+
+@contextmanager
+def under_way(made: Made, client: Client, home: Path, into: str) -> Iterator[subprocess.Popen[str]]:
+    """A restore of `many` in a process of its own, which has stored some objects."""
+
+    def has_some() -> bool:
+        with suppress(NotFound):
+            return len(client.list_page(into, limit=3).objects) == 3
+        return False
+
+    command = [sys.executable, "-m", "tools.cli", *made.target.restore, "many", "--into", into, "--jobs", "1"]
+    environment = peer_environment() | {"ATOLL_CONFIG_HOME": str(home)}
+    with forked.Popen(
+        command, env=environment, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
+    ) as process:
+        try:
+            wait_until(has_some)
+            yield process
+        finally:
+            process.kill()
+
+
+@pytest.mark.parametrize("how", [signal.SIGKILL, pytest.param(signal.SIGINT, marks=pytest.mark.full)])
+def test_a_second_run_reads_no_content_again(
+    made: Made, atoll: Atoll, tmp_path: Path, how: signal.Signals
+) -> None:
+    made, into = made.copied(tmp_path), how.name.lower()
+    with under_way(made, made.client, tmp_path, into) as process:
+        os.kill(process.pid, how)
+        said = process.communicate(timeout=60)[1]
+    assert how == signal.SIGKILL or (process.returncode == 130 and "run this again" in said), said
+    assert "Traceback" not in said and "Warning" not in said, said
+    for key in made.objects(into):
+        made.files(f"many/{key}", "content")[0].unlink()
+    ran = atoll(*made.target.restore, "many", "--into", into)
+    assert ran.code == 0 and made.objects(into) == MANY, ran.err
+
+
+@pytest.mark.full
+def test_it_goes_on_when_a_peer_dies(made: Made, atoll: Atoll, tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path / "peers", 3) as world, world.client(1, 2) as client:
+        write_profile("real", [world.api_url(0)], *world.credentials, True)
+        with under_way(made, client, tmp_path, "many") as process:
+            world.kill(0)
+            said = process.communicate(timeout=120)[1]
+        assert process.returncode == 0 and replace(made, client=client).objects("many") == MANY, said
