@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import socket
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -96,7 +97,7 @@ def add(
     A new one needs --to, and --encrypt-to or --plain; these never change. For an existing one, give only what shall
     change. The target is tried first, and nothing changes if that fails.
     """
-    if encrypt_to and "AGE-SECRET-KEY-" in encrypt_to.upper():  # it must not leave this machine
+    if re.search("(?i)AGE-SECRET-KEY-|PRIVATE KEY", encrypt_to or ""):  # it must not leave this machine
         raise Invalid(
             "--encrypt-to got a private key; give the public one, which `age-keygen -y FILE` prints"
         )
