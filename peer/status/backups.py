@@ -139,6 +139,7 @@ class Standing:
         message = {
             "complete": f"complete {ago}",
             "partial": f"copied {ago}, but {told}",
+            "damaged": f"damaged: {told}",
             "copying": f"not whole yet: {told}",
         }.get(state, f"{state}: {told}; {self._extent()}")
         return {

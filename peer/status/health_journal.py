@@ -1,4 +1,4 @@
-"""Writes into the journal when the health of the cluster changes, and when a disk or a clock is wrong.
+"""Writes into the journal when the health of the cluster changes, and when a disk, a clock or a backup is wrong.
 
 Only the living member with the lowest id does so: each check asks all peers, and all members would write the same entries.
 If the network is partitioned, each side has one such member. With a code it also writes when recoding begins and ends.
@@ -39,6 +39,7 @@ class HealthJournal:
         self._word = ""
         self._skewed: dict[str, str] = {}  # member -> its name
         self._ailing: dict[tuple[str, str], str] = {}  # machine and path of a disk -> the code last written
+        self._troubled: dict[str, list[str]] = {}  # backup -> the codes of its warnings
         self._recoding = False
         self._recoded: tuple[int, int] | None = None  # the epoch in which all data last had its form
 
@@ -58,7 +59,7 @@ class HealthJournal:
         last check. Otherwise forget that state, so that it is written anew when this peer takes over."""
         living = self._cluster.snapshot().living
         if not living or min(member.id for member in living) != self._replica.me:
-            self._word, self._skewed, self._ailing = "", {}, {}
+            self._word, self._skewed, self._ailing, self._troubled = "", {}, {}, {}
             self._recoding = False
             return
         await self._cluster.refresh()
@@ -68,6 +69,7 @@ class HealthJournal:
         self._verdict(told)
         self._coding(told.get("coding"), snapshot.epoch.order)
         self._clocks(snapshot)
+        self._backups(snapshot)
 
     def _verdict(self, told: Health) -> None:
         """Write an entry if the verdict's word, such as "degraded", is not the one last written. The entry names the
@@ -116,6 +118,20 @@ class HealthJournal:
                 del self._ailing[place]
                 self._journal.note(INFO, DISK, "disk_in_use", f"{where} is in use again")
         self._ailing = {place: code for place, code in self._ailing.items() if place in disks}
+
+    def _backups(self, snapshot: Snapshot) -> None:
+        """Write one entry when a warning about a backup begins, and one when the backup has none left."""
+        before, self._troubled = self._troubled, {}
+        for backup in snapshot.backups:
+            warnings, known = backup.warnings(), before.get(backup.name, [])
+            self._troubled[backup.name] = [one["code"] for one in warnings]
+            for one in warnings:
+                if one["code"] not in known:
+                    self._journal.note(WARNING, REPAIR, one["code"], one["message"])
+            if known and not warnings:
+                self._journal.note(
+                    INFO, REPAIR, "backup_works", f"the backup {backup.name} has no warning any more"
+                )
 
     def _clocks(self, snapshot: Snapshot) -> None:
         """Write one entry when a clock's skew begins to exceed SKEW_S, and one when it is measured within SKEW_S again."""

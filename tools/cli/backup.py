@@ -113,6 +113,8 @@ def add(
         note(f"`atoll backup status {made.name} --wait` waits until all is copied")
         if encrypt_to:
             note("keep the private key outside of this cluster: nothing can be restored without it")
+        if plain:
+            note("a plain backup leaves out encrypted buckets, and the passwords and keys of accounts")
 
 
 def _place(client: Client, to: str) -> str:
@@ -154,7 +156,9 @@ def status(name: str | None, wait: bool) -> int:
             def is_there(one: BackupInfo) -> bool:
                 return one.copied_up_to is not None and one.copied_up_to >= goals[one.name]
 
-            found = [_follow(client, one.name, is_there, backup_text.copying) for one in found]
+            for one in found:
+                _follow(client, one.name, is_there, backup_text.copying)
+            found = [one for each in goals for one in _named(client, each)]
             reached = all(map(is_there, found))
     if current().output == "table":
         for number, one in enumerate(found):
