@@ -39,7 +39,7 @@ Line = Annotated[str, Meta(pattern=r"^[^\r\n]*\Z")]
 class State(Struct, omit_defaults=True, forbid_unknown_fields=True):
     """Described in docs/internals/formats.md. Its JSON is hashed: a new field must be absent by default."""
 
-    modified_us: Us
+    modified_us: Us = 0
     bucket_created_us: Us = 0
     marker: bool = False
     encrypted: bool = False
@@ -76,8 +76,7 @@ def state_of(bucket: Bucket, head: Head, parts: list[Part], chunk_bytes: int) ->
     if head.size > ONE_CHUNK_BYTES and "-" in head.etag:
         state.chunk_bytes = chunk_bytes
     if not (more := head.more):
-        plain: dict[str, Any] = msgspec.to_builtins(state)
-        return plain
+        return _without_defaults(msgspec.to_builtins(state))
     state.chunk_bytes, state.cut = more.get(heads.FOREIGN) or (state.chunk_bytes, more.get(heads.CUT, ""))
     state.acl, state.user = more.get(heads.ACL, ""), more.get(heads.USER, b"").hex()
     state.sums, state.lock = more.get(heads.SUMS) or None, more.get(LOCK)
@@ -92,8 +91,16 @@ def state_of(bucket: Bucket, head: Head, parts: list[Part], chunk_bytes: int) ->
         state.paired = (paired[0], paired[1].decode())
     if other := {name: more[name] for name in sorted(more.keys() - _NAMED)}:
         state.other = msgpack.packb(other)
-    found: dict[str, Any] = msgspec.json.decode(msgspec.json.encode(state))  # lists for tuples
-    return found
+    return _without_defaults(msgspec.json.decode(msgspec.json.encode(state)))  # lists for tuples
+
+
+def _without_defaults(fields: dict[str, Any]) -> dict[str, Any]:
+    """msgspec omits a default by identity, so two peers could differ."""
+    return {
+        name: value
+        for name, value in fields.items()
+        if value and (name, value) != ("chunk_bytes", DEFAULT_CHUNK_BYTES)
+    }
 
 
 def saved_of(
@@ -109,6 +116,8 @@ def saved_of(
     place = place_in(version)
     if place is None or counter_of(place) > LAST_US:
         raise _unusable(f"{version[:80]!r} is not a version id")
+    if not state.modified_us:
+        raise _unusable("it has no time")
     if state.marker != (size is None):
         raise _unusable("an object has a size, and a delete marker has none")
     parts = [Part(number, length, "", 0, sums) for number, length, sums in state.parts or ()]

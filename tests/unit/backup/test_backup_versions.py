@@ -13,14 +13,15 @@ from blake3 import blake3
 
 from peer.backup.items import Changed, Item
 from peer.backup.objects import BucketArea, key_of_row
-from peer.backup.states import saved_of
+from peer.backup.states import saved_of, state_of
+from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.times import DAY_US
 from peer.bucketsettings import table
 from peer.errors import AtollError, Invalid, NotFound
 from peer.objects import callers
 from peer.objects.completion import RequestedPart
 from peer.objects.events import events_space
-from peer.objects.heads import ENABLED, NEVER, NULL, SUSPENDED, Head, place_in, version_at
+from peer.objects.heads import CHUNKS, ENABLED, NEVER, NULL, SUSPENDED, Bucket, Head, place_in, version_at
 from peer.objects.history import Row
 from peer.objects.layout import PART_LISTS, named_in
 from peer.objects.locks import COMPLIANCE, GOVERNANCE, UNLOCKED, Lock
@@ -530,6 +531,17 @@ def test_restores_race_with_clients_on_a_bad_network(seed: int) -> None:
 
 
 # --- reading
+
+
+@pytest.mark.parametrize("cut", [None, {"x-atoll-cut": "a1"}])
+def test_a_state_depends_neither_on_the_peer_nor_on_the_chunk_size_after_a_restore(cut: Any) -> None:
+    bucket = Bucket(b"", "bucket", 1, 1, 1)
+    head = Head(10**7, "0" * 32 + "-3", 5, "", None, bytes(20), CHUNKS, b"", more=cut)
+    state = state_of(bucket, head, [], DEFAULT_CHUNK_BYTES)
+    assert state == state_of(bucket, head, [], int(str(DEFAULT_CHUNK_BYTES))) and "chunk_bytes" not in state
+    for chunk_bytes in (DEFAULT_CHUNK_BYTES, 65_536):
+        saved = saved_of("0" * 32, True, head.size, state, chunk_bytes, elsewhere=False)
+        assert state_of(bucket, Head.decode(saved.head.encode()), [], chunk_bytes) == state
 
 
 @pytest.mark.parametrize(("versioning", "reads"), [(NEVER, 1), (ENABLED, 2)])
