@@ -24,7 +24,7 @@ from peer.replication.replica import Replica
 
 NAMES_TRIED: Final = 100
 NO_PASSWORD: Final = (
-    "a plain backup has no passwords and authenticator apps: these users cannot sign in until they get a password"
+    "a plain backup has no passwords and authenticator apps: its users cannot sign in until they get a password"
     " (`atoll user link NAME --invite`)"
 )
 
