@@ -106,8 +106,8 @@ def _without_defaults(fields: dict[str, Any]) -> dict[str, Any]:
 def saved_of(
     version: str, null: bool, size: int | None, given: dict[str, Any], chunk_bytes: int, *, elsewhere: bool
 ) -> Saved:
-    """The reverse of `state_of`. `elsewhere`: it gets another name, for which the notes of renames and rewinds would be
-    wrong. Raises Invalid."""
+    """The reverse of `state_of`. `elsewhere`: it gets another name, so it loses its ACL, as a copy does, and the
+    notes of renames and rewinds. Raises Invalid."""
     try:
         state = msgspec.convert(given, State)
         other = dict(msgpack.unpackb(state.other)) if state.other else {}
@@ -125,8 +125,8 @@ def saved_of(
         raise _unusable("its parts do not add up to its size")
     more = {name: value for name, value in other.items() if name not in _NAMED}
     named = {
-        heads.ACL: state.acl, heads.USER: bytes.fromhex(state.user), heads.SUMS: state.sums, heads.BATCH: state.batch,
-        heads.CUT: state.cut, LOCK: state.lock and list(state.lock), **({} if elsewhere else _notes(state)),
+        heads.USER: bytes.fromhex(state.user), heads.SUMS: state.sums, heads.BATCH: state.batch,
+        heads.CUT: state.cut, LOCK: state.lock and list(state.lock), **({} if elsewhere else _of_name(state)),
     }  # fmt: skip
     more |= {name: value for name, value in named.items() if value}
     if state.chunk_bytes != chunk_bytes and (size or 0) > ONE_CHUNK_BYTES and "-" in state.etag:
@@ -141,9 +141,9 @@ def saved_of(
     return Saved(head, parts, state.encrypted)
 
 
-def _notes(state: State) -> dict[str, Any]:
-    """The optional fields that renames and rewinds write."""
-    notes: dict[str, Any] = {heads.MOVED: state.moved}
+def _of_name(state: State) -> dict[str, Any]:
+    """The optional fields that hold only under the version's own name."""
+    notes: dict[str, Any] = {heads.ACL: state.acl, heads.MOVED: state.moved}
     if went := state.went:
         notes[heads.WENT] = [went[0], went[1].encode(), *went[2:]]
     if origin := state.origin:

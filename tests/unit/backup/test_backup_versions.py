@@ -400,11 +400,12 @@ def test_locks_come_back_and_never_get_weaker() -> None:
 
 
 def test_what_was_encrypted_goes_only_into_an_encrypted_bucket() -> None:
-    """Goal: also through a peer whose record of the bucket is outdated. Notes of renames stay with their name."""
+    """Goal: also through a peer whose record of the bucket is outdated. ACL and origin stay with their name."""
 
     async def scenario(it: Site) -> None:
         await it.store(SECRET * CHUNKED, b"from")
         await it.a.renames.rename(await it.a.find("bucket", b"from"), "bucket", KEY)
+        await it.a.set_acl("bucket", KEY, "public-read")
         one = (await it.backup())[0]
         await it.a.keys.set_policy(False)
         await it.b.buckets.create("other", 1)
@@ -413,7 +414,7 @@ def test_what_was_encrypted_goes_only_into_an_encrypted_bucket() -> None:
         assert (await it.restore_one(one, current=True, bucket="other")).wrote
         (there,) = await it.backup("other")
         assert there.content == one.content and not it.on_disks(SECRET)
-        assert one.state.keys() - there.state.keys() == {"origin"}
+        assert one.state.keys() - there.state.keys() == {"acl", "origin"}
 
     simulate(scenario, encrypted=True)
 
