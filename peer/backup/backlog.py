@@ -55,6 +55,10 @@ class Failure:
     cause: str
     message: str
     since_us: int
+    done: int = 0
+    """How many jobs had been done at its last occurrence."""
+    own: bool = True
+    """Whether it lies with the key: by its cause, or because other keys were copied between two of its failures."""
 
 
 class _Peer:
@@ -88,7 +92,7 @@ class Backlog:
         self._peers: dict[str, _Peer] = {}
         self._needs: Counter[int] = Counter()
         self._failures: dict[Job, Failure] = {}
-        self._ticket = self._latest = 0
+        self._ticket = self._latest = self._count = 0
         self._closed = False
 
     def __len__(self) -> int:
@@ -109,8 +113,11 @@ class Backlog:
         return next((job.order for job in self._jobs.values()), None)
 
     def failure(self) -> tuple[Order, Failure] | None:
-        """The job that has been failing for the longest time."""
-        return next(((job.order, failure) for job, failure in self._failures.items()), None)
+        """The job that has been failing for the longest time. A failure of the target is over once any key is done."""
+        failing = (
+            (job.order, one) for job, one in self._failures.items() if one.own or one.done == self._count
+        )
+        return next(failing, None)
 
     def hold(self, round: int) -> None:
         """Count a round as not done until `release`."""
@@ -163,7 +170,11 @@ class Backlog:
         if self._closed:
             return
         able = self._peers_for(job.partition)
-        member = able[job.tries % len(able)]
+        first, now_s = job.tries % len(able), self._env.now()
+        turn = (*able[first:], *able[:first])
+        member = next(
+            (one for one in turn if one not in self._peers or self._peers[one].resume_s <= now_s), turn[0]
+        )
         peer = self._peers.get(member) or self._peers.setdefault(member, _Peer(len(self._options.lanes)))
         peer.queues[job.order.lane][not job.urgent].append(job)
         if peer.task is None:
@@ -191,11 +202,10 @@ class Backlog:
                 self._outcomes(peer, tickets, reply[1])
         finally:
             peer.task = None
-            del self._peers[member]
-        for job in (*peer.out.values(), *(job for lane in peer.queues for queue in lane for job in queue)):
-            job.tries += job.out
-            job.out, job.again = False, None
-            self._queue(job)
+        out, peer.out = peer.out, {}
+        for job in out.values():
+            job.tries, job.out, job.again = job.tries + 1, False, None
+        self._pass_on(peer, *out.values())
 
     def _take(self, peer: _Peer) -> list[Any]:
         """Move jobs from a peer's queues to `out`; only one at a time while its target fails. Return them as sent."""
@@ -253,18 +263,16 @@ class Backlog:
             peer.resume_s = self._env.now() + peer.pause_s
             self._pass_on(peer)
 
-    def _pass_on(self, peer: _Peer) -> None:
-        """Give what waits for a failing peer to one that does not fail, if there is one."""
-        failing = {member for member, other in self._peers.items() if other.pause_s}
-        if failing.issuperset(self._peers_for(None)):
-            return
-        for queue in (queue for lane in peer.queues for queue in lane):
-            for job in [queue.popleft() for _ in range(len(queue))]:
-                job.tries += 1
-                self._queue(job)
+    def _pass_on(self, peer: _Peer, *more: Job) -> None:
+        """Choose a peer anew for all that waits for this one."""
+        waiting = [job for lane in peer.queues for queue in lane for job in queue]
+        peer.queues = [(deque(), deque()) for _ in peer.queues]
+        for job in (*more, *waiting):
+            self._queue(job)
 
     def _done(self, job: Job, wrote: bool) -> None:
         self._failures.pop(job, None)
+        self._count += 1
         watchers, job.watchers = job.watchers[: job.sent_watchers], job.watchers[job.sent_watchers :]
         del self._jobs[job.order[:3]]
         if job.again is not None:
@@ -283,12 +291,16 @@ class Backlog:
 
     def _failed(self, job: Job, cause: str, message: str) -> None:
         before = self._failures.get(job)
-        self._failures[job] = Failure(cause, message, before.since_us if before else self._env.wall_us())
+        own = cause not in OF_ALL_KEYS or (
+            before is not None and (before.own or before.done != self._count) and before.cause == cause
+        )
+        since_us = before.since_us if before else self._env.wall_us()
+        self._failures[job] = Failure(cause, message, since_us, self._count, own)
         job.tries += 1
         job.failures += 1
         most_s = self._options.retry_most_s
-        if cause not in OF_ALL_KEYS and job.failures >= 3:
-            most_s *= 5
+        if own and job.failures >= 3:
+            most_s *= 1 if cause in OF_ALL_KEYS else 5
             watchers, job.watchers = job.watchers, []
             for watcher in watchers:
                 watcher(None)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from array import array
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 from zlib import crc32
@@ -73,7 +73,7 @@ class Lead(Protocol):
     async def may_read(self) -> None:
         """Wait while the worker is paused."""
 
-    async def withdraw(self) -> None: ...
+    async def withdraw(self, folder: str = "", damaged: Sequence[str] = ()) -> None: ...
 
 
 class _Key(NamedTuple):
@@ -152,7 +152,6 @@ class Comparison:
     async def run(self) -> None:
         """Return when all that differed is copied, or keeps failing. After an error it may be called again."""
         target, report = self._target, self.report
-        await self._settle(0)
         report.update({"looked": 0, "bytes": 0, "listed": False, "done": 0, "done_bytes": 0})
         self.check.update({"read": 0, "read_bytes": 0})
         self._sample, self._folders = [], 0
@@ -309,7 +308,8 @@ class Comparison:
         for order, size in batch:
             lost = self._is_unchanged(order)
             if lost and sure:
-                await self._found(f"{label_of(order)}: the target has lost a file of it", current=True)
+                self._note(f"{label_of(order)}: the target has lost a file of it")
+                await self._withdraw()
             await self._add(order, size, found=lost and sure, doubted=lost and not sure)
         batch.clear()
 
@@ -351,11 +351,9 @@ class Comparison:
             self.check["findings"].append(finding)
             log.warning("backup %s: %r", self._target.backup.name, finding)
 
-    async def _found(self, finding: str, *, current: bool) -> None:
-        self._note(finding)
-        if current:
-            self._hold()
-            await self._lead.withdraw()
+    async def _withdraw(self, folder: str = "", damaged: Sequence[str] = ()) -> None:
+        self._hold()
+        await self._lead.withdraw(folder, damaged)
 
     # --- reading back
 
@@ -390,8 +388,9 @@ class Comparison:
         damage = next((one for one in verified.damaged if one.current), verified.damaged[0])
         lost = "" if len(current) == len(verified.damaged) else "; an earlier state of it cannot be restored"
         self.touch(order)  # so it is not reported once more
-        await self._found(f"{label_of(order)}: {damage.why}{lost}", current=bool(current))
+        self._note(f"{label_of(order)}: {damage.why}{lost}")
         if current:
+            await self._withdraw(folder.name, current)
             await self._add(order, None, found=not lost)
 
 

@@ -12,6 +12,7 @@ import logging
 import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
 from typing import Any, Final, NamedTuple, cast
 
 from peer.backup import catalog, objects
@@ -28,6 +29,7 @@ from peer.base.times import SECOND_US
 from peer.errors import AtollError, Unavailable
 from peer.objects.heads import Bucket
 from peer.offsite import marks
+from peer.offsite.names import key_of
 from peer.replication.keys import SYSTEM, partition_in
 from peer.replication.messages import BACKUP_PULL, OK, STALE
 from peer.replication.replica import Replica
@@ -44,6 +46,7 @@ CLAIM_S: Final = 60.0
 QUIET_CLAIM_S: Final = 5.0
 """A claim is written to the target at most this often: while keys keep changing, and when they have come to rest."""
 THIN_S: Final = 3600.0
+DAMAGED_MOST: Final = 20
 FORMER_MOST: Final = 10_000
 """How many ids of deleted buckets are remembered."""
 _GONE: Final = ("marker", "writer", "no-bucket")
@@ -105,6 +108,8 @@ class Leader:
         """Whether the target's last claim may be from before a change."""
         self._claimed_s = self._thinned_s = -math.inf
         self._withdrawn = 0
+        self._damaged: tuple[Any, ...] = ()
+        self.leads = False
         self._covered = asyncio.Event()
         self._nudged, self._deposed = asyncio.Event(), asyncio.Event()
         self._storing, self._listing = asyncio.Lock(), asyncio.Lock()
@@ -122,12 +127,14 @@ class Leader:
         if (failing := self.backlog.failure()) is None:
             return None
         order, failure = failing
-        if failure.cause in OF_ALL_KEYS:
+        if not failure.own:
             return failure
         return Failure(failure.cause, f"{label_of(order)} is not copied: {failure.message}", failure.since_us)
 
-    def asked(self, stored: Progress) -> None:
-        """Learn of a request for a check."""
+    def follow(self, stored: Progress) -> None:
+        """Learn of a request for a check, or of another leader, from a reading that began after `take_lead`."""
+        if stored.term != self.progress.term:
+            self._deposed.set()
         if stored.asked_us > self.progress.asked_us:
             self.progress = self.progress._replace(asked_us=stored.asked_us, asked_all=stored.asked_all)
 
@@ -158,6 +165,9 @@ class Leader:
         self.complete_us = self.progress.complete_us and max(self.progress.complete_us, self.complete_us)
         self._continuity = Continuity(self.progress)
         self._gap = None if self.progress.cursors else frozenset()
+        self._damaged, self.leads = self.progress.damaged, True
+        for folder, names in self._damaged:
+            self.backlog.add(Order(key_of(folder)[0], folder.encode(), True, 0, tuple(names)), None, 0)
         log.info("backup %s: this peer leads it", self._target.backup.name)
 
     async def _repeat(self, what: str, act: Callable[[], Any], nudged: asyncio.Event | None) -> None:
@@ -197,7 +207,7 @@ class Leader:
             self._deposed.set()
             raise Deposed("another peer leads the backup")
         asked, self.progress = self.progress, stands
-        self.asked(asked)
+        self.follow(asked)
 
     # --- rounds
 
@@ -372,6 +382,7 @@ class Leader:
         """Claim the last round that is done: at the target, in the register, and only then to whoever asks."""
         if self._host.paused():
             return
+        await self._store_withdrawal()
         await self._look()
         first = self.backlog.first_round()
         done = [one for one in self._rounds if first is None or one.number < first]
@@ -384,10 +395,14 @@ class Leader:
             daily = await self._claim_there(last.time_us, quiet=not (wrote or noted))
             async with self._storing:
                 moved = _journals(last.stored) != _journals(self.progress._asdict())
-                if withdrawn == self._withdrawn and (wrote or noted or moved or daily):
-                    await self._store(complete_us=last.time_us, left_out=tuple(self.left_out), **last.stored)
+                if withdrawn == self._withdrawn and (
+                    wrote or noted or moved or daily or not self.complete_us
+                ):
+                    await self._store(
+                        complete_us=last.time_us, left_out=tuple(self.left_out), damaged=(), **last.stored
+                    )
                 if withdrawn == self._withdrawn:
-                    self.complete_us = last.time_us
+                    self.complete_us, self._damaged = last.time_us, ()
         except BaseException:
             self._wrote, self._noted = self._wrote or wrote, self._noted or noted
             raise
@@ -420,14 +435,23 @@ class Leader:
                 await self.withdraw()
             raise
 
-    async def withdraw(self) -> None:
+    async def withdraw(self, folder: str = "", damaged: Sequence[str] = ()) -> None:
         """Take the claim back, because the target lacks something. Without cursors, a later leader compares."""
         self._withdrawn += 1
         self._rounds.clear()
         self.complete_us = 0
+        if damaged and len(self._damaged) < DAMAGED_MOST:
+            self._damaged += ([folder, list(damaged)],)
+        with suppress(AtollError):  # `_claim` tries again
+            await self._store_withdrawal()
+
+    async def _store_withdrawal(self) -> None:
         async with self._storing:
-            if self.progress.complete_us or self.progress.cursors:
-                await self._store(complete_us=0, cursors=())
+            stored = self.progress
+            if not self.complete_us and (
+                stored.complete_us or stored.cursors or stored.damaged != self._damaged
+            ):
+                await self._store(complete_us=0, cursors=(), damaged=self._damaged)
 
     # --- comparisons
 

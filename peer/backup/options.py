@@ -28,7 +28,7 @@ class Options:
     sample: int = 200
     sample_bytes: int = 1 << 30
     """A check reads back about `sample` keys, but begins no further one after this many bytes."""
-    lanes: tuple[tuple[int, int], ...] = ((1 << 20, 8), (64 << 20, 2), (1 << 62, 1))
+    lanes: tuple[tuple[int, int], ...] = ((1 << 20, 16), (64 << 20, 2), (1 << 62, 1))
     """(bytes, number): a peer copies this number of keys at once that have up to so many bytes."""
 
 

@@ -100,6 +100,8 @@ class Progress(NamedTuple):
     checked: dict[str, Any] | None = None
     """The last check that has ended, as `peer.state.backups.CheckReport`."""
     left_out: tuple[str, ...] = ()
+    damaged: tuple[Any, ...] = ()
+    """(folder, its damaged files) that a check has found since the last claim. No comparison would find them again."""
     more: dict[str, Any] | None = None
 
     def is_of(self, scope: str) -> bool:

@@ -140,7 +140,7 @@ class Backups:
         leader, target, scope = part.leader, part.target, part.scope
         stored = leader.progress if leader else part.progress
         stored = stored if stored.is_of(scope) else Progress(asked_us=stored.asked_us)
-        failure = leader.trouble() if leader else part.failure
+        failure = (leader.trouble() if leader else None) or part.failure
         oldest = leader.backlog.oldest() if leader else None
         running = leader.comparisons if leader else []
         checks = [one.check for one in running if one.plan.why == "check" or one.check["found"]]
@@ -234,9 +234,16 @@ class Backups:
     async def _refresh(self) -> None:
         try:
             async with self._refreshing:
+                leaders = {
+                    name: part.leader
+                    for name, part in self._parts.items()
+                    if part.leader and part.leader.leads
+                }
                 found = {backup.name: backup for backup in await self.table.all()}
                 stored = {name: await self.table.progress(name) for name in found}
                 self._follow(found, stored)
+                for name, leader in leaders.items():
+                    leader.follow(stored.get(name, Progress()))
         except AtollError:
             self._outdated.set()
             raise
@@ -255,8 +262,6 @@ class Backups:
             part.progress = stored[name]
             if part.target is not None:
                 part.target.backup = backup
-            if part.leader is not None:
-                part.leader.asked(stored[name])
         if not found:
             self._journal.stop()
 
@@ -322,6 +327,7 @@ class Backups:
                 part.leader = Leader(host, self._target(self.known[name]), part.progress, part.complete_us)
                 await part.leader.take_lead()
                 part.failure = None
+                self._outdated.set()  # a check may have been asked for meanwhile
                 await part.leader.run()
                 part.progress = await self.table.progress(name)
             except Exception as error:  # noqa: BLE001 - WORK-2

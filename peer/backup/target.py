@@ -73,6 +73,7 @@ class Target:
         self._pacing, self._guarding = asyncio.Lock(), asyncio.Lock()
         self._paid_s = 0.0
         self._guarded_s: float | None = None
+        self._refusal: AtollError | None = None
         self._seen: tuple[bytes, Writer | None] | None = None
 
     @property
@@ -127,19 +128,31 @@ class Target:
         """Raise unless the target was this backup's, and this cluster's to write, at most `within_s` ago."""
         if self._is_guarded(within_s):
             return
+        before = self._refusal
         async with self._guarding:
             if self._is_guarded(within_s):
                 return
+            if self._refusal is not before and self._refusal is not None:
+                raise self._refusal  # of the attempt that this call has waited for
             began_s, self._guarded_s = self._env.now(), None
             try:
-                seen = await self.store.read(MARKER, MARK_BYTES), await read_writer(self.store)
-            except TargetError as error:
-                if error.cause != "missing":
-                    raise
-                seen = b"", None
-            if seen != self._seen:
-                await self.marks()
-            self._seen, self._guarded_s = seen if seen[0] else None, began_s
+                await self._look()
+            except AtollError as error:
+                self._refusal = error
+                raise
+            self._guarded_s, self._refusal = began_s, None
+
+    async def _look(self) -> None:
+        """Two requests, unless marker or writer have changed."""
+        seen = None
+        try:
+            seen = await self.store.read(MARKER, MARK_BYTES), await read_writer(self.store)
+        except TargetError as error:
+            if error.cause != "missing":
+                raise
+        if seen is None or seen != self._seen:
+            await self.marks()
+        self._seen = seen
 
     def _is_guarded(self, within_s: float) -> bool:
         return self._guarded_s is not None and self._env.now() - self._guarded_s < within_s

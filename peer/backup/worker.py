@@ -31,6 +31,7 @@ OF_ALL_KEYS: Final = frozenset(
 )  # fmt: skip
 """Causes for which the next key will probably fail, too."""
 ANSWER_S: Final = 0.5
+SLICE_S: Final = 0.1
 FORSAKEN_S: Final = 30.0
 """The orders of a leader that has not polled for this long are dropped."""
 READS_AT_ONCE: Final = 4
@@ -148,7 +149,16 @@ class BackupWorker(Worker):
             session.answer()
 
     async def step(self) -> bool:
-        """Fill the free lanes, and wait until one is free again."""
+        """Keep the lanes full for SLICE_S. While the worker gives way to clients, they run empty."""
+        until_s = self.env.now() + SLICE_S
+        while self._fill():
+            await self.rest(SLICE_S)
+            if self.per_second or self.paused or self.env.now() >= until_s:
+                return True
+        return False
+
+    def _fill(self) -> bool:
+        """Return whether any key is being synced."""
         for session in self._sessions.values():
             for (_, most), queue, running in zip(
                 self._options.lanes, session.queues, session.running, strict=True
@@ -159,10 +169,7 @@ class BackupWorker(Worker):
                     running[ticket] = self.env.spawn(
                         self._do(session, ticket, order, noted), "backup of a key"
                     )
-        if not any(any(session.running) for session in self._sessions.values()):
-            return False
-        await self.rest(ANSWER_S)
-        return True
+        return any(any(session.running) for session in self._sessions.values())
 
     async def _do(self, session: _Session, ticket: int, order: Order, noted: dict[bytes, bytes]) -> None:
         target = session.target
@@ -187,7 +194,8 @@ class BackupWorker(Worker):
                 session.give_back((UNKNOWN,))
         if session.running[order.lane].pop(ticket, None) is not None:
             session.outcomes[ticket] = outcome
-        if not session.queues[order.lane]:
+        running, most = len(session.running[order.lane]), self._options.lanes[order.lane][1]
+        if not session.queues[order.lane] and 2 * running <= most:
             session.answer()
         self.wake()
 
