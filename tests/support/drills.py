@@ -385,7 +385,7 @@ class Writer:
         wait_until(lambda: self.answers >= goal, "writes are answered")
 
     def _write(self, clients: list[Any], stop: threading.Event) -> None:
-        while not stop.wait(0.1):
+        while not stop.wait(0.2):
             s3, bucket = random.choice(clients), random.choice(("busy", "history"))
             key = f"key-{random.randrange(5 + self.answers // 4)}"
             write = Write(None if random.random() < 0.25 else random.randbytes(random.choice((20, 40_000))))

@@ -126,8 +126,9 @@ class Command:
 
         self._source = source
         self._marks: Marks = source.open(identities)
-        self._plan: Plan = Plan(source, None if at is None else us_of(at))
-        self._claims: Claims | None = source.claims(self._plan.at_us)
+        at_us = None if at is None else us_of(at)
+        self._claims: Claims | None = source.claims(at_us)
+        self._plan: Plan = Plan(source, at_us, self._claims.first_us if self._claims else 0)
         for line in self._about():
             note(clean(line))
         self._doubts = doubts_about(self._plan.at_us, self._claims, self._marks.pruned_us)
@@ -227,7 +228,7 @@ class Command:
             versions = (
                 f" in {count_text(amount.versions, 'version')}" if amount.versions != amount.objects else ""
             )
-            return f"{count_text(amount.objects, 'object')}{versions}, {size_text(amount.size)}"
+            return f"{count_text(amount.objects, 'object')}{versions}, {size_text(amount.size)} at the target"
 
         plan, total = self._plan, Amount()
         for number, part in enumerate(plan.parts):
@@ -241,13 +242,12 @@ class Command:
             if number < BUCKETS_SHOWN:
                 yield f"{scope}: {text(amount)}{where}"
             if part.ended_us and not amount.objects:
-                yield f"  its last object was deleted; for the state before that, give {at_option(part.ended_us - 1)}"
+                yield f"  its objects were deleted; for the state before that, give {at_option(part.ended_us - 1)}"
         if plan.everything:
             accounts = count_text(plan.accounts, "record")
             yield f"in all: {count_text(len(plan.parts), 'bucket')}, {text(total)}; {accounts} of accounts"
         if plan.deleted:
-            first = at_option(min(plan.deleted.values()) - 1)
-            yield f"deleted, and so not restored: {listed(sorted(plan.deleted))}; they were there until {first}"
+            yield f"deleted, and so not restored: {listed(plan.deleted)}; name one to learn the --at that has it"
 
     def _again(self) -> str:
         from tools.restoring.plan import at_option
@@ -263,7 +263,7 @@ class Command:
                 "an earlier state of these objects may be whole: name one, with --at"
             )
         if work.tally.failed > work.damaged:
-            yield f"the restore is not finished; {self._again()}"
+            yield f"the restore is not finished, for the reasons above; {self._again()}"
         elif work.damaged and self._plan.everything:
             yield "all else is restored, but this cluster cannot take a damaged backup over; back up to a new place"
         elif self._plan.everything:

@@ -17,6 +17,7 @@ from tools.restoring.source import Damaged, Source
 
 ACCOUNTS, BUCKETS = ".accounts", ".buckets"
 TOO_LATE = "that time is after the one up to which the backup is complete; changes in between may be missing"
+MINUTE_US = 60_000_000
 _1970, _MICROSECOND = datetime.fromtimestamp(0, UTC), timedelta(microseconds=1)
 
 
@@ -93,7 +94,7 @@ class Part:
     """Its record and settings, or why they cannot be read."""
     amount: Amount = field(default_factory=Amount)
     ended_us: int = 0
-    """The last time at which one of its objects was deleted, if it is not there at the time of the restore."""
+    """Of its objects that are not there at the time of the restore: when the last run of deletions began."""
     began_us: int = 0
     """The first later time at which one is stored."""
 
@@ -124,16 +125,18 @@ def doubts_about(at_us: int | None, claims: Claims | None, pruned_us: int) -> li
 
 
 class Plan:
-    """`at_us` None: the newest state. `counted` is called for each key that has been looked at."""
+    """`at_us` None: the newest state. `first_us`: that of the first complete copy. `counted` is called for each key that
+    has been looked at."""
 
-    def __init__(self, source: Source, at_us: int | None) -> None:
+    def __init__(self, source: Source, at_us: int | None, first_us: int) -> None:
+        self._first_us = first_us
         self.source = source
         self.at_us = at_us
         self.parts: list[Part] = []
         self.everything = False
         self.accounts = 0
-        self.deleted: dict[str, int] = {}
-        """Buckets that were deleted before the time, and when."""
+        self.deleted: list[str] = []
+        """Buckets that were deleted before the time."""
 
     def take_everything(self, counted: Callable[[], None]) -> None:
         self.everything = True
@@ -145,8 +148,8 @@ class Plan:
         for name in sorted({*folders, *areas}):
             folder = folders.get(name) or Folder("")
             if folder.slots and not folder.at(self.at_us):
-                if ended_us := _around(folder, self.at_us)[0]:
-                    self.deleted[name] = ended_us
+                if _around(folder, self.at_us)[0]:
+                    self.deleted.append(name)
                 continue
             part = self._part(Scope(name), folder, counted)
             if folder.slots or part.amount.versions:
@@ -160,18 +163,20 @@ class Plan:
         if bucket.startswith("."):
             raise Invalid(f"{bucket!r} is not the name of a bucket")
         folder = self.source.folder(folder_of(BUCKETS, bucket.encode()))
-        if folder.slots and not folder.at(self.at_us):
-            raise _lacking(f"the bucket {bucket}", *_around(folder, self.at_us))
         scope = Scope(bucket, name)
         if name and not name.endswith("/"):
             is_key = bool(self.source.folder(folder_of(bucket, name.encode())).entries)
             scope = Scope(bucket, name if is_key else f"{name}/", folder=not is_key)
         part = self._part(scope.moved_to(*into) if into else scope, folder, counted)
+        if folder.slots and not folder.at(self.at_us):
+            ended_us, began_us = _around(folder, self.at_us)
+            emptied_us = min(ended_us, part.ended_us or ended_us)
+            raise _lacking(f"the bucket {bucket}", ended_us, began_us, emptied_us)
         if not folder.slots and not part.amount.versions:
             names = [key_of(one.name)[1].decode() for one in self.source.folders(prefix_of(BUCKETS))]
             raise NotFound(f"the backup has no bucket {bucket}; it has {listed(sorted(names)) or 'none'}")
-        if name and not part.amount.objects and (not scope.folder or not part.amount.versions):
-            raise _lacking(f"{bucket}/{name}", part.ended_us, part.began_us)
+        if name and not part.amount.objects and (part.ended_us or not part.amount.versions):
+            raise _lacking(f"{bucket}/{name}", part.ended_us, part.began_us, part.ended_us)
         self.parts.append(part)
         return scope
 
@@ -183,14 +188,21 @@ class Plan:
     def _part(self, scope: Scope, bucket: Folder, counted: Callable[[], None]) -> Part:
         described = self.source.describe(bucket.at(self.at_us))
         part = Part(scope, described[0] if described else Damaged("the target has lost the bucket's record"))
+        deletions: dict[int, int] = {}  # the first of each minute
         for folder in self.folders(scope):
             versions = folder.at(self.at_us)
             part.amount.add(versions)
             if not versions or versions[-1].is_marker:
                 ended_us, began_us = _around(folder, self.at_us)
-                part.ended_us = max(part.ended_us, ended_us)
+                if ended_us > self._first_us:  # else no --at reaches the state before
+                    deletions[ended_us // MINUTE_US] = min(
+                        ended_us, deletions.get(ended_us // MINUTE_US, ended_us)
+                    )
                 part.began_us = min(filter(None, (part.began_us, began_us)), default=0)
             counted()
+        minute = max(deletions, default=0)
+        while minute in deletions:
+            part.ended_us, minute = deletions[minute], minute - 1
         return part
 
 
@@ -220,10 +232,10 @@ def _around(folder: Folder, at_us: int | None) -> tuple[int, int]:
     return ended_us, min(set(stored) - set(earlier), default=0)
 
 
-def _lacking(what: str, ended_us: int, began_us: int) -> NotFound:
+def _lacking(what: str, ended_us: int, began_us: int, emptied_us: int) -> NotFound:
     if ended_us:
         return NotFound(
-            f"{what} was deleted on {when(ended_us)}; to get it as it was before, give {at_option(ended_us - 1)}"
+            f"{what} was deleted on {when(ended_us)}; to get it as it was before, give {at_option(emptied_us - 1)}"
         )
     if began_us:
         return NotFound(

@@ -24,7 +24,7 @@ BATCH, BATCH_BYTES = 200, 1 << 20
 """The most records of one request, and about their bytes."""
 PAUSES_S = (1.0, 4.0)
 """Before further attempts, when the client or the store has given up."""
-NOTES_MOST = 100
+NOTES_MOST, NAMED_MOST = 100, 20
 BEFORE_BUCKETS, AFTER_BUCKETS = (b"1", b"2", b"3"), (b"4",)
 """The first bytes of the keys of `.accounts`, in the order in which they must be restored."""
 
@@ -71,6 +71,7 @@ class Restore:
         """Things that may be missing, but do not keep the restore from being finished."""
         self.damaged = 0
         """The failures that are due to lost or changed files at the target."""
+        self._refused = Counter[str]()
         self._plan = plan
         self._source = plan.source
         self._client = client
@@ -245,7 +246,10 @@ class Restore:
             error = (
                 outcome if isinstance(outcome, AtollError) else Conflict(outcome.why or "it is still missing")
             )
-            self._fail(version.name + _which(version.found), error)
+            if isinstance(outcome, Outcome) and self._is_tiring(outcome.why):
+                self.tally.failed += 1
+            else:
+                self._fail(version.name + _which(version.found), error)
             return
         self.tally.count(version.name, None)
         self._note(outcome.why)
@@ -253,6 +257,14 @@ class Restore:
             progress.unchanged()
         elif not sent:
             progress.end(None, worked=True)
+
+    def _is_tiring(self, why: str) -> bool:
+        """Whether enough versions have been named that the cluster refuses for this reason."""
+        if why in self._refused or len(self._refused) < NOTES_MOST:
+            self._refused[why] += 1
+        if self._refused[why] == NAMED_MOST + 1:
+            self._say(f"atoll: more versions, which --dry-run lists: {why}")
+        return self._refused[why] > NAMED_MOST
 
     def _versions(self, part: Part, progress: Transfers | None) -> Iterator[list[Version]]:
         """The bucket's versions, in batches. Those of an earlier bucket of its name are left out."""

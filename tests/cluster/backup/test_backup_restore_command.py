@@ -32,6 +32,7 @@ from tools.restoring.plan import us_of
 LONG = "2026/" + "x" * 900
 DOCS = {"2026/a": b"a, changed", "2026/sub/b": b"b", LONG: b"long", "2026-other": b"c", "late": b"d"}
 DOCS["large"] = bytes(range(256)) * 12_000
+DROPPED = {"old/x": b"x", "old/y": b"y"}
 MANY = {f"{number:03}": b"%d" % number for number in range(120)}
 
 
@@ -62,7 +63,7 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Made]:
     target = Target.folder(home)
     with site(home / "site") as world, world.client() as client:
         first = {key: body for key, body in DOCS.items() if key != "late"} | {"2026/a": b"a", "gone": b"gone"}
-        for bucket, objects in (("docs", first), ("many", MANY), ("dropped", {"x": b"x"})):
+        for bucket, objects in (("docs", first), ("many", MANY), ("dropped", DROPPED)):
             client.create_bucket(bucket, shards=1)
             for key, body in objects.items():
                 client.put(bucket, key, body)
@@ -72,7 +73,9 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Made]:
         for key in ("2026/a", "late"):
             client.put("docs", key, DOCS[key])
         client.delete("docs", "gone")
-        client.delete("dropped", "x")
+        for key in DROPPED:
+            client.delete("dropped", key)
+            backed_up(world)
         client.delete_bucket("dropped")
         claimed_at_target(world, target)
         client.remove_backup("offsite")
@@ -143,6 +146,18 @@ def test_it_asks_before_it_replaces_and_leaves_other_keys_alone(made: Made, atol
     assert again.code == 0 and "restored nothing" in again.err and "6 there already" in again.err
 
 
+def test_a_refusal_that_repeats_is_counted_and_not_listed(
+    made: Made, atoll: Atoll, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sending, "NAMED_MOST", 2)
+    made.client.create_bucket("refusing")
+    monkeypatch.setattr(sending.Restore, "preview", lambda *_, **__: ())
+    for key in DOCS:
+        made.client.put("refusing", key, b"mine")
+    ran = atoll(*made.target.restore, "docs", "--into", "refusing")
+    assert ran.code == 6 and ran.err.count("it was written here") == 3 and "6 failed" in ran.err, ran.err
+
+
 def test_what_is_written_after_the_preview_is_not_replaced(
     made: Made, atoll: Atoll, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -162,7 +177,7 @@ def test_what_is_written_after_the_preview_is_not_replaced(
 def test_a_name_that_the_backup_lacks_is_answered_with_a_time_that_has_it(made: Made, atoll: Atoll) -> None:
     for wanted, time, cause, key in (
         ("docs/gone", (), "docs/gone was deleted on", "gone"),
-        ("dropped/x", (), "the bucket dropped was deleted on", "x"),
+        ("dropped", (), "the bucket dropped was deleted on", "old/x"),
         ("docs/late", ("--at", made.then), "has docs/late only from", "late"),
         ("docs/gone", ("--at", "2020-01-01"), "before the first complete copy", "gone"),
     ):
