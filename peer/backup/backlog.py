@@ -25,6 +25,8 @@ SILENT_MOST: Final = 3
 """After so many polls without an answer a peer's jobs go to others."""
 NOTED_MOST: Final = 1000
 """The most rows that go with one order. A key with more is synced several times."""
+DISTRUSTED_MOST: Final = 32
+"""How many names a job remembers from earlier failures."""
 
 Watcher = Callable[[bool | None], None]
 """Called once: with whether the job has written anything, or with None when it keeps failing for a reason of its own."""
@@ -48,6 +50,10 @@ class Job:
     sent: Sequence[tuple[bytes, bytes]] = ()
     sent_watchers: int = 0
     """How much of `noted` and `watchers` the present run answers for."""
+
+    def distrust(self, names: Sequence[str]) -> None:
+        before = [name for name in self.order.distrusted if name not in names][-DISTRUSTED_MOST:]
+        self.order = self.order._replace(distrusted=(*before, *names))
 
 
 @dataclass(slots=True)
@@ -143,8 +149,7 @@ class Backlog:
             self._queue(job)
         else:
             self._once_more(job, round)
-            if order.distrusted:
-                job.order = job.order._replace(distrusted=order.distrusted)
+            job.distrust(order.distrusted)
         for row, ballot in (noted or {}).items():
             job.noted[row] = max(ballot, job.noted.get(row, b""))
         if watcher is not None:
@@ -251,6 +256,7 @@ class Backlog:
             job.again = None
             if status == FAILED:
                 failed |= more[0] in OF_ALL_KEYS
+                job.distrust(more[2:])
                 self._failed(job, more[0], more[1])
                 continue
             if status == LARGER:

@@ -5,6 +5,8 @@ COPIER-1  The folder is listed before the cluster is read. So a `Gone` is writte
 COPIER-2  A record is written after its whole content, and a `Gone` after all records of that reading.
 COPIER-3  A new file's time is above all listed ones of its slot. A slower writer can thereby hide a newer state, so a
     writer reads the cluster again afterwards, and begins anew if the key has changed.
+COPIER-4  A record or `Gone` whose put has failed may still arrive. The next sync is told its name, and writes a later file
+    into that slot.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from peer.errors import AtollError, Corrupt, Unavailable
 from peer.offsite.ciphers import Cipher
 from peer.offsite.folders import Folder, read_folder, summand_of
 from peer.offsite.marks import Pruning
-from peer.offsite.names import LAST_US, Content, Gone, Record, Sent, folder_of, key_of, slot_of
+from peer.offsite.names import LAST_US, Content, Gone, Record, Sent, folder_of, key_of, parse, slot_of
 from peer.offsite.records import (
     Described,
     Tally,
@@ -63,6 +65,14 @@ class Verified(NamedTuple):
     damaged: list[Damage]
 
 
+class InDoubt(TargetError):
+    """The put of `name` has failed (COPIER-4)."""
+
+    def __init__(self, error: TargetError, name: str) -> None:
+        super().__init__(str(error), error.cause, code=error.code, status=error.status)
+        self.name = name
+
+
 class _Job:
     """The terms of one call of `sync` or `sync_folders`, and what it has written."""
 
@@ -101,12 +111,14 @@ class Copier:
         *,
         deletions: bool,
         after_us: int = 0,
+        damaged: Collection[str] = (),
     ) -> Synced:
         """Write what the target lacks of a key. Raises Changed if it never held still long enough to be copied.
 
         Without `deletions` no removal is recorded. `after_us`: the last claim. A change that is found only now was made
-        after it, whatever time it bears, and so it cannot alter what a restore to an earlier time brings back."""
-        job = _Job(area, deletions, after_us, ())
+        after it, whatever time it bears, and so it cannot alter what a restore to an earlier time brings back.
+        `damaged`: names of files that count as missing, or that may still arrive (COPIER-4)."""
+        job = _Job(area, deletions, after_us, damaged)
         settled = await self._sync(job, key, noted)
         return Synced(job.files, job.size, settled)
 
@@ -120,7 +132,7 @@ class Copier:
         damaged: Collection[str] = (),
     ) -> Synced:
         """As `sync`, by the names of folders. Shortened ones cost a scan of the keys that begin so, which they
-        share. The files named in `damaged` count as missing."""
+        share."""
         job = _Job(area, deletions, after_us, damaged)
         keys, shortened = [], {}
         for name in folders:
@@ -196,10 +208,15 @@ class Copier:
 
     async def _write(self, job: _Job, key: bytes, folder: Folder, items: dict[str, Item]) -> None:
         latest = {record.slot: record for record in folder.at()}
+        late = _late(job, folder)
+        for file in late.values():
+            folder.slots.setdefault(file.slot, []).append(file)  # so new files get later times
+            if isinstance(file, Record):
+                latest.setdefault(file.slot, file)
         unread: list[AtollError] = []
         for digest, item in sorted(items.items(), key=lambda one: one[1].version, reverse=True):
             last = latest.pop(slot_of(item.version, item.null), None)
-            if last is not None and last.digest == digest and _is_sound(job, folder, last):
+            if last and last.digest == digest and last.slot not in late and _is_sound(job, folder, last):
                 continue
             try:
                 await self._copy(job, key, folder, item, digest, last)
@@ -241,7 +258,13 @@ class Copier:
         )
         record, data = seal_record(self._cipher, record, described)
         await self._wait_for(len(data))
-        await self._store.put(record.name, data)  # COPIER-2
+        await self._commit(job, record.name, data)  # COPIER-2
+
+    async def _commit(self, job: _Job, name: str, data: bytes) -> None:
+        try:
+            await self._store.put(name, data)
+        except TargetError as error:
+            raise InDoubt(error, name) from None
         job.wrote(len(data))
 
     async def _send(self, job: _Job, folder: str, item: Item) -> tuple[Content, Sent, str]:
@@ -279,8 +302,7 @@ class Copier:
         self, job: _Job, folder: Folder, record: Record, gone_us: int, *, deleted: bool
     ) -> None:
         time_us = await self._time(job, folder, record.slot, gone_us)
-        await self._store.put(Gone(folder.name, time_us, record.slot, deleted).name, b"")
-        job.wrote(0)
+        await self._commit(job, Gone(folder.name, time_us, record.slot, deleted).name, b"")
 
     async def _time(self, job: _Job, folder: Folder, slot: str, changed_us: int) -> int:
         """The time for a new file (COPIER-3). One that lies in the future, by this peer's clock and by the target's, would
@@ -337,6 +359,18 @@ def _above(folder: Folder, slot: str) -> int:
 def _is_secret(item: Item) -> bool:
     """Whether it is of an encrypted bucket. A plain backup leaves that out, but may not know of the change yet."""
     return bool(item.version and item.state.get("encrypted"))
+
+
+def _late(job: _Job, folder: Folder) -> dict[str, Record | Gone]:
+    """By slot, the file that is not listed and would be the last one if it arrived (COPIER-4)."""
+    files = (file for file in map(parse, job.damaged) if isinstance(file, Record | Gone))
+    return {
+        file.slot: file
+        for file in sorted(files, key=lambda file: file.time_us)
+        if file.folder == folder.name
+        and file not in folder.entries
+        and file.time_us + 1 >= _above(folder, file.slot)
+    }
 
 
 def _is_sound(job: _Job, folder: Folder, record: Record) -> bool:

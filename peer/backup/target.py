@@ -119,7 +119,9 @@ class Target:
                 area, key.decode().split("\n"), deletions=not self.held, after_us=after_us, damaged=damaged
             )
         else:
-            synced = await self.copier.sync(area, key, noted, deletions=not self.held, after_us=after_us)
+            synced = await self.copier.sync(
+                area, key, noted, deletions=not self.held, after_us=after_us, damaged=damaged
+            )
         self.copied += bool(synced.files)
         self.copied_bytes += synced.size
         return synced

@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+from peer.backup.copier import InDoubt
 from peer.backup.items import NOTHING_NOTED, Area, Item
 from peer.backup.options import Options
 from peer.backup.target import LeftOut, Target, cause_of
@@ -25,7 +26,7 @@ from peer.replication.workers import Worker
 
 UNKNOWN, RUNS, DONE, LARGER, FAILED = range(5)
 """The outcome of an order begins with one of these. DONE: whether anything was written, and whether the key has settled.
-LARGER: the lane that it needs. FAILED: cause and message. UNKNOWN: it was not tried."""
+LARGER: the lane that it needs. FAILED: cause, message, and any file that may still arrive. UNKNOWN: it was not tried."""
 OF_ALL_KEYS: Final = frozenset(
     {"unreachable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "marker", "writer", "paused"}
 )  # fmt: skip
@@ -47,7 +48,7 @@ class Order(NamedTuple):
     """Whether `key` has the names of folders instead, one a line, as a listing of the target gave them."""
     lane: int = 0
     distrusted: tuple[str, ...] = ()
-    """Files in the folder that are damaged."""
+    """Files in the folder that are damaged, or that may still arrive (COPIER-4)."""
 
 
 def lane_of(options: Options, size: int, versions: int) -> int:
@@ -188,7 +189,12 @@ class BackupWorker(Worker):
             outcome = LARGER, larger.lane
         except Exception as error:  # noqa: BLE001 - the leader waits for an outcome whatever happens
             known = error if isinstance(error, AtollError) else self.env.failed("the backup of a key", error)
-            outcome = FAILED, cause_of(known), str(known)
+            outcome = (
+                FAILED,
+                cause_of(known),
+                str(known),
+                *([known.name] if isinstance(known, InDoubt) else []),
+            )
             self.last_error = str(known)
             if outcome[1] in OF_ALL_KEYS:
                 session.give_back((UNKNOWN,))
