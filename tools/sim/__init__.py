@@ -5,6 +5,7 @@ It may import every room; only other tools and tests import it. Start reading wi
 Runs:
     world            a cluster of registers: clients work while faults strike, then everything is read and judged
     object_world     the same with whole peers: objects, chunks, garbage collection
+    backup_world     whole peers that keep a backup
     chunk_world      one peer's chunk store, while the power fails
     object_day       a long run of whole peers, which heal at the intervals of real ones
     versions         a model of the protocol that keeps several versions of one key
@@ -34,12 +35,14 @@ Judges:
     linear           the history of one key is linearizable (P3)
     versioned        the history of one key with versions is linearizable (P3)
     listing          a page of a listing agrees with the keys' histories (P4)
+    backup_judge     the target holds what is claimed, and loses nothing too early (BACKUP-1, BACKUP-2)
     object_end       after all faults, owners and holders have exactly what heads name
     margins          with a code: no acknowledgement or deletion leaves less redundancy than promised (P2)
     wholeness        with a code: status says "whole" only if it is so (P7)
     holdings         which copies and fragments the disks hold
     damage           how much of a disk is damaged
-    controls, object_controls, version_controls    remove one safeguard at a time, and show that the judges notice
+    controls, object_controls, version_controls, backup_controls
+                     remove one safeguard at a time, and show that the judges notice
 
 What a peer gets in place of a machine:
     loop, env        time; one process, which can pause, die and have a wrong clock

@@ -17,7 +17,7 @@ from peer.replication.messages import DECODERS, FAILED, MISSING, OK
 from peer.runtime.bulkservice import Put
 from tools.sim.cluster import SimPeer
 
-BULK, BULK_PUT, BULK_FRAGMENT = 90, 96, 97
+BULK, BULK_PUT, BULK_FRAGMENT = 125, 126, 127  # the simulator's own operations
 _NO_BUFFER = (FAILED, "ServiceUnavailable", "no buffer is free")
 
 
@@ -38,6 +38,7 @@ class BulkPut(NamedTuple):
 
 BulkFragment = holder.GetFragment
 _PUT = fields.Decoder("put", Put, grows=False)
+assert not DECODERS.keys() & {BULK, BULK_PUT, BULK_FRAGMENT}, "a real operation has this number"
 DECODERS[BULK] = fields.Decoder("BULK", Bulk, grows=False)
 DECODERS[BULK_PUT] = fields.Decoder("BULK_PUT", BulkPut, grows=False)
 DECODERS[BULK_FRAGMENT] = holder.decode_get

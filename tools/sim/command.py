@@ -22,6 +22,9 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from rich.table import Table
 
 from tools.cli.rules import Case, needs, overrides
+from tools.sim.backup_controls import BACKUP_CONTROLS, BackupControl
+from tools.sim.backup_controls import hunt as hunt_backups
+from tools.sim.backup_world import ENOUGH_BACKUP_SEEDS, BackupOptions, backup_totals, run_backup_seed
 from tools.sim.batch import ENOUGH_SEEDS, Outcome, Totals, run_seeds
 from tools.sim.chunk_world import CONTROLS as DISK_CONTROLS
 from tools.sim.chunk_world import ChunkResult, run_chunk_seed
@@ -413,6 +416,44 @@ def founding(
 
 
 @sim.command()
+@_ONE_STORY
+@overrides("--unsafe", "--seeds")
+@click.option(
+    "--seeds", default=20, type=click.IntRange(min=1), show_default=True, help="How many seeds to run."
+)
+@click.option("--seed", type=int, help="Run only this seed; with --seeds, the first one.")
+@click.option("--story", is_flag=True, help="Print all that happened in one run.")
+@click.option(
+    "--unsafe",
+    type=click.Choice(list(BACKUP_CONTROLS)),
+    help="Remove this safeguard, and try seeds from --seed on until the judge notices.",
+)
+@click.option("--jobs", default=0, type=click.IntRange(min=0), help="Processes; 0 is one for each core.")
+@click.pass_context
+def backup(
+    ctx: click.Context, seeds: int, seed: int | None, story: bool, unsafe: str | None, jobs: int
+) -> None:
+    """Whole peers keep a backup while they and its target fail; every claim and every deletion there is checked."""
+    stdout, stderr = _consoles()
+    first = seed or 0
+    control = BACKUP_CONTROLS[unsafe] if unsafe else None
+    if story:
+        run = run_backup_seed(first, story=True) if control is None else control.run(first, True, story=True)
+        _print_all(run, stdout)
+    if control is not None:
+        sys.exit(0 if _backup_control(control, stdout, first) else 1)
+    if seed is not None and ctx.get_parameter_source("seeds") is UNSAID:
+        seeds = 1
+    started = time.monotonic()
+    count = jobs or min(os.cpu_count() or 1, seeds)
+    batch = run_seeds(range(first, first + seeds), run_backup_seed, BackupOptions(), count)
+    totals = _run(batch, seeds, backup_totals(), stderr)
+    _report(totals, time.monotonic() - started, stdout)
+    enough = totals.seeds >= ENOUGH_BACKUP_SEEDS
+    _end(totals, "backup", lambda seed: run_backup_seed(seed, story=True), enough, stdout)
+
+
+@sim.command()
 def controls() -> None:
     """Remove each safeguard in turn; the simulator's checks must notice every one.
 
@@ -423,6 +464,7 @@ def controls() -> None:
     results += [_object_control(control, stdout) for control in OBJECT_CONTROLS.values()]
     results += [_version_control(control, stdout) for control in VERSION_CONTROLS.values()]
     results += [_machine_control(name, stdout) for name in MACHINE_CONTROLS]
+    results += [_backup_control(control, stdout) for control in BACKUP_CONTROLS.values()]
     results += [_disk_control(name, breaks, stdout) for name, breaks in DISK_CONTROLS.items()]
     sys.exit(0 if all(results) else 1)
 
@@ -443,6 +485,12 @@ def _version_control(control: VersionControl, stdout: Console, first: int = 0) -
     fails without it and passes with it."""
     again = partial(control.run, unsafe=False)
     return _print_control(control.name, control.breaks, hunt_versions(control, first), again, stdout)
+
+
+def _backup_control(control: BackupControl, stdout: Console, first: int = 0) -> bool:
+    """As `_version_control`, for a safeguard of the backup."""
+    again = partial(control.run, unsafe=False)
+    return _print_control(control.name, control.breaks, hunt_backups(control, first), again, stdout)
 
 
 def _machine_control(name: str, stdout: Console, first: int = 0) -> bool:

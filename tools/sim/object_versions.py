@@ -37,6 +37,7 @@ from tools.sim.versioned import (
     Remove,
     Retag,
     State,
+    Verdict,
     Version,
     Write,
     check,
@@ -415,18 +416,25 @@ class VersionClients:
     def judge(self) -> list[str]:
         """Check all histories and listings. Returns what is wrong."""
         problems = []
-        for key, own in self._history.items():
-            history = own + [op for expired, op in self._world.expiry.removals if expired == key]
-            listings = self._listings[key]
+        for key, listings in self._listings.items():
             problems += [f"P4 broken at {key}: {wrong}" for one in listings if (wrong := one.wrong())]
             try:
-                verdict = check(self._resolved([*history, *_answers(history, listings)]))
+                verdict = self.check(self.history(key))
             except linear.Undecided as error:
                 problems.append(f"undecided: {key}: {error}")
                 continue
             if not verdict.ok:
                 problems.append(f"P3 broken at {key}: {verdict.explain()}")
         return problems
+
+    def history(self, key: str) -> list[Op]:
+        """All operations on a key: those of clients and of lifecycle rules, and listings as reads."""
+        history = self._history[key] + [op for expired, op in self._world.expiry.removals if expired == key]
+        return [*history, *_answers(history, self._listings[key])]
+
+    def check(self, history: list[Op]) -> Verdict:
+        """Whether a key's history is linearizable. Raises Undecided."""
+        return check(self._resolved(history))
 
     def _resolved(self, history: list[Op]) -> Iterator[Op]:
         """The history, with the `null` flag decided for writes whose client could not know it (`_guessed`).

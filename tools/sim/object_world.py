@@ -214,6 +214,14 @@ class ObjectWorld:
         await self.nemesis.ring.fill_seats()
         await self._until_serving()
         await asyncio.sleep(6.0)  # longer than any deadline and any delayed message
+        await self._check_the_end()
+        for watcher in watchers:
+            if watcher.done():
+                watcher.result()
+            watcher.cancel()
+
+    async def _check_the_end(self) -> None:
+        """Read everything through every peer, and wait until the disks are clean."""
         newest = self.cluster.newest()
         for peer in [peer for peer in self.cluster.peers if newest and newest.member(peer.id) is not None]:
             for key in self.keys:
@@ -231,10 +239,6 @@ class ObjectWorld:
                     raise
             else:
                 await self.versions.read_all(standing)
-        for watcher in watchers:
-            if watcher.done():
-                watcher.result()
-            watcher.cancel()
 
     def _restart_rotten(self) -> None:
         """Restart the running machines on which the row of a chunk was damaged: only a start finds the bytes that no

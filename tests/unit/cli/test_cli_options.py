@@ -46,6 +46,7 @@ LINES = {
     "repair throttle": "scrub 1", "recover export": "new --data tree", "recover epoch": "--data tree --lost a",
     "bench": " | --endpoint https://one.invalid | list --start 1", "chaos": " | --figures", "sim gossip": " | --stall 2",
     "completion": "bash", "sim registers": " | --story", "sim objects": " | --story", "sim versions": " | --story",
+    "sim backup": " | --story",
     "sim founding": " | --story", "login": "ann", "logout": "--profile in", "audit": " | --since 30d",
     "backup restore": "--from /disk | box --from /disk",
     "backup add": "box | box box", "backup status": " | box --wait",

@@ -1,0 +1,52 @@
+"""A backup holds what it claims, and deletes nothing too early, while peers and target fail."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from click.testing import CliRunner
+
+from tests.support.sim_repeats import digests_elsewhere
+from tools.sim.backup_controls import BACKUP_CONTROLS
+from tools.sim.backup_world import ENOUGH_BACKUP_SEEDS, BackupOptions, backup_totals, run_backup_seed
+from tools.sim.batch import run_seeds
+from tools.sim.command import sim
+
+CAUGHT_BY = 1
+"""The seed that notices each missing safeguard."""
+
+
+def test_a_short_run_under_faults() -> None:
+    """Goal (BACKUP-1, BACKUP-2): claims are true, files are pruned but not too early, and the backup ends complete."""
+    result = run_backup_seed(0, replace(BackupOptions(), peers=3, faulty_s=25.0, operations=0, keep_s=12))
+    assert result.problems == [] and result.safeguards["claims"] and result.safeguards["pruned"]
+
+
+@pytest.mark.full
+def test_many_runs_under_faults() -> None:
+    """Goal: as above, and every fault and safeguard occurs."""
+    totals = backup_totals()
+    for result in run_seeds(range(ENOUGH_BACKUP_SEEDS), run_backup_seed, BackupOptions()):
+        totals.add(result)
+    assert not totals.bad, f"seed {totals.bad[0].seed}: {totals.bad[0].problems}"
+    assert totals.missing() == []
+
+
+@pytest.mark.parametrize("name", BACKUP_CONTROLS)
+def test_a_missing_safeguard_is_caught(name: str) -> None:
+    """Goal (negative controls): the judge notices its absence. With it the same seed passes."""
+    control = BACKUP_CONTROLS[name]
+    assert any(one.startswith("BACKUP-") for one in control.run(CAUGHT_BY, unsafe=True).problems)
+    assert control.run(CAUGHT_BY, unsafe=False).problems == []
+
+
+@pytest.mark.full
+def test_the_same_seed_gives_the_same_run_in_every_process() -> None:
+    digest = run_backup_seed(6, story=True).digest
+    assert digests_elsewhere("tools.sim.backup_world", "run_backup_seed", 6) == {digest}
+
+
+def test_the_command_reports_a_missing_safeguard() -> None:
+    result = CliRunner().invoke(sim, ["backup", "--unsafe", "claim_unfinished"])
+    assert result.exit_code == 0 and "claim_unfinished: caught by seed" in result.output, result.output
