@@ -368,7 +368,9 @@ def test_only_the_first_living_member_records_verdict_and_clock_skew() -> None:
                 SimpleNamespace(members=members, order=(0, 1)),
                 SimpleNamespace(of_member={}, others={}),
             )
-            return SimpleNamespace(living=self.living, answering=(), skews=skews, epoch=epoch, disks=disks)
+            return SimpleNamespace(
+                living=self.living, answering=(), backups=[], skews=skews, epoch=epoch, disks=disks
+            )
 
         def verdict(self, snapshot: Any = None) -> dict[str, Any]:
             return {
