@@ -234,6 +234,7 @@ class Scene:
             "node": "self",
             "worker": "hints",
             "verb": "start",
+            "backup": "offsite",
         }
         body = one.body if isinstance(one.body, str | None) else json.dumps(one.body)
         answer = self.ask(method, _filled(path + one.query, known), body and _filled(body, known), sender)
