@@ -1,0 +1,122 @@
+"""Journals, and when they hold every acknowledged change (JOURNAL-1, JOURNAL-2); the rows of backups."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+from itertools import combinations, product
+from types import SimpleNamespace
+from typing import Any
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from peer.accounts.records import decode, encode
+from peer.backup.continuity import YOUNG_S, Continuity, unmet
+from peer.backup.journal import ENTRY_BYTES, PAGE, Cursor, Journal, parts_of
+from peer.backup.records import Backup, Progress, Restored
+from ring.epoch import Epoch
+from tests.support.ring_samples import ids, members, ring_of
+
+BALLOT = bytes(20)
+EVERYBODY = members(6)
+
+
+def journal_of(entries: int) -> Journal:
+    env: Any = SimpleNamespace(rng=random.Random(1))
+    return Journal(env, entries * (ENTRY_BYTES + len(BALLOT) + 4))
+
+
+@settings(max_examples=30, deadline=None)
+@given(st.lists(st.integers(0, 3 * PAGE), max_size=4))
+def test_a_reader_gets_every_entry_in_order_or_is_told_of_the_break(bursts: list[int]) -> None:
+    journal, written = journal_of(2 * PAGE), 0
+    cursor = journal.pull(Cursor()).next
+    for burst in bursts:
+        rows = [(written + number).to_bytes(4) for number in range(burst)]
+        written += burst
+        for row in rows:
+            journal.note(row, BALLOT)
+        entries, cursor, end = journal.pull(cursor)
+        assert (entries is None) == (burst > 2 * PAGE)
+        while entries is not None and cursor.number < end:
+            more, cursor, end = journal.pull(cursor)
+            entries += more or []
+        assert cursor.number == written
+        assert entries is None or [parts_of(entry) for entry in entries] == [(row, BALLOT) for row in rows]
+
+
+def test_a_journal_that_was_stopped_does_not_go_on() -> None:
+    journal = journal_of(10)
+    cursor = journal.pull(Cursor()).next
+    journal.stop()
+    assert journal.pull(cursor).entries is None
+
+
+def joint(old: Epoch, new: Epoch) -> Epoch:
+    return replace(new, kind="joint", number=old.number + 1, previous=old.table, previous_members=old.members)
+
+
+@settings(max_examples=40, deadline=None)
+@given(st.integers(1, 4), st.booleans(), st.sets(st.sampled_from(ids(EVERYBODY))))
+def test_a_partition_is_unmet_exactly_if_a_quorum_avoids_the_members(
+    replicas: int, changes: bool, present: set[str]
+) -> None:
+    epoch = ring_of(EVERYBODY[:5], replicas)
+    if changes:
+        epoch = joint(epoch, ring_of(EVERYBODY[1:], 3))
+    tables = [table for table in (epoch.table, epoch.previous) if table is not None]
+
+    def is_avoided(partition: int) -> bool:
+        majorities = [combinations(table.owners(partition), table.width // 2 + 1) for table in tables]
+        return any(present.isdisjoint(sum(quorum, ())) for quorum in product(*majorities))
+
+    assert unmet(epoch, present) == list(filter(is_avoided, range(epoch.table.partitions)))
+
+
+def followed(epoch: Epoch) -> Continuity:
+    continuity = Continuity(Progress())
+    for member in epoch.members:
+        continuity.broke(member.id, Cursor(1, 0), 0.0)
+    continuity.advance(epoch, YOUNG_S)
+    return continuity
+
+
+def test_a_new_journal_counts_only_after_the_accepts_before_it_have_ended() -> None:
+    epoch, (first, second, _) = ring_of(EVERYBODY[:3]), ids(EVERYBODY[:3])
+    continuity = followed(epoch)
+    continuity.broke(first, Cursor(2, 0), 10.0)
+    continuity.advance(epoch, 10.0 + YOUNG_S / 2)
+    assert continuity.covers(epoch, continuity.trusted())
+    assert not continuity.covers(epoch, continuity.trusted() - {second})
+    continuity.advance(epoch, 10.0 + YOUNG_S)
+    assert continuity.covers(epoch, continuity.trusted() - {second})
+
+
+def test_the_epochs_since_the_last_round_must_be_met_too() -> None:
+    before = ring_of(EVERYBODY[:3], 1)
+    after = ring_of(EVERYBODY[:3], 3, number=before.number + 1)
+    everybody = set(ids(EVERYBODY[:3]))
+    two = set(ids(EVERYBODY[:2]))
+    same, later = followed(before), Continuity(Progress(**followed(before).stored()))
+    for continuity in (same, later):
+        assert not unmet(after, two) and not continuity.covers(after, two)
+        assert continuity.covers(after, everybody)
+        assert not continuity.covers(replace(after, number=before.number + 3), everybody)
+        assert not continuity.covers(replace(after, generation=1), everybody)
+
+
+ROWS: dict[str, Any] = {
+    "9f01a3757362a26964a42f6d6e74a4686f7374c40173c3a4616765313c91a162050701c2c0":
+        Backup("usb", "id", "/mnt", "host", b"s", True, "age1", 60, ("b",), 5, 7, 1, False),
+    "9f0103a5372031206409020391a16d9193a16d04050608c381a5666f756e640091a1789192a16691a16ec0":
+        Progress(3, "7 1 d", 9, 2, 3, ("m",), (["m", 4, 5],), 6, 8, True, {"found": 0}, ("x",), (["f", ["n"]],)),
+    "9601a2696409c40173c3c0":
+        Restored("id", 9, b"s", True),
+}  # fmt: skip
+
+
+def test_the_rows_are_read_as_they_were_released() -> None:
+    for row, record in ROWS.items():
+        assert decode(type(record), bytes.fromhex(row)) == record
+        assert encode(record).hex() == row
