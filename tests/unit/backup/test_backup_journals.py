@@ -103,7 +103,7 @@ def test_the_epochs_since_the_last_round_must_be_met_too() -> None:
         assert not unmet(after, two) and not continuity.covers(after, two)
         assert continuity.covers(after, everybody)
         assert not continuity.covers(replace(after, number=before.number + 3), everybody)
-        assert not continuity.covers(replace(after, generation=1), everybody)
+        assert not continuity.covers(replace(after, generation=after.generation + 1), everybody)
 
 
 ROWS: dict[str, Any] = {
