@@ -28,7 +28,8 @@
 
 BACKUP-1  The **claim** "complete up to T" means that every key's state at T, or a later one, is at the target. It is
     never made without enough peers for every partition, and is withdrawn while the target is known to lack something.
-    In a bucket without versions, states in between can be missing.
+    In a bucket without versions, states in between can be missing. A target cannot refuse a late writer: a peer that
+    stood still may write an outdated state. It corrects that at once, or if it dies first, the next comparison does.
 BACKUP-2  Nothing at the target is deleted until `keep` after it was replaced or deleted here, whatever clients, lifecycle
     rules or the deletion of a bucket do. Address and recipient never change, a shorter `keep` applies only after the
     longer one has passed, and removing a backup deletes nothing.

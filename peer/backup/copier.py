@@ -231,6 +231,8 @@ class Copier:
             deleted = newest is None or (newest.size is None and bool(newest.version))
             for record in latest.values():
                 gone_us = await job.area.gone_us(key, record.version, record.null)
+                if record.null and any(item.null for item in await job.area.read(key)):
+                    raise Changed  # the slot is taken again, and `gone_us` may lie after that
                 await self._remove(job, folder, record, gone_us, deleted=deleted)
 
     async def _copy(

@@ -35,6 +35,7 @@ ANSWER_S: Final = 0.5
 SLICE_S: Final = 0.1
 FORSAKEN_S: Final = 30.0
 """The orders of a leader that has not polled for this long are dropped."""
+FINISH_S: Final = 10.0
 READS_AT_ONCE: Final = 4
 """Of the first lane's contents. Each takes one of the clients' buffers for a moment."""
 VERSION_BYTES: Final = 16 << 10
@@ -75,13 +76,13 @@ class _Session:
         self.poll: tuple[tuple[int, ...], Reply, Cancellable] | None = None
         self.forsaken: Cancellable | None = None
 
-    def keep(self, tickets: tuple[int, ...]) -> None:
+    def keep(self, tickets: tuple[int, ...], cancel: Callable[[asyncio.Task[None]], object]) -> None:
         """Drop all other orders."""
         self.outcomes = {ticket: self.outcomes[ticket] for ticket in tickets if ticket in self.outcomes}
         self.queues = [deque(one for one in queue if one[0] in self.outcomes) for queue in self.queues]
         for running in self.running:
             for ticket in [ticket for ticket in running if ticket not in self.outcomes]:
-                running.pop(ticket).cancel()
+                cancel(running.pop(ticket))
 
     def give_back(self, outcome: tuple[Any, ...]) -> None:
         """End the orders that have not begun."""
@@ -130,23 +131,29 @@ class BackupWorker(Worker):
                 order = Order(area, key, by_folder, min(lane, len(session.queues) - 1), distrusted)
                 session.queues[order.lane].append((ticket, order, dict(noted)))
                 session.outcomes[ticket] = (RUNS,)
-        session.keep(message.tickets)
+        session.keep(message.tickets, self._cancel_later)
         if self.paused:
             session.give_back((FAILED, "paused", paused_on(self._replica)))
         if session.forsaken is not None:
             session.forsaken.cancel()
-        session.forsaken = self.env.call_later(FORSAKEN_S, partial(self._drop, message.session))
+        session.forsaken = self.env.call_later(
+            FORSAKEN_S, partial(self._drop, message.session, self._cancel_later)
+        )
         session.poll = message.tickets, reply, self.env.call_later(ANSWER_S, session.answer)
         self.wake()
 
     def drop(self, target: Target) -> None:
         """Stop all work for a target."""
         for number in [number for number, session in self._sessions.items() if session.target is target]:
-            self._drop(number)
+            self._drop(number, asyncio.Task.cancel)
 
-    def _drop(self, number: int) -> None:
+    def _cancel_later(self, task: asyncio.Task[None]) -> None:
+        """A peer that stood still may just have written an outdated state. It gets time to notice (COPIER-3)."""
+        self.env.call_later(FINISH_S, task.cancel)
+
+    def _drop(self, number: int, cancel: Callable[[asyncio.Task[None]], object]) -> None:
         if (session := self._sessions.pop(number, None)) is not None:
-            session.keep(())
+            session.keep((), cancel)
             session.answer()
 
     async def step(self) -> bool:

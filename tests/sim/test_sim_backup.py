@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.support.sim_repeats import digests_elsewhere
-from tools.sim.backup_controls import BACKUP_CONTROLS
+from tools.sim.backup_controls import BACKUP_CONTROLS, SCHEDULED, removal_overtaken
 from tools.sim.backup_world import ENOUGH_BACKUP_SEEDS, BackupOptions, backup_totals, run_backup_seed
 from tools.sim.batch import run_seeds
 from tools.sim.command import sim
@@ -39,6 +39,11 @@ def test_a_missing_safeguard_is_caught(name: str) -> None:
     control = BACKUP_CONTROLS[name]
     assert any(one.startswith("BACKUP-") for one in control.run(CAUGHT_BY, unsafe=True).problems)
     assert control.run(CAUGHT_BY, unsafe=False).problems == []
+
+
+def test_a_slow_peer_does_not_record_a_removal_after_the_next_version() -> None:
+    """Goal (BACKUP-1): the new object is never hidden."""
+    assert run_backup_seed(CAUGHT_BY, replace(SCHEDULED, schedule=removal_overtaken)).problems == []
 
 
 @pytest.mark.full

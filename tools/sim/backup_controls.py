@@ -12,6 +12,7 @@ from unittest.mock import patch
 from peer.backup.backlog import Backlog, Job
 from peer.backup.continuity import Continuity
 from peer.backup.copier import Copier
+from peer.backup.objects import BucketArea
 from peer.offsite.folders import Folder, Horizon, read_folder
 from peer.offsite.marks import Marks, Pruning
 from peer.offsite.names import folder_of
@@ -114,6 +115,31 @@ async def two_copiers(world: BackupWorld) -> None:
     await world.nemesis.until(lambda: env.paused, 5.0)
     await _put(world, key, leader)
     await world.until_complete(25.0)
+    env.resume()
+    await asyncio.sleep(1.0)
+
+
+async def removal_overtaken(world: BackupWorld) -> None:
+    """A peer stands still between finding an object deleted and asking when. Meanwhile the key is written, copied by another
+    peer, and accepted anew."""
+    await _put(world, peer=world.leader())
+    key, leader, copier, _ = _roles(world)
+    env, gone_us = copier.env, BucketArea.gone_us
+    assert env is not None
+
+    async def stalled(*arguments: Any) -> int:
+        env.pause()
+        await env.sleep(0)
+        return await gone_us(*arguments)
+
+    await _put(world, key, leader)
+    await world.until_complete()
+    with patch.object(BucketArea, "gone_us", stalled):
+        await world.operate("c1", leader, linear.DELETE, key)
+        await world.nemesis.until(lambda: env.paused, 5.0)
+    await _put(world, key, leader)
+    await world.until_complete(25.0)
+    await world.operate("c1", leader, linear.PUT_IF_ABSENT, key, chunks=0)
     env.resume()
     await asyncio.sleep(1.0)
 
