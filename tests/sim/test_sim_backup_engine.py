@@ -1,0 +1,209 @@
+"""What a backup costs and says, with the periods of a real cluster, in simulated time."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+
+from peer.backup.objects import BucketArea
+from peer.backup.options import DEFAULT
+from peer.errors import Corrupt
+from peer.offsite.ciphers import PLAIN
+from peer.offsite.marks import take_over
+from peer.state.backups import BackupReport
+from tools.sim.backup_world import NAME, SALT, BackupOptions, BackupWorld, run_backup_seed
+from tools.sim.object_store import Store
+
+Schedule = Callable[[BackupWorld], Awaitable[None]]
+BUCKETS = ("extra-a", "extra-b")
+written: set[tuple[str, bytes]] = set()
+"""The keys that a schedule has put. They are deleted at its end, as the world knows nothing of them."""
+
+
+def run(schedule: Schedule, *, damages: bool = False, **engine: Any) -> None:
+    async def prepared(world: BackupWorld) -> None:
+        for name in BUCKETS:
+            await ask(world, lambda store, name=name: store.objects.buckets.create(name, shards=4))
+        assert await world.until_complete()
+        await schedule(world)
+        assert await world.until_complete()
+        for name, key in sorted(written):
+            await ask(world, lambda store, name=name, key=key: store.objects.delete(name, key))
+
+    written.clear()
+    options = BackupOptions(
+        peers=3, versions=0.0, in_parts=0.0, keep_s=86_400, engine=replace(DEFAULT, **engine), schedule=prepared
+    )  # fmt: skip
+    problems = run_backup_seed(1, options).problems
+    assert [one for one in problems if not (damages and "has lost nothing" in one)] == []
+
+
+async def ask(world: BackupWorld, work: Callable[..., Awaitable[Any]]) -> Any:
+    peer = next(peer for peer in world.cluster.peers if peer.serving)
+    return await peer.request(lambda: work(world.stores[peer.name]))
+
+
+async def put(world: BackupWorld, number: int, size: int = 10) -> None:
+    name, key, value = BUCKETS[number % 2], b"%d" % number, f"size {size}"
+    world.values[value] = bytes(size)
+    written.add((name, key))
+
+    async def work(store: Store) -> None:
+        await store.objects.put(name, key, world.body(value), size=None, content_type=value)
+
+    await ask(world, work)
+
+
+def report(world: BackupWorld) -> BackupReport:
+    return world.backups[world.leader().name].reports()[0]
+
+
+def contents(world: BackupWorld, number: int) -> list[str]:
+    prefix = f"{BUCKETS[number % 2]}/{number}@/"
+    return [name for name in world.target.files if name.startswith(prefix) and "_content_" in name]
+
+
+def test_a_change_is_claimed_within_seconds_and_then_nothing_is_written() -> None:
+    """Goal (WORK-5): the claim advances all the same."""
+
+    async def schedule(world: BackupWorld) -> None:
+        await put(world, 0)
+        assert await world.until_complete(5.0) and contents(world, 0)
+        await asyncio.sleep(20)
+        stored = await ask(world, lambda _: world.backups[world.cluster.peers[0].name].table.progress(NAME))
+        requests, changes = world.target.requests.total(), len(world.target.log)
+        await asyncio.sleep(310)
+        assert (
+            await ask(world, lambda _: world.backups[world.cluster.peers[0].name].table.progress(NAME))
+            == stored
+        )
+        assert (world.target.requests.total() - requests, len(world.target.log)) == (2, changes)
+        assert await world.until_complete(5.0)
+
+    run(schedule)
+
+
+def test_the_limit_holds_for_all_peers_together() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        await world._set(world._backup._replace(bytes_per_s=2000))
+        began_s, changes = world.loop.time(), len(world.target.log)
+        for number in range(24):
+            await put(world, number, 2000)
+        assert await world.until_complete()
+        rate = sum(len(change.data) for change in world.target.log[changes:]) / (world.loop.time() - began_s)
+        assert sum(bool(one.reports()[0]["copied"]) for one in world.backups.values()) > 1
+        assert 1400 < rate <= 2000
+
+    run(schedule)
+
+
+@pytest.mark.full
+def test_a_failing_target_is_asked_ever_more_rarely() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        world.target.faults.down = True
+        for number in range(30):
+            await put(world, number)
+        await asyncio.sleep(120)
+        asked = world.target.struck["target down"]
+        for number in range(30, 60):
+            await put(world, number)
+            await asyncio.sleep(4)
+        assert world.target.struck["target down"] - asked <= 12
+        assert (report(world)["cause"], report(world)["waiting"]) == ("unreachable", 60)
+        world.target.faults.down = False
+        assert await world.until_complete(70.0) and not report(world)["problem"]
+
+    run(schedule)
+
+
+@pytest.mark.full
+def test_a_key_that_cannot_be_read_is_named_and_stalls_only_the_claim() -> None:
+    read = BucketArea.read
+
+    async def failing(self: BucketArea, key: bytes, *noted: Any) -> Any:
+        if key == b"0":
+            raise Corrupt("its chunk is lost")
+        return await read(self, key, *noted)
+
+    async def schedule(world: BackupWorld) -> None:
+        with patch.object(BucketArea, "read", failing):
+            await put(world, 0)
+            await put(world, 1)
+            assert not await world.until_complete(20.0) and contents(world, 1)
+            assert report(world)["problem"] == "extra-a/0 is not copied: its chunk is lost"
+
+    run(schedule)
+
+
+def test_damage_withdraws_the_claim_until_it_is_mended_even_by_another_leader() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        await put(world, 0)
+        assert await world.until_complete()
+        (name,) = contents(world, 0)
+        world.target.files[name] = world.target.files[name]._replace(data=b"x" * 10)
+        world.target.faults.full = True
+        leader = world.leader()
+        await world.nemesis.until(lambda: not report(world)["complete_us"], 60.0)  # by the periodic check
+        assert report(world)["checking"]["findings"][0].startswith("extra-a/0: ")  # type: ignore[index]
+        await asyncio.sleep(5)
+        for backups in world.backups.values():  # so no further check finds it
+            backups._options = replace(backups._options, sample=0)
+        leader.crash()
+        world.target.faults.full = False
+        assert await world.until_complete() and len(contents(world, 0)) == 2
+        leader.start()
+
+    run(schedule, damages=True, check_s=40.0)
+
+
+@pytest.mark.full
+def test_a_cluster_stops_when_another_has_taken_the_target_over() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        await asyncio.sleep(10)
+        await take_over(world.target, PLAIN, salt=SALT, cluster="other", generation=0)
+        await asyncio.sleep(DEFAULT.guard_s)
+        changes = len(world.target.log)
+        await put(world, 0)
+        await asyncio.sleep(20)
+        assert (report(world)["cause"], report(world)["complete_us"]) == ("writer", 0)
+        assert len(world.target.log) == changes
+        newest = world.cluster.newest()
+        assert newest is not None
+        await take_over(world.target, PLAIN, salt=SALT, cluster=newest.cluster_id, generation=0)
+
+    run(schedule)
+
+
+@pytest.mark.parametrize("backlog", [5, pytest.param(1000, marks=pytest.mark.full)])
+def test_more_changes_than_the_leader_remembers_are_compared(backlog: int) -> None:
+    async def schedule(world: BackupWorld) -> None:
+        gaps = world.counts["comparisons: gap"]
+        world.target.faults.delay_s = 0.3
+        for number in range(20):
+            await put(world, number)
+        assert await world.until_complete() and all(contents(world, number) for number in range(20))
+        assert (world.counts["comparisons: gap"] > gaps) == (backlog < 20)
+
+    run(schedule, backlog=backlog)
+
+
+def test_while_it_is_held_a_backup_copies_but_neither_records_deletions_nor_claims() -> None:
+    """Goal (BACKUP-3): a generation that no operator has confirmed."""
+
+    async def schedule(world: BackupWorld) -> None:
+        await put(world, 0)
+        assert await world.until_complete()
+        await world._set(world._backup._replace(generation=1))
+        await ask(world, lambda store: store.objects.delete(BUCKETS[0], b"0"))
+        await put(world, 1)
+        assert not await world.until_complete(20.0) and report(world)["held"] and contents(world, 1)
+        assert not any("_deleted_" in name for name in world.target.files)
+        await world._set(world._backup._replace(generation=0))
+        assert await world.until_complete() and any("_deleted_" in name for name in world.target.files)
+
+    run(schedule)
