@@ -17,7 +17,7 @@ from peer.replication.messages import DECODERS, FAILED, MISSING, OK
 from peer.runtime.bulkservice import Put
 from tools.sim.cluster import SimPeer
 
-BULK, BULK_PUT, BULK_FRAGMENT = 125, 126, 127  # the simulator's own operations
+BULK, BULK_PUT, BULK_FRAGMENT = 90, 96, 97  # the simulator's own operations
 _NO_BUFFER = (FAILED, "ServiceUnavailable", "no buffer is free")
 
 
