@@ -14,7 +14,7 @@ from peer.api.declare import Raw, route
 from peer.api.encryption import need_masters
 from peer.backup.catalog_restore import CatalogRestore
 from peer.backup.states import saved_of
-from peer.backup.steps import Entry, Outcome, Restored, Step
+from peer.backup.steps import Entry, Outcome, Outcomes, Step
 from peer.errors import Invalid, NotFound
 from peer.http.bodies import Body
 from peer.objects.names import check_bucket_name, check_key
@@ -28,7 +28,7 @@ KEYS_AT_ONCE: Final = 16
     "POST /v1/restore", "change_cluster", Action.Operate, errors=[404, 409, 413],
     raw=Raw("A step, as one line of JSON. The content of its only entry may follow the line.", {"*/*": Step}),
 )  # fmt: skip
-async def restore(call: Call) -> Restored:
+async def restore(call: Call) -> Outcomes:
     """One step of a restore from a backup. Each may be repeated.
 
     A version gets the id, time and properties that it had. Nothing that its bucket would keep is replaced. No event is
@@ -39,10 +39,10 @@ async def restore(call: Call) -> Restored:
         step = await rest.step()
         _audit(call, step)
         with call.permit.everywhere():
-            answer = await (_versions(call, step, rest) if step.step == "version" else _catalog(call, step))
+            outcomes = await (_versions(call, step, rest) if step.step == "version" else _catalog(call, step))
         while await rest.read():  # a client reads no answer before it has sent all
             pass
-        return answer
+        return Outcomes(outcomes)
     finally:
         body.done()
 
@@ -52,19 +52,19 @@ def _audit(call: Call, step: Step) -> None:
     if step.dry:
         return
     if step.step == "begin":
-        call.audit("backup.restore", str(step.note.get("about", ""))[:200])
-    elif step.step == "bucket" and step.entries and not step.note.get("everything"):
-        call.audit("backup.restore", str(step.note.get("into") or step.entries[0].key)[:200])
+        call.audit("backup.restore", step.note.about[:200])
+    elif step.step == "bucket" and step.entries and not step.note.everything:
+        call.audit("backup.restore", (step.note.into or step.entries[0].key)[:200])
 
 
-async def _catalog(call: Call, step: Step) -> Restored:
+async def _catalog(call: Call, step: Step) -> list[Outcome]:
     context = call.context
     return await CatalogRestore(
         context.replica, call.objects, context.accounts, partial(need_masters, call)
     ).run(step)
 
 
-async def _versions(call: Call, step: Step, rest: _Rest) -> Restored:
+async def _versions(call: Call, step: Step, rest: _Rest) -> list[Outcome]:
     """Restore the versions of a key one after the other, and several keys at once. Bad input changes nothing."""
     keys: dict[tuple[str, str], list[tuple[int, Entry, Saved]]] = {}
     for at, entry in enumerate(step.entries):
@@ -101,7 +101,7 @@ async def _versions(call: Call, step: Step, rest: _Rest) -> Restored:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-    return Restored([outcomes[at] for at in range(len(step.entries))])
+    return [outcomes[at] for at in range(len(step.entries))]
 
 
 async def _version(call: Call, entry: Entry, saved: Saved, content: Content | None, dry: bool) -> Outcome:

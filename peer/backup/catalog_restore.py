@@ -12,21 +12,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Annotated, Final
-
-import msgspec
+from typing import Final
 
 from peer.accounts.records import OPERATOR
-from peer.accounts.sealing import Sealer
 from peer.accounts.service import Accounts
 from peer.accounts.tables import GIVEN_LEVEL
 from peer.backup.catalog_accounts import TENANTS, USERS
 from peer.backup.catalog_restore_accounts import AccountsRestore
 from peer.backup.catalog_restore_buckets import BucketsRestore
 from peer.backup.catalog_states import State, rows_in
-from peer.backup.records import BackupTable, Restored, Secrets, open_secrets, seal
+from peer.backup.records import BackupTable, Restored, Secrets, seal
 from peer.backup.steps import Outcome, Step
-from peer.backup.steps import Restored as Answer
 from peer.base.times import iso_time
 from peer.errors import Conflict, Invalid
 from peer.objects.callers import OPERATORS
@@ -36,17 +32,6 @@ from peer.objects.store import Objects
 from peer.replication.replica import Replica
 
 AT_ONCE: Final = 8
-
-
-class _Note(msgspec.Struct):
-    backup: Annotated[str, msgspec.Meta(max_length=100)] = ""
-    at_us: Annotated[int, msgspec.Meta(ge=0, le=2**57)] = 0
-    """0: the newest state."""
-    salt: Annotated[str, msgspec.Meta(max_length=256)] = ""
-    encrypted: list[str] = []
-    """The names of the backup's encrypted buckets."""
-    into: str = ""
-    everything: bool = False
 
 
 class CatalogRestore:
@@ -61,19 +46,19 @@ class CatalogRestore:
         self._accounts = AccountsRestore(replica, objects, accounts, need_masters)
         self._buckets = BucketsRestore(replica, objects, accounts.tenants, need_masters)
 
-    async def run(self, step: Step) -> Answer:
+    async def run(self, step: Step) -> list[Outcome]:
         """Take any step but `version`."""
+        note = step.note
         try:
-            note = msgspec.convert(step.note, _Note)
             salt = bytes.fromhex(note.salt)
             if step.step in ("begin", "end") and not note.backup:
                 raise ValueError("it names no backup")
-        except (ValueError, msgspec.ValidationError) as error:
+        except ValueError as error:
             raise Invalid(f"the note of the step is malformed: {error}", code="InvalidArgument") from None
         if step.step == "begin":
-            return Answer([await self._begin(note.backup, note.at_us, salt, note.encrypted, step.dry)])
+            return [await self._begin(note.backup, note.at_us, salt, note.encrypted, step.dry)]
         if step.step == "end":
-            return Answer([Outcome("missing") if step.dry else await self._end(note.backup)])
+            return [Outcome("missing") if step.dry else await self._end(note.backup)]
         take: Callable[[str, State], Awaitable[Outcome]]
         if step.step == "account":
             take = partial(self._account, begun=None if step.dry else await self._begun())
@@ -90,7 +75,7 @@ class CatalogRestore:
                 outcomes.append(outcome)
         if step.dry and note.everything:  # the tenants are not there yet
             outcomes = [Outcome(one.outcome) if step.step == "bucket" else one for one in outcomes]
-        return Answer(outcomes)
+        return outcomes
 
     async def _begin(
         self, backup_id: str, at_us: int, salt: bytes, encrypted: Sequence[str], dry: bool
@@ -151,11 +136,6 @@ class CatalogRestore:
             if id != OPERATORS:
                 return f"the tenant {tenants.decode(payload).name!r}"
         return ""
-
-
-def salt_of(sealer: Sealer, note: Restored) -> bytes:
-    """The salt of the target that was restored."""
-    return open_secrets(sealer, note.backup_id, note.sealed).salt
 
 
 def _not_empty(found: str, begun: Restored | None) -> Conflict:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Final, Literal
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, field
 
 ENTRIES_MOST: Final = 1000
 
@@ -28,6 +28,25 @@ class Entry(Struct):
     """Whether it had another bucket or key."""
 
 
+class Note(Struct):
+    """What a step needs besides its entries."""
+
+    backup: Annotated[str, Meta(max_length=100)] = ""
+    """begin, end: the id in the target's marker."""
+    at_us: Annotated[int, Meta(ge=0, le=2**57)] = 0
+    """begin: the time that is restored; 0 for the newest state."""
+    salt: Annotated[str, Meta(max_length=256)] = ""
+    """begin: the target's, in hex."""
+    encrypted: list[str] = []
+    """begin: the names of the backup's encrypted buckets."""
+    about: str = ""
+    """begin: the target's address, for the audit log."""
+    into: str = ""
+    """bucket, bucket-done: the bucket that takes the objects, if it is another."""
+    everything: bool = False
+    """bucket: whether all of the backup is being restored."""
+
+
 class Step(Struct):
     """A step of a restore."""
 
@@ -35,8 +54,7 @@ class Step(Struct):
     entries: Annotated[list[Entry], Meta(max_length=ENTRIES_MOST)] = []
     dry: bool = False
     """Only say what it would do."""
-    note: dict[str, Any] = {}
-    """What the step needs besides its entries."""
+    note: Note = field(default_factory=Note)
 
 
 class Outcome(Struct):
@@ -51,9 +69,8 @@ class Outcome(Struct):
     """Whether something newer gives way to it."""
 
 
-class Restored(Struct):
+class Outcomes(Struct):
     """The answer to a step."""
 
-    outcomes: list[Outcome] = []
+    outcomes: list[Outcome]
     """One for each entry."""
-    note: dict[str, Any] = {}

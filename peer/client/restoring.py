@@ -24,23 +24,11 @@ class Outcome:
     """Whether something newer gives way to it."""
 
 
-@dataclass(frozen=True, slots=True)
-class Restored:
-    """The answer to a step, with one outcome for each entry."""
-
-    outcomes: list[Outcome]
-    note: dict[str, Any]
-
-    @classmethod
-    def from_json(cls, answer: Mapping[str, Any]) -> Restored:
-        """Make it from the API's answer."""
-        outcomes = [
-            Outcome(
-                one["outcome"], one.get("why", ""), bool(one.get("wants_content")), bool(one.get("replaces"))
-            )
-            for one in answer.get("outcomes", ())
-        ]
-        return cls(outcomes, dict(answer.get("note") or {}))
+def _outcomes(answer: Mapping[str, Any]) -> list[Outcome]:
+    return [
+        Outcome(one["outcome"], one.get("why", ""), bool(one.get("wants_content")), bool(one.get("replaces")))
+        for one in answer["outcomes"]
+    ]
 
 
 class StepSource:
@@ -64,7 +52,7 @@ class StepSource:
 def step(
     name: str, entries: Sequence[Mapping[str, Any]], dry: bool, note: Mapping[str, Any] | None,
     content: Callable[[], Iterator[bytes]] | None,
-) -> tuple[Call[Restored], StepSource | None]:  # fmt: skip
+) -> tuple[Call[list[Outcome]], StepSource | None]:  # fmt: skip
     """The call for a step, and its body if it has content."""
     asked = {"step": name, "entries": [dict(one) for one in entries], "dry": dry, "note": dict(note or {})}
     line = json.dumps(asked, separators=(",", ":")).encode() + b"\n"
@@ -73,5 +61,5 @@ def step(
         "POST", "/v1/restore", what, Repeat.FREELY if dry else Repeat.SAME_RESULT,
         {"Content-Type": "application/octet-stream"}, None if content else line, silence_s=wire.UPLOAD_SILENCE_S,
     )  # fmt: skip
-    call = Call(request, lambda status, headers, body: Restored.from_json(parse_json(body, what)))
+    call = Call(request, lambda status, headers, body: _outcomes(parse_json(body, what)))
     return call, StepSource(line, content) if content else None

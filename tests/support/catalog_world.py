@@ -21,9 +21,10 @@ from peer.accounts.records import DISABLED, OPERATOR, Grant, Limits
 from peer.accounts.sealing import Sealer
 from peer.accounts.service import Accounts
 from peer.accounts.users import NewUser
+from peer.api.arguments import decode
 from peer.backup.catalog import ACCOUNTS, BUCKETS, Catalog
 from peer.backup.catalog_restore import CatalogRestore
-from peer.backup.steps import Entry, Outcome, Step
+from peer.backup.steps import Entry, Note, Outcome, Step
 from peer.bucketsettings import table
 from peer.bucketsettings.cors import Cors, CorsRule
 from peer.bucketsettings.policies import BucketPolicy
@@ -82,7 +83,7 @@ class Cluster:
 
         entries = [Entry("", key, state) for key, state in (states or {}).items()]
         restore = CatalogRestore(self.replica, self.objects, self.accounts, need_masters)
-        return (await restore.run(Step(step, entries, dry, note))).outcomes
+        return await restore.run(Step(step, entries, dry, decode(note, Note, "the note")))
 
     async def restore(self, states: States, *, dry: bool = False, **note: Any) -> list[Outcome]:
         """Everything, in the order of the command."""

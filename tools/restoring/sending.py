@@ -322,10 +322,10 @@ class Restore:
             )
         return list(zip(versions, outcomes, strict=True))
 
-    def _step(self, step: str, entries: Sequence[dict[str, Any]], **more: Any) -> list[Outcome]:
+    def _step(self, step: str, entries: Sequence[dict[str, Any]], **more: Any) -> Sequence[Outcome]:
         for pause_s in (*PAUSES_S, None):
             try:
-                return self._client.restore_step(step, entries, **more).outcomes
+                return self._client.restore_step(step, entries, **more)
             except Unavailable:
                 if pause_s is None or self._source.stopped.wait(pause_s):
                     raise

@@ -36,7 +36,7 @@ def entry(bucket: str, content: bytes = CONTENT, key: str = "k", **state: Any) -
 
 
 def send(client: Client, one: dict[str, Any], content: bytes = CONTENT) -> Outcome:
-    return client.restore_step("version", [one], content=lambda: iter([content])).outcomes[0]
+    return client.restore_step("version", [one], content=lambda: iter([content]))[0]
 
 
 def crc(data: bytes) -> dict[str, str]:
@@ -59,7 +59,7 @@ def test_an_s3_client_finds_all_that_a_version_had(cluster: ClusterWorld, bucket
     marker["state"] = {"modified_us": THEN_US + 1, "marker": True, "batch": "label"}
     with cluster.client() as client:
         wanted = [Outcome("missing", wants_content=True), Outcome("restored")]
-        assert client.restore_step("version", [one, marker]).outcomes == wanted
+        assert client.restore_step("version", [one, marker]) == wanted
         assert [send(client, one), send(client, one)] == [Outcome("restored"), Outcome("there")]
         wait_until(lambda: [one.bytes for one in client.usage() if one.name == bucket] == [len(CONTENT)])
     listed = s3.list_object_versions(Bucket=bucket)
@@ -98,7 +98,7 @@ def test_content_that_fails_at_its_end_stores_nothing(cluster: ClusterWorld, buc
     with cluster.client() as client:
         with pytest.raises(OSError, match="lies"):
             client.restore_step("version", [entry(bucket) | {"hash": None}], content=failing)
-        assert client.restore_step("version", [entry(bucket)], dry=True).outcomes[0].wants_content
+        assert client.restore_step("version", [entry(bucket)], dry=True)[0].wants_content
 
 
 def test_bad_input_changes_nothing(cluster: ClusterWorld, bucket: str) -> None:
@@ -149,7 +149,7 @@ def test_the_restore_of_a_bucket_is_audited_once_and_warns_of_lifecycle_rules(
     with cluster.client() as client:
         for step, dry in (("bucket", True), ("bucket", False), ("bucket-done", False)):
             answer = client.restore_step(step, [{"area": ".buckets", "key": bucket, "state": state}], dry=dry)
-            assert ("lifecycle rules" in answer.outcomes[0].why) == (step == "bucket")
+            assert ("lifecycle rules" in answer[0].why) == (step == "bucket")
             send(client, entry(bucket))
 
     def rows() -> list[str]:

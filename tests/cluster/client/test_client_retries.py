@@ -179,7 +179,7 @@ def test_a_restore_adds_nothing_twice(s: Stage) -> None:
     state = {"modified_us": 1, "etag": etag_of(b"then")}
     entry = {"area": box, "key": "k", "version": "0" * 31 + "1", "state": state, "size": 4, "current": True}
     answer = s.lose("restore_step", "version", [entry], content=lambda: iter([b"then"]))
-    assert answer.outcomes[0].outcome == "there" and s.content() == {"k": b"then"}
+    assert answer[0].outcome == "there" and s.content() == {"k": b"then"}
     assert len(list(s.other.versions(box))) == 3
 
 

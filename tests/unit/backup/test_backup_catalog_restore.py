@@ -16,8 +16,7 @@ from peer.accounts.keys import Given
 from peer.accounts.records import OPERATOR, UNLIMITED
 from peer.accounts.users import NewUser
 from peer.backup.catalog import ACCOUNTS, BUCKETS
-from peer.backup.catalog_restore import salt_of
-from peer.backup.records import BackupTable
+from peer.backup.records import BackupTable, open_secrets
 from peer.bucketsettings import table
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound, Unavailable
 from peer.objects.callers import OPERATORS, acting_for
@@ -71,7 +70,8 @@ def test_everything_works_as_before_also_after_a_second_loss() -> None:
         await it.targets.send(await it.targets.find("hooks"), "id", b"")
         assert it.webhooks.send.call_args.args[1] == old.hook
         note = await BackupTable(it.replica).restored()
-        assert note is not None and note.complete and salt_of(accounts.sealer, note).hex() == NOTE["salt"]
+        assert note is not None and note.complete
+        assert open_secrets(accounts.sealer, note.backup_id, note.sealed).salt.hex() == NOTE["salt"]
         return await it.states()
 
     async def third(it: Cluster) -> None:
