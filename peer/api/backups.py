@@ -110,7 +110,7 @@ def _whole(backup: Backup, standing: Standing, infos: list[Report]) -> records.B
         "pruning_refused": report["pruning_refused"],
         "waiting": report["waiting"],
         "oldest": report["oldest"] or None,
-        "sent_bytes": sum(one["copied_bytes"] for one in every),
+        "sent_bytes": sum(one["sent_bytes"] for one in every),
         "comparison": comparing and {
             "keys": comparing["looked"], "bytes": comparing["bytes"], "listed": comparing["listed"],
             "done_keys": comparing["done"], "done_bytes": comparing["done_bytes"],

@@ -57,13 +57,7 @@ class Catalog:
         }
 
     def covers(self, bucket: Bucket) -> bool:
-        return self._wants(bucket) and not (self._plain and bucket.key_number)
-
-    async def buckets(self) -> AsyncIterator[Bucket]:
-        """Those that it `covers`."""
-        async for bucket in self._all():
-            if self.covers(bucket):
-                yield bucket
+        return self.wants(bucket.name) and not (self._plain and bucket.key_number)
 
     async def key_of(self, area: str, touched: bytes) -> bytes | None:
         """The key for a result of `key_of_row`; None for a setting of a bucket that is gone."""
@@ -71,21 +65,24 @@ class Catalog:
             return touched
         names = self._names
         if touched[1:] not in names:
-            names = self._names = {bucket.id: bucket.name.encode() async for bucket in self._all()}
+            names = self._names = {bucket.id: bucket.name.encode() async for bucket in self.buckets()}
         return names.get(touched[1:])
 
     async def left_out(self) -> list[str]:
         """What is missing because the backup is plain, in words."""
         if not self._plain:
             return []
-        names = [bucket.name async for bucket in self._all() if self._wants(bucket) and bucket.key_number]
+        names = [
+            bucket.name async for bucket in self.buckets() if self.wants(bucket.name) and bucket.key_number
+        ]
         more = [f"{len(names) - NAMED_MOST:,} more encrypted buckets"] if len(names) > NAMED_MOST else []
         secrets = "the secrets of accounts (passwords, authenticator apps, access keys, share links, webhook targets)"
         return [secrets, *(f"the encrypted bucket {name}" for name in names[:NAMED_MOST]), *more]
 
-    def _wants(self, bucket: Bucket) -> bool:
-        return not self._wanted or bucket.name in self._wanted
+    def wants(self, name: str) -> bool:
+        return not self._wanted or name in self._wanted
 
-    async def _all(self) -> AsyncIterator[Bucket]:
+    async def buckets(self) -> AsyncIterator[Bucket]:
+        """All of the cluster, covered or not."""
         async for _, payload in rows_in(self._replica, bucket_names(self._replica.epoch.partition_power)):
             yield Bucket.decode(payload)

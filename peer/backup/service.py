@@ -98,12 +98,6 @@ class Backups:
             if part.target is not None:
                 await part.target.store.close()
 
-    def open_store(self, backup: Backup) -> Store:
-        """A new store, which the caller closes."""
-        return self._open_store(
-            Address.parse(backup.address), unseal(self._sealer, backup).credentials, backup.local
-        )
-
     async def wake(self) -> None:
         """Have all living peers read the rows anew. One that misses this does so within `refresh_s`."""
         with suppress(AtollError):
@@ -145,7 +139,7 @@ class Backups:
         running = leader.comparisons if leader else []
         checks = [one.check for one in running if one.plan.why == "check" or one.check["found"]]
         return BackupReport(
-            name=backup.name, id=backup.id, created_us=backup.created_us, machine=backup.machine,
+            name=backup.name, created_us=backup.created_us, machine=backup.machine,
             leads=leader is not None or part.failure is not None,
             complete_us=leader.complete_us if leader else part.complete_us,
             left_out=leader.left_out if leader else list(stored.left_out),
@@ -153,7 +147,7 @@ class Backups:
             failing_since_us=failure.since_us if failure else 0,
             held=self._replica.epoch.generation != backup.generation,
             waiting=len(leader.backlog) if leader else 0, oldest=label_of(oldest) if oldest else "",
-            copied=target.copied if target else 0, copied_bytes=target.copied_bytes if target else 0,
+            sent_bytes=target.sent_bytes if target else 0,
             comparing=running[0].report.copy() if running else None, compared_us=stored.compared_us,
             pruning_refused=leader.pruning_refused if leader else "", asked_us=stored.asked_us,
             checking=checks[0].copy() if checks else None, checked=cast(CheckReport | None, stored.checked),
@@ -281,8 +275,10 @@ class Backups:
     def _target(self, backup: Backup) -> Target:
         part = self._parts[backup.name]
         if part.target is None:
+            credentials = unseal(self._sealer, backup).credentials
+            store = self._open_store(Address.parse(backup.address), credentials, backup.local)
             part.target = Target(
-                self._replica, self._objects, self._sealer, self._options, backup, self.open_store(backup),
+                self._replica, self._objects, self._sealer, self._options, backup, store,
                 self._is_paused, partial(self.worker.did, 0),
             )  # fmt: skip
         return part.target

@@ -11,13 +11,14 @@ from blake3 import blake3
 from peer.accounts.records import encode
 from peer.accounts.sealing import Sealer
 from peer.backup.catalog import BUCKETS, Catalog
+from peer.backup.catalog_states import Reading
 from peer.backup.copier import Copier, Synced
 from peer.backup.items import NOTHING_NOTED, Area, Item
 from peer.backup.objects import BucketArea
 from peer.backup.options import Options
 from peer.backup.records import Backup, unseal
 from peer.errors import AtollError
-from peer.objects.heads import Bucket, bucket_names
+from peer.objects.heads import Bucket
 from peer.objects.store import Objects
 from peer.offsite import ciphers
 from peer.offsite.marks import MARK_BYTES, MARKER, Marks, Writer, read_writer
@@ -69,7 +70,7 @@ class Target:
         self.catalog = Catalog(replica, objects, sealer, plain=not backup.recipient, wanted=backup.buckets)
         self.bytes_per_s = 0
         """This peer's share of the limit, as the leader last told it."""
-        self.copied = self.copied_bytes = 0
+        self.sent_bytes = 0
         self._pacing, self._guarding = asyncio.Lock(), asyncio.Lock()
         self._paid_s = 0.0
         self._guarded_s: float | None = None
@@ -104,9 +105,7 @@ class Target:
             return
         bucket = None if area == BUCKETS else self._objects.buckets.known(name)  # as new as the reading
         if bucket is None:
-            row = bucket_names(self._replica.epoch.partition_power).row_key(name.encode())
-            payload = (await self._replica.registers.read(row)).payload
-            bucket = None if payload is None else Bucket.decode(payload)
+            bucket = await Reading(self._replica).bucket(name)
         if bucket is not None and not self.catalog.covers(bucket):
             raise LeftOut
 
@@ -122,8 +121,7 @@ class Target:
             synced = await self.copier.sync(
                 area, key, noted, deletions=not self.held, after_us=after_us, damaged=damaged
             )
-        self.copied += bool(synced.files)
-        self.copied_bytes += synced.size
+        self.sent_bytes += synced.size
         return synced
 
     async def guard(self, within_s: float) -> None:

@@ -36,5 +36,5 @@ def families(standings: Sequence[Standing], own: Sequence[BackupReport]) -> Fami
     )  # fmt: skip
     yield counters(
         "atoll_backup_sent_bytes", "Bytes that this peer has written to the target.", _BACKUP,
-        each({one["name"]: one["copied_bytes"] for one in own}),
+        each({one["name"]: one["sent_bytes"] for one in own}),
     )  # fmt: skip

@@ -91,16 +91,6 @@ def check_format(found: int, what: str) -> None:
         )
 
 
-def encode(described: Described) -> bytes:
-    """One line of JSON, without a line end."""
-    return _encode(described, [])
-
-
-def decode(data: bytes) -> Described:
-    """The reverse of `encode`; it also reads the plain bytes of a record. Raises Invalid."""
-    return _decode(data)[0]
-
-
 def digest_of(salt: bytes, described: Described) -> str:
     """The digest of a state in a record's name. It covers all but the hash, so it needs no content."""
     area, key, version, null, state, _, size = described

@@ -40,7 +40,6 @@ class ComparisonReport(TypedDict):
 
 class BackupReport(TypedDict):
     name: str
-    id: str
     created_us: int
     leads: bool
     machine: str
@@ -58,9 +57,8 @@ class BackupReport(TypedDict):
     """Keys that wait to be copied."""
     oldest: str
     """Of these, the one that the claim has waited for longest, as BUCKET/KEY."""
-    copied: int
-    copied_bytes: int
-    """Keys and bytes that this peer has written since its start."""
+    sent_bytes: int
+    """What this peer has written since its start."""
     comparing: ComparisonReport | None
     compared_us: int
     pruning_refused: str

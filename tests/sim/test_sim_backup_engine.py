@@ -96,7 +96,7 @@ def test_the_limit_holds_for_all_peers_together() -> None:
             await put(world, number, 2000)
         assert await world.until_complete()
         rate = sum(len(change.data) for change in world.target.log[changes:]) / (world.loop.time() - began_s)
-        assert sum(bool(one.reports()[0]["copied"]) for one in world.backups.values()) > 1
+        assert sum(bool(one.reports()[0]["sent_bytes"]) for one in world.backups.values()) > 1
         assert 1400 < rate <= 2000
 
     run(schedule)

@@ -17,7 +17,7 @@ from peer.offsite import marks
 from peer.offsite.ciphers import PLAIN, for_identities
 from peer.offsite.folders import folders_in
 from peer.offsite.marks import Marks
-from peer.offsite.records import decode, digest_of, read_record
+from peer.offsite.records import _decode, digest_of, read_record
 from peer.offsite.store import Address, TargetError
 from tests import ROOT
 from tests.support.copier_world import ODD_KEYS, SALT, START_US, CopierWorld, restored
@@ -148,7 +148,7 @@ def test_a_newer_format_asks_for_an_upgrade() -> None:
     with pytest.raises(Invalid, match=r"format 2.*upgrade"):
         asyncio.run(Marks.find(store))
     with pytest.raises(Invalid, match=r"format 2.*upgrade"):
-        decode(b'{"format": 2}')
+        _decode(b'{"format": 2}')
     store.files[marks.MARKER] = File(b'{"format": 1', 0)
     with pytest.raises(TargetError, match="damaged"):
         asyncio.run(Marks.find(store))
