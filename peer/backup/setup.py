@@ -229,6 +229,8 @@ class Setup:
                     marks = await self._examined(store, draft, wish.confirm)
                     if marks is None:
                         await target.refuse_nested(address, opened)
+                    # Not earlier: it makes a folder take writes, even an empty mount point.
+                    await store.probe()
                     await trial.run(store, address, self._objects)
                     return await self._claimed(store, marks, draft, credentials, wish.confirm)
                 finally:
@@ -246,7 +248,6 @@ class Setup:
 
     async def _examined(self, store: Store, draft: Backup, confirm: bool) -> Marks | None:
         """Raise unless this cluster may write there. Return None for an empty place. It only reads."""
-        await store.probe()
         marks, epoch = await Marks.find(store), self._replica.epoch
         if marks is None and draft.id:
             raise TargetError(

@@ -156,7 +156,7 @@ def test_refusals_name_their_cause_and_change_nothing(
         assert answer.status == 400 and str(IDENTITY) not in answer.message
     assert "lower-case" in backup("add", "My Disk", "--to", disk, "--plain", code=2).err
     assert backup("list", "-o", "json").json == [] and not list(disk.iterdir())
-    assert len(files(tmp_path / "used")) == 1
+    assert [path.name for path in (tmp_path / "used").iterdir()] == ["mine.txt"]
     with site.client() as client:
         assert not list(client.list("photos", prefix="copy"))
 
