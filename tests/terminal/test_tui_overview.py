@@ -62,6 +62,16 @@ def told(state: State, width: int = 78, **options: Any) -> list[str]:
 # --- what is wrong, and what to do
 
 
+def test_the_facts_name_the_worst_backup() -> None:
+    backups = [
+        {"name": "usb", "look": "act", "behind_s": 1, "message": "failing: its target is full"},
+        {"name": "offsite", "look": "fine", "behind_s": 3, "message": "complete up to 3 s ago"},
+    ]
+    lines = fact_lines(state_of(Event("cluster", cluster() | {"backups": backups})), 60, unicode=False)
+    assert lines["backup"].plain == "backup     usb: failing: its target is full"
+    assert "backup" not in fact_lines(state_of(Event("cluster", cluster())), 60, unicode=False)
+
+
 def test_a_healthy_cluster_shows_full_redundancy_and_no_advice() -> None:
     """Goal: a healthy cluster shows that every object has its copies, and no advice."""
     assert told(state_of(Event("cluster", cluster(redundancy=WHOLE)))) == ["Every object has its 3 copies."]

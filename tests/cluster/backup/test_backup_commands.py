@@ -298,3 +298,17 @@ def test_a_cluster_has_at_most_eight_backups(backup: Run, disk: Path) -> None:
         (disk / str(number)).mkdir()
         backup("add", f"usb-{number}", "notes", "--to", disk / str(number), *SEALED, code=6 * (number == 8))
     backup("status", "--wait")
+
+
+@pytest.mark.full
+def test_a_store_with_its_own_authority_needs_the_ca_file(
+    secured: ClusterWorld, backup: Run, tmp_path: Path
+) -> None:
+    with secured.client() as client:
+        client.create_bucket("copy")
+    keys = keys_file(tmp_path / "keys.json", *secured.credentials)
+    to = ("--to", f"{secured.place(0).s3_url}/copy", "--local", *SEALED, *keys)
+    assert "certificate" in backup("add", "offsite", *to, code=2).err
+    backup("add", "offsite", *to, "--to-ca-file", secured.ca_file)
+    backup("add", "offsite", *keys)  # the authority stays
+    backup("status", "--wait")
