@@ -102,10 +102,10 @@ class Leader:
         self._buckets: dict[bytes, Bucket] = {}
         self._former: dict[bytes, Bucket | None] = {}
         self._troubles: dict[str, Failure] = {}
-        self._wrote = self._noted = False
-        """Since the last claim: whether the target has changed, and whether a journal had entries."""
-        self._owes = True
-        """Whether the target's last claim may be from before a change."""
+        self._changed_in = self._stored_in = 0
+        """The last round in which anything changed, and the last whose claim was stored."""
+        self._wrote_in, self._claimed_in = 0, -1
+        """The same for the target. The leader before this one may have owed it a claim."""
         self._claimed_s = self._thinned_s = -math.inf
         self._withdrawn = 0
         self._damaged: tuple[Any, ...] = ()
@@ -193,7 +193,7 @@ class Leader:
 
     def _failed(self, what: str, error: Exception) -> AtollError:
         known = error if isinstance(error, AtollError) else self._env.failed(f"a backup's {what}", error)
-        self._show(what, cause_of(known), str(known))
+        self._show(what, "peers" if isinstance(known, Unavailable) else cause_of(known), str(known))
         return known
 
     def _show(self, what: str, cause: str, message: str) -> None:
@@ -269,7 +269,7 @@ class Leader:
                 touched += [(*of_object, row, ballot)] if (of_object := objects.key_of_row(row)) else []
             elif (found := catalog.key_of_row(row)) and (key := await self._target.catalog.key_of(*found)):
                 touched.append((found[0], key, row, ballot))
-        self._noted |= bool(entries)
+        self._changed_in = self._number if entries else self._changed_in
         unknown = (
             {at for at, *_ in touched if isinstance(at, bytes)} - self._buckets.keys() - self._former.keys()
         )
@@ -372,7 +372,8 @@ class Leader:
         return limit and max(1, limit // max(1, busy))
 
     def _ended(self, wrote: bool) -> None:
-        self._wrote |= wrote
+        if wrote:
+            self._wrote_in = self._changed_in = self._number
         if not self.backlog:
             self._nudged.set()
 
@@ -389,35 +390,30 @@ class Leader:
         if not done or self._target.held:
             return
         last, withdrawn = done[-1], self._withdrawn
-        wrote, noted, self._wrote, self._noted = self._wrote, self._noted, False, False
-        try:
-            self._owes |= wrote
-            daily = await self._claim_there(last.time_us, quiet=not (wrote or noted))
-            async with self._storing:
-                moved = _journals(last.stored) != _journals(self.progress._asdict())
-                if withdrawn == self._withdrawn and (
-                    wrote or noted or moved or daily or not self.complete_us
-                ):
-                    await self._store(
-                        complete_us=last.time_us, left_out=tuple(self.left_out), damaged=(), **last.stored
-                    )
-                if withdrawn == self._withdrawn:
-                    self.complete_us, self._damaged = last.time_us, ()
-        except BaseException:
-            self._wrote, self._noted = self._wrote or wrote, self._noted or noted
-            raise
+        daily = await self._claim_there(last)
+        async with self._storing:
+            moved = _journals(last.stored) != _journals(self.progress._asdict())
+            due = self._stored_in < self._changed_in or moved or daily or not self.complete_us
+            if due and withdrawn == self._withdrawn:
+                await self._store(
+                    complete_us=last.time_us, left_out=tuple(self.left_out), damaged=(), **last.stored
+                )
+                self._stored_in = last.number
+            if withdrawn == self._withdrawn:
+                self.complete_us, self._damaged = last.time_us, ()
         while self._rounds and self._rounds[0].number <= last.number:
             self._rounds.popleft()
 
-    async def _claim_there(self, time_us: int, *, quiet: bool) -> bool:
+    async def _claim_there(self, last: _Round) -> bool:
         """Write a claim to the target if one is due. Return whether it was only for the age of the last one."""
         target, age_s = self._target, self._env.now() - self._claimed_s
-        due = not self.complete_us or (self._owes and age_s >= (QUIET_CLAIM_S if quiet else CLAIM_S))
+        pause_s = QUIET_CLAIM_S if last.number > self._changed_in else CLAIM_S
+        due = not self.complete_us or (self._claimed_in < self._wrote_in and age_s >= pause_s)
         if not due and age_s < self._options.compare_s:
             return False
         await target.guard(self._options.guard_s)
-        await marks.claim(target.store, time_us, target.backup.buckets, self.left_out)
-        self._owes, self._claimed_s = False, self._env.now()
+        await marks.claim(target.store, last.time_us, target.backup.buckets, self.left_out)
+        self._claimed_in, self._claimed_s = last.number, self._env.now()
         if self._claimed_s - self._thinned_s >= THIN_S:
             await marks.thin_claims(target.store)
             self._thinned_s = self._claimed_s
@@ -495,7 +491,7 @@ class Leader:
         while True:
             try:
                 await self._target.guard(0)
-                if not pause_s or self._troubles[what].cause in OF_ALL_KEYS:
+                if not pause_s or self._troubles[what].cause in (*OF_ALL_KEYS, "peers"):
                     self._troubles.pop(what, None)
                 await comparison.run()
                 async with self._storing:

@@ -16,7 +16,7 @@ from peer.errors import Corrupt
 from peer.offsite.ciphers import PLAIN
 from peer.offsite.marks import take_over
 from peer.state.backups import BackupReport
-from tools.sim.backup_world import NAME, SALT, BackupOptions, BackupWorld, run_backup_seed
+from tools.sim.backup_world import CLAIMS, NAME, SALT, BackupOptions, BackupWorld, run_backup_seed
 from tools.sim.object_store import Store
 
 Schedule = Callable[[BackupWorld], Awaitable[None]]
@@ -75,6 +75,7 @@ def test_a_change_is_claimed_within_seconds_and_then_nothing_is_written() -> Non
         await put(world, 0)
         assert await world.until_complete(5.0) and contents(world, 0)
         await asyncio.sleep(20)
+        assert world.target.log[-1].name.startswith(CLAIMS)
         stored = await ask(world, lambda _: world.backups[world.cluster.peers[0].name].table.progress(NAME))
         requests, changes = world.target.requests.total(), len(world.target.log)
         await asyncio.sleep(310)
