@@ -158,7 +158,9 @@ class Comparison:
         marks = await target.marks()
         pruning = None
         if not (target.held or self.plan.areas or self.plan.why == "first"):
-            pruning = await marks.pruning(target.store, self._env.wall_us(), target.backup.keep_s)
+            pruning = await marks.pruning(
+                target.store, self._env.wall_us(), target.backup.keep_s, one_clock=bool(target.backup.machine)
+            )
         sums = array("Q", bytes(8 * self._options.groups))
         differing = [area for area in await self._areas() if await self._differs(area, sums, pruning)]
         report["listed"], self.check["keys"] = True, report["looked"]

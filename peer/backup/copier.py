@@ -245,7 +245,7 @@ class Copier:
         elif slot in folder.slots or not item.version:
             time_us = await self._time(job, folder, slot, item.changed_us)
         else:
-            time_us = await self._time(job, folder, slot, item.modified_us)
+            time_us = await self._time(job, folder, slot, max(item.modified_us, item.restored_us))
         described = Described(job.area.name, key, item.version, item.null, item.state, None, item.size)
         content = sent = None
         if item.size is not None:

@@ -26,6 +26,8 @@ class Item(NamedTuple):
     """None if it has no content."""
     content: Callable[[], AsyncIterator[bytes]] | None = None
     """Reads the plain bytes. Raises Changed."""
+    restored_us: int = 0
+    """When a restore brought it here. Before that the key did not have it, whatever `modified_us` says (BACKUP-2)."""
 
 
 class Changed(Unavailable):

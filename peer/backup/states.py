@@ -27,7 +27,7 @@ UNKNOWN_CUT: Final = "none"
 """Keeps clients from checking an ETag by this cluster's chunk size."""
 _NAMED: Final = frozenset((
     heads.HOLDER, PARTS, PART_LISTS, heads.ACL, heads.USER, heads.SUMS, LOCK, heads.BATCH, heads.MOVED, heads.WENT,
-    heads.ORIGIN, heads.PAIRED, heads.CUT, heads.FOREIGN,
+    heads.ORIGIN, heads.PAIRED, heads.CUT, heads.FOREIGN, heads.RESTORED,
 ))  # fmt: skip
 
 Us = Annotated[int, Meta(ge=0, le=LAST_US)]

@@ -25,6 +25,7 @@ from typing import Any, Final, NamedTuple
 
 from blake3 import blake3
 
+from peer.base.times import DAY_US
 from peer.errors import AtollError, Conflict, Invalid, NotFound
 from peer.objects.bucketkeys import KeyId
 from peer.objects.commit import HeadChange
@@ -37,6 +38,7 @@ from peer.objects.heads import (
     KEPT,
     NEVER,
     NULL_VERSION,
+    RESTORED,
     USER,
     Bucket,
     Found,
@@ -64,11 +66,14 @@ from peer.objects.names import check_key
 from peer.objects.parts import LIST_IN_HEAD, PARTS, Part, encode_parts
 from peer.objects.upload import Body, Upload, Uploads, incomplete, is_etag_of, read_all, stored_inline
 from peer.objects.writes import Writes
-from peer.replication.ballot import NONE
+from peer.replication.ballot import NONE, counter_of
 from peer.replication.registers.coordinator import Assign, Current, Keep
 
 LEVEL: Final = 3
 """Peers of lower format levels know no holder, and would collect the chunks."""
+AHEAD_MOST_US: Final = 1000 * 365 * DAY_US
+"""How far a place may lie in the future. Later puts get higher ones (RESTORE-1), which must be restorable, too; so the bound
+moves with the clock."""
 
 
 class Saved(NamedTuple):
@@ -129,6 +134,10 @@ class Restoring:
         it is needed; unless it has its size and hash, Invalid is raised and nothing has changed."""
         check_key(key)
         need(self.writes.replica.epoch, LEVEL)
+        if counter_of(saved.head.place) > self.writes.replica.env.wall_us() + AHEAD_MOST_US:
+            raise Invalid(
+                "this version cannot be restored: its id lies too far in the future", code="InvalidArgument"
+            )
         with contextlib.ExitStack() as attempts:
             one = _Restore(self, key, saved, content, attempts, current=current, dry=dry)
             return await self.writes.in_bucket(bucket, one.run)
@@ -240,7 +249,7 @@ class _Restore:
         if head.size > self._uploads.largest:
             raise too_large(self._uploads.largest)
         holder = self._attempts.enter_context(self._replica.attempts.one())
-        head = head._replace(more=(head.more or {}) | {HOLDER: holder})
+        head = head._replace(more=(head.more or {}) | {HOLDER: holder, RESTORED: self._replica.env.wall_us()})
         version = Version(head, None) if head.is_marker else await self._upload(known, head, purpose[1])
         self._stored = purpose, version
         return version

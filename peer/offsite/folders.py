@@ -96,18 +96,30 @@ class Folder:
         return runs
 
     def orphans(self, horizon: Horizon) -> list[str]:
-        """Old contents that no record names. The target may have lost the record, so they outlast every removal."""
+        """Old contents that no record names. The target may have lost the record, so they outlast every removal, and
+        the keep of what has replaced them."""
         used = {file.content for file in self.entries if isinstance(file, Record)}
-        unused = [self.entries[content] for content in self.contents if content not in used]
+        unused = [content for content in self.contents if content not in used]
         if not unused or any(isinstance(file, Gone) for file in self.entries):
             return []
-        return [entry.name for entry in unused if entry.modified_us <= horizon.listed_us - ORPHAN_US]
+        files = [file for slot in self.slots.values() for file in slot]
+
+        def is_needed(content: Content) -> bool:
+            later = (file for file in files if file.time_us > content.modified_us)
+            following = min(later, key=lambda file: file.time_us, default=None)
+            return following is not None and self._is_recent(following, horizon)
+
+        old = (one for one in unused if self.entries[one].modified_us <= horizon.listed_us - ORPHAN_US)
+        return [self.entries[content].name for content in old if not is_needed(content)]
+
+    def _is_recent(self, file: Record | Gone, horizon: Horizon) -> bool:
+        return file.time_us > horizon.named_us or self.entries[file].modified_us > horizon.listed_us
 
     def _superseded(self, files: list[Record | Gone], horizon: Horizon) -> list[Record | Gone]:
         """The beginning of a slot that no state since the horizon needs. A damaged record supersedes nothing."""
         count = 0
         for index, file in enumerate(files):
-            if file.time_us > horizon.named_us or self.entries[file].modified_us > horizon.listed_us:
+            if self._is_recent(file, horizon):
                 break
             if isinstance(file, Gone):
                 count = index + 1

@@ -11,6 +11,7 @@ import os
 import re
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from dataclasses import replace
+from itertools import pairwise
 from pathlib import PurePosixPath
 from typing import Final, NamedTuple, TypeVar
 
@@ -184,11 +185,13 @@ class Marks(NamedTuple):
         await _note_keep(store, self.keeps, keep_s)
         return self._replace(keeps=await _keeps(store)).keep_in_force(await store.now_us())[1]
 
-    async def pruning(self, store: Store, wall_us: int, keep_s: int) -> Pruning:
+    async def pruning(self, store: Store, wall_us: int, keep_s: int, *, one_clock: bool = False) -> Pruning:
         """Begin to prune. The longer of `keep_s` and the target's keep counts, and the earlier of the two clocks. A
-        target that has lost its keep is not pruned."""
+        target that has lost its keep is not pruned. `one_clock`: the target's clock may be this peer's, as for a folder."""
         now_us = await store.now_us()
         keep_us = max(keep_s, self.keep_in_force(now_us)[0]) * SECOND_US
+        if one_clock:
+            keep_us += await _unwitnessed_us(store, now_us, keep_us)
         horizon = Horizon(min(wall_us, now_us) - keep_us, now_us - keep_us) if self.keeps else Horizon(-1, -1)
         return Pruning(store, horizon, self.pruned_us)
 
@@ -341,19 +344,38 @@ async def read_claims(store: Store, at_us: int | None = None) -> Claims | None:
 
 async def thin_claims(store: Store, pruned_us: int = 0) -> None:
     """Delete claims but the first one, the last of each of the latest 24 hours, and the last of each day that has not
-    been pruned. One call deletes at most 10,000."""
-    first_us, last_of_hour, times = -1, dict[int, int](), list[int]()
-    async for time_us, _, _ in _timed(store, _COMPLETE, r"\.json"):
+    been pruned. One that covers other buckets than the one before stays like a day's, if its size shows that. One call
+    deletes at most 10,000."""
+    first_us, last_of_hour, times = -1, dict[int, int](), list[tuple[int, int]]()
+    async for time_us, _, entry in _timed(store, _COMPLETE, r"\.json"):
         first_us = time_us if first_us < 0 else min(first_us, time_us)
         last_of_hour[time_us // _HOUR_US] = max(time_us, last_of_hour.get(time_us // _HOUR_US, 0))
         if len(times) < 10_000:
-            times.append(time_us)
+            times.append((time_us, entry.size))
     hourly = sorted(last_of_hour.values())
     daily = {time_us // DAY_US: time_us for time_us in hourly if time_us >= pruned_us - DAY_US}
-    kept = {first_us, *hourly[-24:], *daily.values()}
-    await _delete_all(
-        store, [f"{_COMPLETE}{time_text(one)}.json" for one in sorted(times) if one not in kept]
+    times.sort()
+    others = (
+        at for (_, before), (at, size) in pairwise(times) if size != before and at >= pruned_us - DAY_US
     )
+    kept = {first_us, *hourly[-24:], *daily.values(), *others}
+    await _delete_all(store, [f"{_COMPLETE}{time_text(one)}.json" for one, _ in times if one not in kept])
+
+
+async def _unwitnessed_us(store: Store, now_us: int, keep_us: int) -> int:
+    """How much of the latest time does not count towards the keep, as the clock may have jumped: of a span without a claim
+    only two days count, or a quarter of the keep. A running backup has a claim for each day."""
+    most_us, skipped_us, later_us = max(2 * DAY_US, keep_us // 4), 0, now_us
+    for time_us in sorted(
+        [time_us async for time_us, _, _ in _timed(store, _COMPLETE, r"\.json")], reverse=True
+    ):
+        if time_us < later_us:
+            counted_us = now_us - later_us - skipped_us
+            if counted_us + min(most_us, later_us - time_us) >= keep_us:
+                break
+            skipped_us += max(0, later_us - time_us - most_us)
+            later_us = time_us
+    return skipped_us
 
 
 async def _read_marker(store: Store) -> Marker | None:

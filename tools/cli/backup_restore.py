@@ -136,6 +136,8 @@ class Command:
 
     def look(self, named: tuple[str, str] | None, into: tuple[str, str] | None) -> None:
         """Count what is to be restored, and print it."""
+        from tools.restoring.plan import not_copied
+
         with Steps("counted") as steps:
             if named is None:
                 self._plan.take_everything(lambda: steps.advance(1))
@@ -143,12 +145,14 @@ class Command:
                     self._doubts += [f"the backup leaves out {what}" for what in self._claims.at.left_out]
             else:
                 self._plan.take(*named, into, lambda: steps.advance(1))
+        if self._claims is not None:
+            self._doubts += not_copied(self._claims.at, (part.scope.bucket for part in self._plan.parts))
         for line in self._amounts():
             note(clean(line))
 
     def run(self, client: Client, jobs: int, dry_run: bool) -> int:
         """Restore, or only list; return the exit code."""
-        from tools.restoring.plan import TOO_LATE
+        from tools.restoring.plan import TOO_LATE, doubts_about
         from tools.restoring.sending import Restore
 
         if TOO_LATE in self._doubts and self._is_vouched_for(client):
@@ -191,6 +195,10 @@ class Command:
                 raise
             progress.summary(work.tally.failed, f", {progress.same:,} there already" if progress.same else "")
         _tell_notes(work)
+        if plan.at_us is not None and self._marks.pruned_us <= plan.at_us < (
+            pruned_us := self._source.pruned_us()
+        ):
+            self._doubts += doubts_about(plan.at_us, self._claims, pruned_us)  # it has overtaken this restore
         for line in self._ending(work):
             note(clean(line))
         return work.tally.exit_code(partly=plan.everything) or (

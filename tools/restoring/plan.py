@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 from peer.client.model import format_time
 from peer.errors import AtollError, Invalid, NotFound
 from peer.offsite.folders import Folder
-from peer.offsite.marks import Claims
+from peer.offsite.marks import Claim, Claims
 from peer.offsite.names import NULL, Gone, Record, folder_of, key_of, prefix_of
 from peer.offsite.records import Described
 from tools.cli.moments import moment_text
@@ -124,6 +124,17 @@ def doubts_about(at_us: int | None, claims: Claims | None, pruned_us: int) -> li
     return []
 
 
+def not_copied(claim: Claim, buckets: Iterable[str]) -> list[str]:
+    """The doubt about buckets that the target has, though the claim does not cover them."""
+    names = [
+        name
+        for name in buckets
+        if (claim.buckets and name not in claim.buckets) or f"the encrypted bucket {name}" in claim.left_out
+    ]
+    doubt = f"on {when(claim.time_us)} the backup did not copy {listed(names)}; what it has of that is from another time"
+    return [doubt] if names else []
+
+
 class Plan:
     """`at_us` None: the newest state. `first_us`: that of the first complete copy. `counted` is called for each key that
     has been looked at."""
@@ -207,12 +218,12 @@ class Plan:
 
 
 def unrecorded(folder: Folder, until_us: int) -> Iterator[str]:
-    """The contents from before a time that no record names, and that nothing later has replaced."""
+    """The contents from before a time that no record names, and that nothing had replaced by then."""
     recorded = {one.content.modified_us for one in folder.entries if isinstance(one, Record) and one.content}
-    replaced_us = max(
-        (one.time_us for files in folder.slots.values() for one in files if isinstance(one, Gone) or one.slot == NULL),
-        default=0,
-    )  # fmt: skip
+    ends = (
+        one for files in folder.slots.values() for one in files if isinstance(one, Gone) or one.slot == NULL
+    )
+    replaced_us = max((one.time_us for one in ends if one.time_us <= until_us), default=0)
     for content in folder.contents:
         if replaced_us < content.modified_us <= until_us and content.modified_us not in recorded:
             yield content.name

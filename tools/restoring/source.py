@@ -78,6 +78,10 @@ class Source:
     def claims(self, at_us: int | None) -> marks.Claims | None:
         return self._wait(marks.read_claims(self._store, at_us))
 
+    def pruned_us(self) -> int:
+        """`Marks.pruned_us`, as it is now."""
+        return self._wait(marks.Marks.read(self._store)).pruned_us
+
     def salt(self, found: marks.Marks) -> bytes:
         """Empty if the target has lost it."""
         return self._wait(found.read_salt(self._store, self._cipher)) or b""

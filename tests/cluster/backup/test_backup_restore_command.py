@@ -210,6 +210,37 @@ def test_a_time_for_which_the_backup_does_not_vouch_is_restored_but_not_called_c
         assert made.objects(f"doubt-{number}") == {"2026/sub/b": b"b"}
 
 
+@pytest.mark.parametrize(
+    "said", [{"buckets": ["many"]}, {"left_out": ["the encrypted bucket docs"]}], ids=min
+)
+def test_a_bucket_that_the_backup_has_stopped_copying_is_not_called_complete(
+    made: Made, atoll: Atoll, tmp_path: Path, said: dict[str, list[str]]
+) -> None:
+    made, into = made.copied(tmp_path), f"stale-{len(min(said))}"
+    claim = Path(made.target.address, ".atoll", "complete", f"{time_text(us_of(datetime.now(UTC)))}.json")
+    claim.write_text(json.dumps({"format": 1, "buckets": [], "left_out": []} | said))
+    line = (*made.target.restore, "docs/2026/sub", "--into", into)
+    ran = atoll(*line)
+    assert ran.code == 7 and "did not copy docs" in ran.err.splitlines()[-1], ran.err
+    assert made.objects(into) == {"2026/sub/b": b"b"}
+    assert atoll(*line, "--at", made.then).code == 0
+
+
+def test_a_time_that_is_pruned_during_the_restore_is_not_called_complete(
+    made: Made, atoll: Atoll, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    made, run = made.copied(tmp_path), sending.Restore.run
+
+    def run_later(*arguments: object, **named: object) -> None:
+        (pruned := Path(made.target.address, ".atoll", "pruned")).mkdir(exist_ok=True)
+        (pruned / time_text(us_of(datetime.now(UTC)))).touch()
+        run(*arguments, **named)
+
+    monkeypatch.setattr(sending.Restore, "run", run_later)
+    ran = atoll(*made.target.restore, "docs/2026/sub", "--into", "overtaken", "--at", made.then)
+    assert ran.code == 7 and "longer ago than the backup keeps" in ran.err.splitlines()[-1], ran.err
+
+
 def test_wrong_keys_and_addresses_are_named(made: Made, atoll: Atoll, tmp_path: Path) -> None:
     other, start = Target.folder(tmp_path / "other"), ("backup", "restore", "--from")
     (tmp_path / "public").write_text(made.target.recipient)

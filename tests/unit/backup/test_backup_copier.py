@@ -15,12 +15,14 @@ from hypothesis import strategies as st
 from peer.backup.items import Changed
 from peer.base.times import DAY_US
 from peer.errors import Corrupt, Unavailable
+from peer.offsite import marks
 from peer.offsite.ciphers import PLAIN, for_identities
 from peer.offsite.folders import Folder, Horizon, folders_in
 from peer.offsite.names import Content, Record, folder_of, parse
 from peer.offsite.store import Entry, TargetError
 from tests.support.copier_world import ODD_KEYS, START_US, CopierWorld
 from tests.support.effort import examples
+from tools.restoring.plan import unrecorded
 from tools.sim.target import File
 
 KEY = b"a.jpg"
@@ -349,7 +351,7 @@ async def test_a_refused_delete_is_no_failure_and_a_damaged_record_supersedes_no
 @run
 async def test_content_without_a_record_goes_late_and_only_if_a_second_listing_agrees() -> None:
     world = CopierWorld()
-    marks = await world.found()
+    found = await world.found()
     world.put(KEY, b"data")
     await world.sync(KEY)
     record = files_of(world, Record)[0]
@@ -359,9 +361,51 @@ async def test_content_without_a_record_goes_late_and_only_if_a_second_listing_a
     world.now_us += 2 * DAY_US
     listed = await world.folder(KEY)
     world.memory.files[record] = file
-    assert await world.copier.prune(listed, await marks.pruning(world.store, world.now_us, 0)) == 0
+    assert await world.copier.prune(listed, await found.pruning(world.store, world.now_us, 0)) == 0
     del world.memory.files[record]
     assert await world.prune() == 1
+
+
+@run
+async def test_content_whose_record_is_lost_is_kept_like_any_and_missed_by_a_restore() -> None:
+    world = CopierWorld()
+    await world.found()
+    world.put(KEY, b"old")
+    await world.sync(KEY)
+    (record,), (content,) = files_of(world, Record), files_of(world, Content)
+    world.now_us = then_us = world.now_us + 100 * DAY_US
+    world.put(KEY, b"new")
+    await world.sync(KEY)
+    del world.memory.files[record]
+    assert await world.prune() == 0
+    folder = await world.folder(KEY)
+    assert list(unrecorded(folder, then_us)) == [content]
+    assert list(unrecorded(folder, world.now_us)) == []
+    world.now_us += 2 * DAY_US
+    assert await world.prune() == 1
+
+
+@run
+async def test_a_jump_of_the_only_clock_prunes_nothing_early() -> None:
+    """Goal: BACKUP-2 for a folder."""
+    world = CopierWorld()
+    await world.found(keep_s=5 * 86_400)
+
+    async def day_passes() -> int:
+        world.now_us += DAY_US
+        await marks.claim(world.store, world.now_us)
+        found = await marks.Marks.read(world.store)
+        pruning = await found.pruning(world.store, world.now_us, 0, one_clock=True)
+        await marks.thin_claims(world.store, found.pruned_us)
+        return await world.copier.prune(await world.folder(KEY), pruning)
+
+    await marks.claim(world.store, world.now_us)
+    for data in (b"old", b"new"):
+        world.put(KEY, data)
+        await world.sync(KEY)
+    assert [await day_passes() for _ in range(2)] == [0, 0]
+    world.now_us += 365 * DAY_US
+    assert [await day_passes() for _ in range(3)] == [0, 2, 0]
 
 
 @run

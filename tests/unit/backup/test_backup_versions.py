@@ -11,9 +11,10 @@ from typing import Any, NamedTuple
 import pytest
 from blake3 import blake3
 
+from peer.backup.copier import Copier
 from peer.backup.items import Changed, Item
 from peer.backup.objects import BucketArea, key_of_row
-from peer.backup.states import saved_of, state_of
+from peer.backup.states import LAST_US, saved_of, state_of
 from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.times import DAY_US
 from peer.bucketsettings import table
@@ -31,8 +32,10 @@ from peer.objects.notifications import RULES, Rule, stored
 from peer.objects.restoring import Content, Result, _Versions
 from peer.objects.store import Objects
 from peer.objects.upload import Sealed
+from peer.offsite.ciphers import PLAIN
 from peer.replication.chunks.rows import split_names
 from peer.replication.messages import ACCEPT, DROP, NO_GATE
+from tests.support.copier_world import SALT, restored
 from tests.support.effort import only
 from tests.support.objects_encrypted import SECRET, Encrypted
 from tests.support.objects_told import ALL
@@ -41,6 +44,7 @@ from tests.support.replication_chunks import Store, simulate_stores
 from tests.support.replication_collected import PASS_S, collected
 from tests.support.replication_world import POWER, World
 from tests.support.waiting import until
+from tools.sim.target import MemoryStore
 
 KEY = b"a/key"
 CHUNKED = 1000  # times a word, more than lies beside a head
@@ -363,6 +367,46 @@ def test_a_place_from_a_clock_that_was_ahead_stays_beneath_later_puts() -> None:
         assert await it.contents() == [b"ahead", b"later"]
 
     simulate(scenario)
+
+
+def test_no_place_is_taken_above_which_later_puts_could_not_be_restored() -> None:
+    async def scenario(it: Site) -> None:
+        await it.store(b"ahead")
+        (one,) = await it.backup()
+        last = one._replace(version=version_at(LAST_US.to_bytes(8) + bytes(12)))
+        with pytest.raises(Invalid, match="too far in the future"):
+            await it.restore([last])
+        await it.store(b"later")
+        copies = await it.backup()
+        await it.purge()
+        await it.restore(copies)
+        assert await it.contents() == [b"ahead", b"later"]
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("versioning", [NEVER, ENABLED])
+def test_a_restored_version_does_not_get_into_the_past_of_a_backup(versioning: int) -> None:
+    """Goal: BACKUP-2, also without a claim to go by, as when the backup was removed and added again."""
+
+    async def scenario(it: Site) -> None:
+        env, store = it.c._replica.env, MemoryStore()
+        copier = Copier(env, store, PLAIN, SALT)
+        await it.store(b"true")
+        await copier.sync(it.area(), KEY, deletions=True)
+        (one,) = await it.backup()
+        await asyncio.sleep(10)
+        then_us = env.wall_us()
+        await asyncio.sleep(10)
+        for key in (KEY, b"other"):
+            forged = one._replace(key=key, version=version_at(it.world.ballot(1000)), content=b"fake")
+            await it.restore([forged])
+            await it.a.retag("bucket", key, {"later": "changed"})
+            await copier.sync(it.area(), key, deletions=True)
+        assert (await restored(store, PLAIN))[KEY][-1] == b"fake"
+        assert await restored(store, PLAIN, then_us) == {KEY: [b"true"]}
+
+    simulate(scenario, versioning)
 
 
 def test_locks_come_back_and_never_get_weaker() -> None:

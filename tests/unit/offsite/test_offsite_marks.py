@@ -131,13 +131,21 @@ def test_thinning_keeps_the_first_and_the_last_claim_and_few_between() -> None:
         for time_us in times:
             await marks.claim(store, time_us, left_out=["secrets"] if time_us < START_US + DAY_US else [])
         await marks.thin_claims(store)
-        assert len(store.files) == 1 + 4 + 24
+        assert len(store.files) == 1 + 1 + 4 + 24
         assert await marks.read_claims(store) == (times[0], times[-1], (times[-1], (), ()))
-        assert await marks.read_claims(store, times[50]) == (
-            times[0],
-            times[-1],
-            (times[47], (), ("secrets",)),
-        )
+        assert await marks.read_claims(store, times[50]) == (times[0], times[-1], (times[48], (), ()))
+
+    asyncio.run(story())
+
+
+def test_thinning_keeps_the_first_claim_after_a_change_of_the_buckets() -> None:
+    async def story() -> None:
+        store, times = MemoryStore(), range(START_US + 1, START_US + 3 * DAY_US, DAY_US // 48)
+        for time_us in times:
+            await marks.claim(store, time_us, ["some"] if times[10] <= time_us < times[20] else [])
+        await marks.thin_claims(store)
+        found = [await marks.read_claims(store, times[at]) for at in (9, 10, 19, 20)]
+        assert [one and one.at.buckets for one in found] == [(), ("some",), ("some",), ()]
 
     asyncio.run(story())
 
