@@ -149,7 +149,11 @@ class BackupWorker(Worker):
 
     def _cancel_later(self, task: asyncio.Task[None]) -> None:
         """A peer that stood still may just have written an outdated state. It gets time to notice (COPIER-3)."""
-        self.env.call_later(FINISH_S, task.cancel)
+
+        def cancel() -> None:
+            task.cancel()
+
+        self.env.call_later(FINISH_S, cancel)
 
     def _drop(self, number: int, cancel: Callable[[asyncio.Task[None]], object]) -> None:
         if (session := self._sessions.pop(number, None)) is not None:
