@@ -22,6 +22,7 @@ from tools.sim import linear
 from tools.sim.backup_world import ENGINE, BackupOptions, BackupWorld, run_backup_seed
 from tools.sim.cluster import SimPeer
 from tools.sim.object_end import BUCKET
+from tools.sim.object_versions import VERSIONED
 from tools.sim.result import Result
 
 KEEP_S = 20
@@ -39,11 +40,15 @@ class BackupControl:
     schedule: Callable[[Any], Awaitable[None]]
     replaced: tuple[type, str, Callable[..., Any]]
     """A class, the name of its method, and what takes its place."""
+    versions: bool = False
+    """Whether the schedule needs the bucket with versions."""
 
     def run(self, seed: int, unsafe: bool, story: bool = False) -> Result:
         """Run one seed: without the safeguard if `unsafe`, otherwise with it."""
         with patch.object(*self.replaced) if unsafe else nullcontext():
-            return run_backup_seed(seed, replace(SCHEDULED, schedule=self.schedule), story)
+            return run_backup_seed(
+                seed, replace(SCHEDULED, schedule=self.schedule, versions=self.versions), story
+            )
 
 
 async def _put(world: BackupWorld, key: str = "k0", peer: SimPeer | None = None) -> None:
@@ -64,12 +69,12 @@ async def slow_target(world: BackupWorld) -> None:
     await world.until_complete()
 
 
-def _roles(world: BackupWorld) -> tuple[str, SimPeer, SimPeer, SimPeer]:
+def _roles(world: BackupWorld, bucket: str = BUCKET) -> tuple[str, SimPeer, SimPeer, SimPeer]:
     """A key that another peer than the leader copies; the leader, that peer, and the third."""
     leader, newest = world.leader(), world.cluster.newest()
-    known = world.stores[leader.name].objects.buckets.known(BUCKET)
+    known = world.stores[leader.name].objects.buckets.known(bucket)
     assert newest is not None and known is not None
-    for key in world.keys:
+    for key in world.keys if bucket == BUCKET else ("v0", "v1", "v2", "v3"):
         row = known.objects(newest.partition_power).row_key(key.encode())
         if (copier := world.cluster.by_id(newest.table.owners(partition_in(row))[0])) is not leader:
             return (
@@ -96,24 +101,23 @@ async def noted_before_it_is_chosen(world: BackupWorld) -> None:
 
 async def two_copiers(world: BackupWorld) -> None:
     """A peer stands still when it is about to list a key's folder. Meanwhile the key is written, and copied by another."""
-    await _put(world, peer=world.leader())
-    key, leader, copier, _ = _roles(world)
+    assert world.versions is not None
+    await world.versions.read("c1", world.leader(), "v0")
+    key, leader, copier, _ = _roles(world, VERSIONED)
     env, view = copier.env, world.views[copier.name]
     assert env is not None
     listing = view.list
 
     def stall(prefix: str) -> Any:
-        if prefix == folder_of(BUCKET, key.encode()):
+        if prefix == folder_of(VERSIONED, key.encode()):
             view.list = listing  # type: ignore[method-assign]
             env.pause()
         return listing(prefix)
 
     view.list = stall  # type: ignore[method-assign]
-    await world.operate("c1", leader, linear.DELETE, key)
-    await _put(world, key, leader)
-    await world.operate("c1", leader, linear.DELETE, key)
+    await world.versions.put("c1", leader, key)
     await world.nemesis.until(lambda: env.paused, 5.0)
-    await _put(world, key, leader)
+    await world.versions.put("c1", leader, key)
     await world.until_complete(25.0)
     env.resume()
     await asyncio.sleep(1.0)
@@ -218,7 +222,7 @@ BACKUP_CONTROLS = {
         ),
         BackupControl(
             "read_before_listing", "a slow peer records a new version as removed", two_copiers,
-            (Copier, "_sync", _read_then_list),
+            (Copier, "_sync", _read_then_list), versions=True,
         ),
         BackupControl(
             "late_put_forgotten", "a record that arrives late brings a deleted object back", late_record,
