@@ -41,8 +41,7 @@ Judges:
     wholeness        with a code: status says "whole" only if it is so (P7)
     holdings         which copies and fragments the disks hold
     damage           how much of a disk is damaged
-    controls, object_controls, version_controls, backup_controls
-                     remove one safeguard at a time, and show that the judges notice
+    controls, object_controls, version_controls, backup_controls    remove one safeguard at a time; the judges must notice
 
 What a peer gets in place of a machine:
     loop, env        time; one process, which can pause, die and have a wrong clock
