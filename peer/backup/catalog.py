@@ -9,16 +9,15 @@ from peer.accounts.sealing import Sealer
 from peer.backup import catalog_accounts
 from peer.backup.catalog_accounts import KINDS, AccountsArea
 from peer.backup.catalog_buckets import OF_RIGHTS, BucketsArea
-from peer.backup.catalog_states import ACCOUNTS, BUCKETS, rows_in
+from peer.backup.catalog_states import rows_in
 from peer.backup.items import Area
 from peer.objects.bucketkeys import KEYS_ID
 from peer.objects.heads import BUCKET_ID_BYTES, Bucket, bucket_names
 from peer.objects.settings import SETTINGS_ID
 from peer.objects.store import Objects
+from peer.offsite.names import ACCOUNTS, BUCKETS
 from peer.replication.keys import PREFIX_BYTES, SYSTEM
 from peer.replication.replica import Replica
-
-__all__ = ["ACCOUNTS", "BUCKETS", "CARRIED", "Catalog", "key_of_row"]
 
 _RECORDS_ID: Final = bucket_names(0).bucket
 CARRIED: Final = {*(kind.space for kind in KINDS), *map(int.from_bytes, (_RECORDS_ID, SETTINGS_ID, KEYS_ID))}

@@ -31,13 +31,14 @@ from peer.accounts.tables import GIVEN_LEVEL, LEVEL, SHARDS, Table
 from peer.accounts.tenants import MADE_FOR
 from peer.accounts.throttles import NETWORKS, SIGNED_IN
 from peer.accounts.users import WANTED
-from peer.backup.catalog_states import ACCOUNTS, Reading, State, rows_in, to_json, without
+from peer.backup.catalog_states import Reading, State, rows_in, to_json, without
 from peer.backup.items import NOTHING_NOTED, Item
 from peer.base.caches import remember
 from peer.notifications import targets
 from peer.objects.bucketkeys import KEYS_ID, Policy, policy_row
 from peer.objects.callers import ID_BYTES
 from peer.objects.heads import Bucket
+from peer.offsite.names import ACCOUNTS
 from peer.replication.keys import PREFIX_BYTES, SYSTEM, Space
 from peer.replication.replica import Replica
 

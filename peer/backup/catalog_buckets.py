@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Final
 
 from peer.access.rules import PRINCIPALS
-from peer.backup.catalog_states import BUCKETS, Reading, State, rows_in, to_json, without
+from peer.backup.catalog_states import Reading, State, rows_in, to_json, without
 from peer.backup.items import NOTHING_NOTED, Item
 from peer.bucketsettings.places import InRegister
 from peer.bucketsettings.table import SETTINGS
@@ -20,6 +20,7 @@ from peer.objects.heads import Bucket, bucket_names
 from peer.objects.rights import TRIES
 from peer.objects.settings import settings_space
 from peer.objects.store import Objects
+from peer.offsite.names import BUCKETS
 from peer.replication.replica import Replica
 
 LOCAL: Final = ("id", "name", "generation", "state", "deleting_us", "gates", "key_number")

@@ -17,7 +17,6 @@ from peer.replication.messages import NO_GATE
 from peer.replication.registers.coordinator import Current
 from peer.replication.replica import Replica
 
-ACCOUNTS, BUCKETS = ".accounts", ".buckets"
 ROWS_A_PAGE: Final = 500
 
 LEFT_OUT: Final = {

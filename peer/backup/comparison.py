@@ -16,7 +16,6 @@ from typing import Any, Final, NamedTuple, Protocol
 from zlib import crc32
 
 from peer.backup.backlog import Backlog
-from peer.backup.catalog import BUCKETS
 from peer.backup.options import Options
 from peer.backup.target import Target
 from peer.backup.worker import Order, lane_of
@@ -25,7 +24,7 @@ from peer.objects.heads import Bucket
 from peer.objects.names import check_bucket_name
 from peer.offsite.folders import Folder, folders_in, read_folder
 from peer.offsite.marks import Pruning, thin_claims
-from peer.offsite.names import folder_of, key_of
+from peer.offsite.names import BUCKETS, folder_of, key_of
 from peer.replication.keys import OBJECT, Space, partition_in
 from peer.replication.replica import Replica
 from peer.state.backups import CheckReport, ComparisonReport
@@ -179,7 +178,7 @@ class Comparison:
         if self.plan.areas:
             return sorted(self.plan.areas)
         there = [folder[:-1] for folder in await target.store.folders("") if not folder.startswith(".")]
-        self._buckets = {bucket.name: bucket async for bucket in target.all_buckets()}
+        self._buckets = {bucket.name: bucket async for bucket in target.catalog.buckets()}
         names = sorted(name for name in {*there, *self._buckets} if self._covers(name))
         return [*target.catalog.areas, *names]
 
@@ -191,7 +190,7 @@ class Comparison:
             check_bucket_name(name)
         except Invalid:
             return False  # somebody else's folder
-        return self._target.wants(name)
+        return self._target.catalog.wants(name)
 
     # --- the listings
 

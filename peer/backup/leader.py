@@ -17,7 +17,6 @@ from typing import Any, Final, NamedTuple, cast
 
 from peer.backup import catalog, objects
 from peer.backup.backlog import Backlog, Failure
-from peer.backup.catalog import ACCOUNTS, BUCKETS
 from peer.backup.comparison import Comparison, Plan, label_of
 from peer.backup.continuity import Continuity, unmet
 from peer.backup.journal import Cursor, parts_of
@@ -29,7 +28,7 @@ from peer.base.times import SECOND_US
 from peer.errors import AtollError, Unavailable
 from peer.objects.heads import Bucket
 from peer.offsite import marks
-from peer.offsite.names import key_of
+from peer.offsite.names import ACCOUNTS, BUCKETS, key_of
 from peer.replication.keys import SYSTEM, partition_in
 from peer.replication.messages import BACKUP_PULL, OK, STALE
 from peer.replication.replica import Replica
@@ -294,7 +293,7 @@ class Leader:
 
     async def _list_buckets(self) -> None:
         async with self._listing:
-            found = {bucket.id: bucket async for bucket in self._target.all_buckets()}
+            found = {bucket.id: bucket async for bucket in self._target.catalog.buckets()}
             self.left_out = await self._target.catalog.left_out()
             for bucket_id, bucket in self._buckets.items():
                 if bucket_id not in found:

@@ -199,22 +199,3 @@ class BucketArea:
                 lease.release()
                 while blocks:
                     yield blocks.pop(0)
-
-
-class NoKeys:
-    """A bucket that is gone."""
-
-    def __init__(self, name: str, now_us: Callable[[], int]) -> None:
-        self.name = name
-        self._now_us = now_us
-
-    async def read(self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED) -> list[Item]:
-        return []
-
-    async def gone_us(self, key: bytes, version: str, null: bool) -> int:
-        return self._now_us()
-
-    async def scan(self, prefix: bytes = b"") -> AsyncIterator[tuple[bytes, Item]]:
-        none: list[tuple[bytes, Item]] = []
-        for one in none:
-            yield one

@@ -22,13 +22,14 @@ from peer.backup import trial
 from peer.backup.reaching import guarded_store, need_allowed
 from peer.backup.records import Backup, Secrets, seal, unseal
 from peer.backup.service import Backups
+from peer.backup.target import cipher_of
 from peer.base.remedies import listed, names
 from peer.base.shapes import about
 from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable, UnknownOutcome
 from peer.objects.callers import as_system
 from peer.objects.store import Objects
 from peer.offsite import marks as target
-from peer.offsite.ciphers import PLAIN, Cipher, for_recipient
+from peer.offsite.ciphers import PLAIN, for_recipient
 from peer.offsite.marks import Marks
 from peer.offsite.store import Address, Credentials, Store, TargetError
 from peer.replication import messages
@@ -181,7 +182,7 @@ class Setup:
             why = f"goes to {old.address}, and that never changes; add another backup"
         elif machine not in ("", old.machine):
             why = f"is written by {old.machine}; if its disk has moved, remove the backup and add it again"
-        elif cipher is not None and cipher.fingerprint != _cipher(old).fingerprint:
+        elif cipher is not None and cipher.fingerprint != cipher_of(old).fingerprint:
             how = f"encrypted to {old.recipient}" if old.recipient else "plain"
             why = f"is {how}, and that never changes; add another backup at another place"
         else:
@@ -266,7 +267,7 @@ class Setup:
             marks.require(draft.id or marks.marker.id, epoch.cluster_id, epoch.generation)
         elif marks.writer is not None or await self._table.get(_SALT_ROW + marks.marker.id) is None:
             await self._need_restore(marks, draft, confirm)
-        marks.require_cipher(_cipher(draft))
+        marks.require_cipher(cipher_of(draft))
         return marks
 
     async def _need_restore(self, marks: Marks, draft: Backup, confirm: bool) -> None:
@@ -289,7 +290,7 @@ class Setup:
     async def _claimed(
         self, store: Store, marks: Marks | None, draft: Backup, credentials: Credentials | None, confirm: bool
     ) -> Backup:
-        epoch, cipher = self._replica.epoch, _cipher(draft)
+        epoch, cipher = self._replica.epoch, cipher_of(draft)
         draft = draft._replace(
             id=marks.marker.id if marks else secrets.token_hex(16),
             keep_s=draft.keep_s or (marks.keeps[-1].keep_s if marks and marks.keeps else KEEP_S),
@@ -414,10 +415,6 @@ def _place(text: str) -> tuple[Address, str]:
     if named and named[1].lower() not in ("http", "https", "s3"):
         return Address.parse(named[2]), named[1]
     return Address.parse(text), ""
-
-
-def _cipher(backup: Backup) -> Cipher:
-    return for_recipient(backup.recipient) if backup.recipient else PLAIN
 
 
 def _taken(other: Backup) -> Conflict:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final
 
 from blake3 import blake3
 
 from peer.accounts.records import encode
 from peer.accounts.sealing import Sealer
-from peer.backup.catalog import BUCKETS, Catalog
+from peer.backup.catalog import Catalog
 from peer.backup.catalog_states import Reading
 from peer.backup.copier import Copier, Synced
 from peer.backup.items import NOTHING_NOTED, Area, Item
@@ -18,14 +18,13 @@ from peer.backup.objects import BucketArea
 from peer.backup.options import Options
 from peer.backup.records import Backup, unseal
 from peer.errors import AtollError
-from peer.objects.heads import Bucket
 from peer.objects.store import Objects
 from peer.offsite import ciphers
 from peer.offsite.marks import MARK_BYTES, MARKER, Marks, Writer, read_writer
+from peer.offsite.names import BUCKETS
 from peer.offsite.store import Store, TargetError
 from peer.replication.replica import Replica
 
-PAGE: Final = 1000
 STEP_S: Final = 0.5
 """A transfer that waits for the limit looks this often whether the limit has changed."""
 _CAUSES: Final = {"NoBackupThere": "marker", "OtherBackup": "marker", "OtherWriter": "writer"}
@@ -38,6 +37,10 @@ class LeftOut(Exception):
 def cause_of(error: AtollError) -> str:
     """As `BackupReport` has it."""
     return _CAUSES.get(error.code) or (error.cause if isinstance(error, TargetError) else "key")
+
+
+def cipher_of(backup: Backup) -> ciphers.Cipher:
+    return ciphers.for_recipient(backup.recipient) if backup.recipient else ciphers.PLAIN
 
 
 def setting_of(backup: Backup) -> bytes:
@@ -65,8 +68,7 @@ class Target:
         self.backup = backup
         self.store = store
         self.setting, self.scope = setting_of(backup), scope_of(backup)
-        cipher = ciphers.for_recipient(backup.recipient) if backup.recipient else ciphers.PLAIN
-        self.copier = Copier(replica.env, store, cipher, unseal(sealer, backup).salt, self._pace)
+        self.copier = Copier(replica.env, store, cipher_of(backup), unseal(sealer, backup).salt, self._pace)
         self.catalog = Catalog(replica, objects, sealer, plain=not backup.recipient, wanted=backup.buckets)
         self.bytes_per_s = 0
         """This peer's share of the limit, as the leader last told it."""
@@ -82,16 +84,6 @@ class Target:
         """Whether deletions and pruning wait for an operator (BACKUP-3)."""
         return self._replica.epoch.generation != self.backup.generation
 
-    def wants(self, name: str) -> bool:
-        return not self.backup.buckets or name in self.backup.buckets
-
-    async def all_buckets(self) -> AsyncIterator[Bucket]:
-        after: str | None = ""
-        while after is not None:
-            buckets, after = await self._objects.buckets.page(after, PAGE)
-            for bucket in buckets:
-                yield bucket
-
     def area(self, name: str) -> Area:
         """It raises LeftOut for a key of a bucket that is not covered at the time of the reading."""
         area = self.catalog.areas.get(name) or BucketArea(self._replica, self._objects, name)
@@ -99,7 +91,7 @@ class Target:
 
     async def _check_covered(self, area: str, key: bytes, found: bool) -> None:
         name = key.decode(errors="replace") if area == BUCKETS else area
-        if not self.wants(name):
+        if not self.catalog.wants(name):
             raise LeftOut
         if self.backup.recipient or (area == BUCKETS and found):
             return

@@ -18,6 +18,7 @@ from peer.backup.items import NOTHING_NOTED, Area, Item
 from peer.backup.options import Options
 from peer.backup.target import LeftOut, Target, cause_of
 from peer.errors import AtollError
+from peer.offsite.records import close
 from peer.replication import messages
 from peer.replication.env import Cancellable, Reply
 from peer.replication.messages import OK
@@ -259,5 +260,4 @@ class _InLane:
                 await self._replica.throttle.give_way(env.now() - began_s)
                 yield block
         finally:
-            if close := getattr(blocks, "aclose", None):
-                await close()
+            await close(blocks)

@@ -17,6 +17,8 @@ from blake3 import blake3
 
 from peer.base.times import LAST_SECOND, SECOND_US, iso_time
 
+ACCOUNTS, BUCKETS = ".accounts", ".buckets"
+"""The areas that are no buckets."""
 FOLDER_BYTES: Final = 590
 NULL: Final = "null"
 """The slot that a key's null versions share."""

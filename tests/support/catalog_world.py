@@ -22,7 +22,7 @@ from peer.accounts.sealing import Sealer
 from peer.accounts.service import Accounts
 from peer.accounts.users import NewUser
 from peer.api.arguments import decode
-from peer.backup.catalog import ACCOUNTS, BUCKETS, Catalog
+from peer.backup.catalog import Catalog
 from peer.backup.catalog_restore import CatalogRestore
 from peer.backup.steps import Entry, Note, Outcome, Step
 from peer.bucketsettings import table
@@ -35,6 +35,7 @@ from peer.objects.heads import ENABLED, SUSPENDED
 from peer.objects.lifecycle import Lifecycle
 from peer.objects.masters import Masters, missing_master
 from peer.objects.store import Objects
+from peer.offsite.names import ACCOUNTS, BUCKETS
 from peer.replication.agreement.levels import READS
 from tests.support.accounts_world import PASSWORD, Plain
 from tests.support.replication_chunks import Store, simulate_stores

@@ -15,11 +15,11 @@ from peer.accounts.factors import SecondFactorRequired
 from peer.accounts.keys import Given
 from peer.accounts.records import OPERATOR, UNLIMITED
 from peer.accounts.users import NewUser
-from peer.backup.catalog import ACCOUNTS, BUCKETS
 from peer.backup.records import BackupTable, open_secrets
 from peer.bucketsettings import table
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound, Unavailable
 from peer.objects.callers import OPERATORS, acting_for
+from peer.offsite.names import ACCOUNTS, BUCKETS
 from tests.support.accounts_world import PASSWORD
 from tests.support.catalog_world import HERE, NEW, NOTE, OLD, THIRD, Cluster, code_of, fill, in_cluster, lost
 
