@@ -112,8 +112,8 @@ def _whole(backup: Backup, standing: Standing, infos: list[Report]) -> records.B
         "oldest": report["oldest"] or None,
         "sent_bytes": sum(one["sent_bytes"] for one in every),
         "comparison": comparing and {
-            "keys": comparing["looked"], "bytes": comparing["bytes"], "listed": comparing["listed"],
-            "done_keys": comparing["done"], "done_bytes": comparing["done_bytes"],
+            "keys": comparing["keys"], "bytes": comparing["bytes"], "listed": comparing["listed"],
+            "done_keys": comparing["done_keys"], "done_bytes": comparing["done_bytes"],
         },
         "check": _check(report),
     }  # fmt: skip
@@ -128,7 +128,7 @@ def _check(report: BackupReport) -> records.BackupCheck | None:
         "ended": iso_time(check["ended_us"]) if check["ended_us"] else None,
         "all": check["all"],
         "keys": check["keys"],
-        "read_keys": check["read"],
+        "read_keys": check["read_keys"],
         "read_bytes": check["read_bytes"],
         "found": check["found"],
         "mended": check["mended"],

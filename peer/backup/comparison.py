@@ -101,10 +101,10 @@ class Comparison:
         self.plan = plan
         now_us = self._env.wall_us()
         self.report = ComparisonReport(
-            why=plan.why, began_us=now_us, looked=0, bytes=0, listed=False, done=0, done_bytes=0
+            why=plan.why, began_us=now_us, keys=0, bytes=0, listed=False, done_keys=0, done_bytes=0
         )
         self.check = CheckReport(
-            all=plan.reads_all, asked_us=plan.asked_us, began_us=now_us, ended_us=0, keys=0, read=0, read_bytes=0,
+            all=plan.reads_all, asked_us=plan.asked_us, began_us=now_us, ended_us=0, keys=0, read_keys=0, read_bytes=0,
             found=0, mended=0, findings=[],
         )  # fmt: skip
         self.pruning_refused = ""
@@ -151,8 +151,8 @@ class Comparison:
     async def run(self) -> None:
         """Return when all that differed is copied, or keeps failing. After an error it may be called again."""
         target, report = self._target, self.report
-        report.update({"looked": 0, "bytes": 0, "listed": False, "done": 0, "done_bytes": 0})
-        self.check.update({"read": 0, "read_bytes": 0})
+        report.update({"keys": 0, "bytes": 0, "listed": False, "done_keys": 0, "done_bytes": 0})
+        self.check.update({"read_keys": 0, "read_bytes": 0})
         self._sample, self._folders = [], 0
         marks = await target.marks()
         pruning = None
@@ -162,7 +162,7 @@ class Comparison:
             )
         sums = array("Q", bytes(8 * self._options.groups))
         differing = [area for area in await self._areas() if await self._differs(area, sums, pruning)]
-        report["listed"], self.check["keys"] = True, report["looked"]
+        report["listed"], self.check["keys"] = True, report["keys"]
         await self._read_sample()
         for area in differing:
             await self._mend(area, sums)
@@ -245,14 +245,14 @@ class Comparison:
             group = self._group(one.folder)
             sums[group] = (sums[group] + one.summand) & MASK
             total, keys, size = total + one.summand, keys + 1, size + one.size
-            self.report["looked"] += 1
+            self.report["keys"] += 1
             self.report["bytes"] += one.size
         if not total:
             self._count(keys, size)
         return bool(total)
 
     def _count(self, keys: int, size: int) -> None:
-        self.report["done"] = min(self.report["looked"], self.report["done"] + keys)
+        self.report["done_keys"] = min(self.report["keys"], self.report["done_keys"] + keys)
         self.report["done_bytes"] = min(self.report["bytes"], self.report["done_bytes"] + size)
 
     async def _tend(self, batch: list[Folder], pruning: Pruning | None) -> None:
@@ -380,7 +380,7 @@ class Comparison:
     async def _read_back(self, folder: Folder) -> None:
         await self._lead.may_read()
         verified = await self._target.copier.verify(folder)
-        self.check["read"] += 1
+        self.check["read_keys"] += 1
         self.check["read_bytes"] += verified.size
         current = tuple(one.name for one in verified.damaged if one.current)
         if not verified.damaged:

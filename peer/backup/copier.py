@@ -56,7 +56,7 @@ class Damage(NamedTuple):
     name: str
     why: str
     current: bool
-    """Whether it is of a version that the cluster had last, so that a sync with `damaged` copies it anew."""
+    """Whether it is of a version that the cluster had last, so that a sync with `distrusted` copies it anew."""
 
 
 class Verified(NamedTuple):
@@ -76,11 +76,11 @@ class InDoubt(TargetError):
 class _Job:
     """The terms of one call of `sync` or `sync_folders`, and what it has written."""
 
-    def __init__(self, area: Area, deletions: bool, after_us: int, damaged: Collection[str]) -> None:
+    def __init__(self, area: Area, deletions: bool, after_us: int, distrusted: Collection[str]) -> None:
         self.area = area
         self.deletions = deletions
         self.after_us = after_us
-        self.damaged = damaged
+        self.distrusted = distrusted
         self.files = self.size = 0
 
     def wrote(self, size: int) -> None:
@@ -111,14 +111,14 @@ class Copier:
         *,
         deletions: bool,
         after_us: int = 0,
-        damaged: Collection[str] = (),
+        distrusted: Collection[str] = (),
     ) -> Synced:
         """Write what the target lacks of a key. Raises Changed if it never held still long enough to be copied.
 
         Without `deletions` no removal is recorded. `after_us`: the last claim. A change that is found only now was made
         after it, whatever time it bears, and so it cannot alter what a restore to an earlier time brings back.
-        `damaged`: names of files that count as missing, or that may still arrive (COPIER-4)."""
-        job = _Job(area, deletions, after_us, damaged)
+        `distrusted`: names of files that count as missing, or that may still arrive (COPIER-4)."""
+        job = _Job(area, deletions, after_us, distrusted)
         settled = await self._sync(job, key, noted)
         return Synced(job.files, job.size, settled)
 
@@ -129,11 +129,11 @@ class Copier:
         *,
         deletions: bool,
         after_us: int = 0,
-        damaged: Collection[str] = (),
+        distrusted: Collection[str] = (),
     ) -> Synced:
         """As `sync`, by the names of folders. Shortened ones cost a scan of the keys that begin so, which they
         share."""
-        job = _Job(area, deletions, after_us, damaged)
+        job = _Job(area, deletions, after_us, distrusted)
         keys, shortened = [], {}
         for name in folders:
             _, key, whole = key_of(name)
@@ -365,7 +365,7 @@ def _is_secret(item: Item) -> bool:
 
 def _late(job: _Job, folder: Folder) -> dict[str, Record | Gone]:
     """By slot, the file that is not listed and would be the last one if it arrived (COPIER-4)."""
-    files = (file for file in map(parse, job.damaged) if isinstance(file, Record | Gone))
+    files = (file for file in map(parse, job.distrusted) if isinstance(file, Record | Gone))
     return {
         file.slot: file
         for file in sorted(files, key=lambda file: file.time_us)
@@ -376,8 +376,8 @@ def _late(job: _Job, folder: Folder) -> dict[str, Record | Gone]:
 
 
 def _is_sound(job: _Job, folder: Folder, record: Record) -> bool:
-    if job.damaged and (
-        record.name in job.damaged or (record.content and record.content.name in job.damaged)
+    if job.distrusted and (
+        record.name in job.distrusted or (record.content and record.content.name in job.distrusted)
     ):
         return False
     return folder.holds(record)
@@ -389,7 +389,7 @@ def _shares_content(job: _Job, folder: Folder, last: Record, item: Item) -> bool
         last.content is not None
         and last.version == item.version != ""
         and last.content.modified_us == item.modified_us
-        and last.content.name not in job.damaged
+        and last.content.name not in job.distrusted
         and folder.holds_content(last)
     )
 

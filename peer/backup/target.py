@@ -102,16 +102,20 @@ class Target:
             raise LeftOut
 
     async def sync(
-        self, area: Area, key: bytes, by_folder: bool, noted: Mapping[bytes, bytes], damaged: Sequence[str], after_us: int
+        self, area: Area, key: bytes, by_folder: bool, noted: Mapping[bytes, bytes], distrusted: Sequence[str], after_us: int
     ) -> Synced:  # fmt: skip
         await self.guard(self._options.guard_s)
         if by_folder:
             synced = await self.copier.sync_folders(
-                area, key.decode().split("\n"), deletions=not self.held, after_us=after_us, damaged=damaged
+                area,
+                key.decode().split("\n"),
+                deletions=not self.held,
+                after_us=after_us,
+                distrusted=distrusted,
             )
         else:
             synced = await self.copier.sync(
-                area, key, noted, deletions=not self.held, after_us=after_us, damaged=damaged
+                area, key, noted, deletions=not self.held, after_us=after_us, distrusted=distrusted
             )
         self.sent_bytes += synced.size
         return synced

@@ -12,7 +12,7 @@ class CheckReport(TypedDict):
     """0 while it runs."""
     keys: int
     """Keys that were compared."""
-    read: int
+    read_keys: int
     """Keys that were read back."""
     read_bytes: int
     found: int
@@ -27,14 +27,14 @@ class ComparisonReport(TypedDict):
     why: str
     """first, gap (changes were missed), daily or check."""
     began_us: int
-    looked: int
+    keys: int
     """Keys of the cluster that were listed so far."""
     bytes: int
     """Their size."""
     listed: bool
     """Whether that listing has ended, and what differs is being copied."""
-    done: int
-    """Of `looked`, the keys that are at the target now."""
+    done_keys: int
+    """Of `keys`, those that are at the target now."""
     done_bytes: int
 
 

@@ -271,7 +271,7 @@ async def test_a_flipped_bit_is_found_by_a_restore_and_a_check_and_then_mended(
     assert raised.value.cause == "damaged" and name in str(raised.value)
     folder = await world.folder(KEY)
     assert [(one.name, one.current) for one in (await world.copier.verify(folder)).damaged] == [(name, True)]
-    await world.copier.sync_folders(world, [folder.name], deletions=True, damaged={name})
+    await world.copier.sync_folders(world, [folder.name], deletions=True, distrusted={name})
     assert not (await world.copier.verify(await world.folder(KEY))).damaged
     assert await world.restored() == {KEY: [b"some data"]}
 
