@@ -3,6 +3,7 @@
 It runs in the command, so the private key reaches no peer. It keeps no state: the cluster says of each version whether it
 has it, and only the others' contents are read. That is how a second run resumes.
 
+command    what is said and asked, and the exit code
 source     the target, which is only read; its failures as errors with the usual exit codes
 plan       which buckets and keys are meant, how much they hold, and what is doubtful about the time
 sending    the steps in their order: start reading here

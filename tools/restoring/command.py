@@ -1,0 +1,241 @@
+"""One restore as its user sees it: what is said and asked, and the exit code."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections import Counter
+from collections.abc import Iterator
+from datetime import datetime
+
+from peer.client.sync import Client
+from peer.errors import AtollError, Invalid
+from peer.offsite.ciphers import Cipher
+from tools.cli.common_options import current
+from tools.cli.exits import DONE, PARTLY
+from tools.cli.output import Records, clean, count_text, size_text
+from tools.cli.progress import Steps, Transfers
+from tools.cli.session import confirm, note
+from tools.restoring.plan import (
+    TOO_LATE,
+    Amount,
+    Plan,
+    at_option,
+    doubts_about,
+    listed,
+    not_copied,
+    us_of,
+    when,
+)
+from tools.restoring.sending import Restore
+from tools.restoring.source import Source
+
+NAMED = 5
+"""How many objects that would be replaced are named before the question."""
+BUCKETS_SHOWN = 20
+
+
+class Command:
+    """One restore: says what the backup is, asks, restores, and says what is left to do."""
+
+    def __init__(self, source: Source, identities: Cipher | None, at: datetime | None) -> None:
+        self._source = source
+        self._marks = source.open(identities)
+        at_us = None if at is None else us_of(at)
+        self._claims = source.claims(at_us)
+        self._plan = Plan(source, at_us, self._claims.first_us if self._claims else 0)
+        for line in self._about():
+            note(clean(line))
+        self._doubts = doubts_about(self._plan.at_us, self._claims, self._marks.pruned_us)
+        self._at = at
+
+    def look(self, named: tuple[str, str] | None, into: tuple[str, str] | None) -> None:
+        """Count what is to be restored, and print it."""
+        with Steps("counted") as steps:
+            if named is None:
+                self._plan.take_everything(lambda: steps.advance(1))
+                if self._claims is not None:
+                    self._doubts += [f"the backup leaves out {what}" for what in self._claims.at.left_out]
+            else:
+                self._plan.take(*named, into, lambda: steps.advance(1))
+        if self._claims is not None:
+            self._doubts += not_copied(self._claims.at, (part.scope.bucket for part in self._plan.parts))
+        for line in self._amounts():
+            note(clean(line))
+
+    def run(self, client: Client, jobs: int, dry_run: bool) -> int:
+        """Restore, or only list; return the exit code."""
+        if TOO_LATE in self._doubts and self._is_vouched_for(client):
+            self._doubts.remove(TOO_LATE)
+        for doubt in self._doubts:
+            note(clean(f"warning: {doubt}"))
+        plan, backup_id = self._plan, self._marks.marker.id
+        claimed_us = self._claims.last_us if self._claims else 0
+        salt = self._source.salt(self._marks) if plan.everything else b""
+        may_replace = current().yes
+        with Steps("compared") as steps:
+            client.on_trouble(steps.say)
+            preview = Restore(plan, client, jobs, steps.say if dry_run else lambda text: None, claimed_us)
+            if plan.everything:
+                preview.begin(backup_id, salt, dry=True)
+            due = _compare(preview, steps, dry_run) if dry_run or not may_replace else None
+        if due is not None:
+            sys.stdout.flush()
+            for line in due.lines(dry_run):
+                note(clean(line))
+            if dry_run:
+                _tell_notes(preview)
+                return (
+                    PARTLY
+                    if preview.tally.failed or preview.doubts or due.counts["stays"] or self._doubts
+                    else DONE
+                )
+            if may_replace := bool(due.counts["replace"]):
+                confirm(f"Replace {count_text(due.counts['replace'], 'object')}?")
+        with Transfers("restored", "version") as progress:
+            client.on_trouble(progress.say)
+            work = Restore(plan, client, jobs, progress.say, claimed_us)
+            try:
+                if plan.everything:
+                    work.begin(backup_id, salt, dry=False)
+                work.run(backup_id, progress, may_replace=may_replace)
+            except (AtollError, KeyboardInterrupt) as problem:
+                if progress.done or not isinstance(problem, Invalid):
+                    progress.say(f"stopped after {count_text(progress.done, 'version')}; {self._again()}")
+                raise
+            progress.summary(work.tally.failed, f", {progress.same:,} there already" if progress.same else "")
+        _tell_notes(work)
+        if plan.at_us is not None and self._marks.pruned_us <= plan.at_us < (
+            pruned_us := self._source.pruned_us()
+        ):
+            self._doubts += doubts_about(plan.at_us, self._claims, pruned_us)  # it has overtaken this restore
+        for line in self._ending(work):
+            note(clean(line))
+        return work.tally.exit_code(partly=plan.everything) or (
+            PARTLY if work.doubts or self._doubts else DONE
+        )
+
+    def _is_vouched_for(self, client: Client) -> bool:
+        """Whether this cluster writes the backup and calls it complete up to the time. While nothing changes, it tells the
+        target so only once a day."""
+        address = str(self._source.address)
+        return any(
+            (one.to == address or one.to.endswith(f":{address}"))
+            and one.copied_up_to is not None and self._at is not None and one.copied_up_to >= self._at
+            for one in client.backups()
+        )  # fmt: skip
+
+    def _about(self) -> Iterator[str]:
+        how = "not encrypted" if self._marks.marker.fingerprint == "plain" else "encrypted"
+        yield f"backup at {self._source.address}, {how}"
+        if self._claims is not None:
+            yield f"  complete up to {when(self._claims.last_us)}"
+            yield f"  goes back to {when(max(self._claims.first_us, self._marks.pruned_us))}"
+            if self._claims.at.buckets:
+                yield f"  of the buckets, it was to have only {listed(list(self._claims.at.buckets))}"
+            yield from (f"  leaves out {what}" for what in self._claims.at.left_out)
+        if self._plan.at_us is not None:
+            yield f"as of {when(self._plan.at_us)}:"
+
+    def _amounts(self) -> Iterator[str]:
+        def text(amount: Amount) -> str:
+            versions = (
+                f" in {count_text(amount.versions, 'version')}" if amount.versions != amount.objects else ""
+            )
+            return f"{count_text(amount.objects, 'object')}{versions}, {size_text(amount.size)} at the target"
+
+        plan, total = self._plan, Amount()
+        for number, part in enumerate(plan.parts):
+            scope, amount = part.scope, part.amount
+            total = Amount(
+                total.objects + amount.objects, total.versions + amount.versions, total.size + amount.size
+            )
+            where = (
+                f", into {scope.destination}/{scope.below or scope.name}" if scope.into or scope.below else ""
+            )
+            if number < BUCKETS_SHOWN:
+                yield f"{scope}: {text(amount)}{where}"
+            if part.ended_us and not amount.objects:
+                yield f"  its objects were deleted; for the state before that, give {at_option(part.ended_us - 1)}"
+        if plan.everything:
+            accounts = count_text(plan.accounts, "record")
+            yield f"in all: {count_text(len(plan.parts), 'bucket')}, {text(total)}; {accounts} of accounts"
+        if plan.deleted:
+            yield f"deleted, and so not restored: {listed(plan.deleted)}; name one to learn the --at that has it"
+
+    def _again(self) -> str:
+        same = "" if self._plan.at_us is None else f", with {at_option(self._plan.at_us)}"
+        return f"to go on, run this again{same}"
+
+    def _ending(self, work: Restore) -> Iterator[str]:
+        yield from (f"warning: {doubt}" for doubt in self._doubts)
+        if work.damaged:
+            yield (
+                f"the backup is damaged in {count_text(work.damaged, 'place')}, named above; "
+                "an earlier state of these objects may be whole: name one, with --at"
+            )
+        if work.tally.failed > work.damaged:
+            yield f"the restore is not finished, for the reasons above; {self._again()}"
+        elif work.damaged and self._plan.everything:
+            yield "all else is restored, but this cluster cannot take a damaged backup over; back up to a new place"
+        elif self._plan.everything:
+            how = "--plain" if self._marks.marker.fingerprint == "plain" else "--encrypt-to RECIPIENT"
+            keys = "" if self._source.address.folder else " --to-credentials-file FILE"
+            yield "the restore is finished; the root key is this cluster's own, and users must sign in again"
+            yield "this cluster has no backup yet; if the old one is gone for good, take its target over:"
+            yield f"  atoll backup add NAME --to {shlex.quote(str(self._source.address))}{keys} {how} --confirm"
+
+
+class Due:
+    """What a restore would do, in versions; `replace` counts objects."""
+
+    def __init__(self) -> None:
+        self.counts = Counter[str]()
+        self.size = 0
+        self.replaced: list[str] = []
+
+    def lines(self, dry_run: bool) -> Iterator[str]:
+        counts = self.counts
+        if dry_run or counts["replace"]:
+            versions = count_text(counts["restore"] + counts["replace"], "version")
+            yield f"{versions} would be restored ({size_text(self.size)}), {counts['there']:,} there already"
+        if counts["stays"] and dry_run:
+            yield f"{count_text(counts['stays'], 'version')} cannot be restored"
+        if counts["replace"]:
+            yield f"{count_text(counts['replace'], 'object')} would be replaced, for good unless the bucket keeps versions"
+            if not dry_run:
+                yield from (f"  {name}" for name in self.replaced)
+                if counts["replace"] > NAMED:
+                    yield f"  and {counts['replace'] - NAMED:,} more; --dry-run lists all"
+
+
+def _compare(preview: Restore, steps: Steps, dry_run: bool) -> Due:
+    """Ask the cluster what it lacks. A dry run prints each version."""
+    due, records = Due(), Records(steps.write)
+    for version, outcome in preview.preview(every=dry_run):
+        change, why = {"missing": "restore", "left": "stays"}.get(outcome.outcome, "there"), outcome.why
+        if outcome.wants_content and not version.found.held:
+            change, why = "stays", "the target has lost its content, or a part of it"
+        elif change == "restore" and outcome.replaces:
+            change = "replace"
+            due.replaced = [*due.replaced, version.name][:NAMED]
+        due.counts[change] += 1
+        due.size += version.size if change in ("restore", "replace") else 0
+        steps.advance(1)
+        if dry_run and change != "there":
+            record = version.found.record
+            row = {"bucket": version.entry["area"], "key": version.entry["key"], "version": record.slot}
+            row |= {"current": version.found.current, "marker": record.is_marker, "size": version.size}
+            records.add(row | {"change": change, "why": why or None}, version.name)
+            if current().output == "table":
+                size = "deleted" if record.is_marker else size_text(version.size)
+                old = "" if version.found.current else "  (old version)"
+                steps.write(clean(f"{change:7}  {size:>10}  {version.name}{old}{why and f'  ({why})'}"))
+    if dry_run:
+        records.end()
+    return due
+
+
+def _tell_notes(work: Restore) -> None:
+    for text, count in work.notes.items():
+        note(clean(f"note: {text}" + (f" ({count:,} times)" if count > 1 else "")))
