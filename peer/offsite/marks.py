@@ -31,6 +31,8 @@ MARKER: Final = f"{ROOT}backup.json"
 TRIAL: Final = f"{ROOT}trial/"
 """Anybody may write below it to try a target out. What stays there has no meaning."""
 MARK_BYTES: Final = 1 << 20
+CLAIMED_US: Final = 3 * DAY_US
+"""While a backup is complete, each time has a claim less than this before it, also after thinning."""
 REFUSALS_MOST: Final = 100
 """After so many refused deletes in a row, one pruning tries no more."""
 
@@ -353,10 +355,10 @@ async def thin_claims(store: Store, pruned_us: int = 0) -> None:
         if len(times) < 10_000:
             times.append((time_us, entry.size))
     hourly = sorted(last_of_hour.values())
-    daily = {time_us // DAY_US: time_us for time_us in hourly if time_us >= pruned_us - DAY_US}
+    daily = {time_us // DAY_US: time_us for time_us in hourly if time_us >= pruned_us - CLAIMED_US}
     times.sort()
     others = (
-        at for (_, before), (at, size) in pairwise(times) if size != before and at >= pruned_us - DAY_US
+        at for (_, before), (at, size) in pairwise(times) if size != before and at >= pruned_us - CLAIMED_US
     )
     kept = {first_us, *hourly[-24:], *daily.values(), *others}
     await _delete_all(store, [f"{_COMPLETE}{time_text(one)}.json" for one, _ in times if one not in kept])

@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 from peer.client.model import format_time
 from peer.errors import AtollError, Invalid, NotFound
 from peer.offsite.folders import Folder
-from peer.offsite.marks import Claim, Claims
+from peer.offsite.marks import CLAIMED_US, Claim, Claims
 from peer.offsite.names import NULL, Gone, Record, folder_of, key_of, prefix_of
 from peer.offsite.records import Described
 from tools.cli.moments import moment_text
@@ -121,6 +121,10 @@ def doubts_about(at_us: int | None, claims: Claims | None, pruned_us: int) -> li
         ]
     if at_us > claims.last_us:
         return [TOO_LATE]
+    if at_us - claims.at.time_us > CLAIMED_US:
+        return [
+            f"the backup was interrupted after {when(claims.at.time_us)}; changes since then may be missing"
+        ]
     return []
 
 

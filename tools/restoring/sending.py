@@ -165,6 +165,10 @@ class Restore:
             way = "create the bucket with the versioning, lock and encryption that it had, and run this again"
             self._fail(part.scope.bucket, Damaged(f"{part.bucket}; to get its objects, {way}"))
             return False
+        if not part.scope.into and (tenant := self._client.bucket(part.scope.bucket).tenant) != "operators":
+            way = f"its objects may not be those of the tenant {tenant!r}, who has the name now; use --into"
+            self._fail(part.scope.bucket, Damaged(f"{part.bucket}; {way}"))
+            return False
         self._fail(part.scope.bucket, Damaged(f"its settings are not restored: {part.bucket}"))
         return True
 

@@ -16,8 +16,10 @@ from pathlib import Path
 
 import pytest
 
+from peer.base.times import DAY_US
 from peer.client import Client
 from peer.errors import NotFound
+from peer.offsite.marks import Claim, Claims
 from peer.offsite.names import time_text
 from tests.support import forked
 from tests.support.cli_runner import Atoll, Ran
@@ -27,7 +29,7 @@ from tests.support.waiting import wait_until
 from tools.cli.profiles import write_profile
 from tools.dev.layout import peer_environment
 from tools.restoring import sending
-from tools.restoring.plan import us_of
+from tools.restoring.plan import doubts_about, us_of
 
 LONG = "2026/" + "x" * 900
 DOCS = {"2026/a": b"a, changed", "2026/sub/b": b"b", LONG: b"long", "2026-other": b"c", "late": b"d"}
@@ -239,6 +241,29 @@ def test_a_time_that_is_pruned_during_the_restore_is_not_called_complete(
     monkeypatch.setattr(sending.Restore, "run", run_later)
     ran = atoll(*made.target.restore, "docs/2026/sub", "--into", "overtaken", "--at", made.then)
     assert ran.code == 7 and "longer ago than the backup keeps" in ran.err.splitlines()[-1], ran.err
+
+
+def test_a_time_in_a_long_interruption_is_not_called_complete() -> None:
+    claims = Claims(DAY_US, 30 * DAY_US, Claim(10 * DAY_US, (), ()))
+    assert doubts_about(12 * DAY_US, claims, 0) == []
+    assert "was interrupted after" in doubts_about(20 * DAY_US, claims, 0)[0]
+
+
+def test_without_its_record_a_bucket_does_not_go_to_a_tenant_who_has_its_name(
+    made: Made, atoll: Atoll, tmp_path: Path
+) -> None:
+    made = made.copied(tmp_path)
+    change(made.files(".buckets/dropped", "record")[0])
+    line = (*made.target.restore, "dropped", "--at", made.then)
+    made.client.create_bucket("dropped")
+    assert atoll(*line).code == 7 and "old/x" in made.objects("dropped")
+    for key in made.objects("dropped"):
+        made.client.delete("dropped", key)
+    made.client.delete_bucket("dropped")
+    made.client.create_tenant("stranger")
+    made.client.create_bucket("dropped", tenant="stranger")
+    ran = atoll(*line)
+    assert ran.code and "restored nothing" in ran.err and "the tenant 'stranger'" in ran.err, ran.err
 
 
 def test_wrong_keys_and_addresses_are_named(made: Made, atoll: Atoll, tmp_path: Path) -> None:
