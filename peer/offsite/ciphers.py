@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from typing import Any, Final, Protocol
 
 from peer.errors import Invalid
-from peer.offsite.store import TargetError
+from peer.offsite.store import TargetError, gather
 
 SLICE_BYTES: Final = 256 << 10
 """What pyrage gets at a time. It holds the GIL while it works, so the event loop waits for that long."""
@@ -186,7 +186,7 @@ class _Age:
         return sealed
 
     def seal_stream(self, blocks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-        return _through(lambda file: self._age.encrypt_io(file, file, self._recipients), blocks)
+        return _through(lambda file: self._age.encrypt_io(file, file, self._recipients), self.seal, blocks)
 
     def open(self, data: bytes) -> bytes:
         with _opening():
@@ -198,21 +198,32 @@ class _Age:
             with _opening():
                 self._age.decrypt_io(file, file, self._identities)
 
-        return _through(work, blocks)
+        return _through(work, self.open, blocks)
 
 
-async def _through(work: Callable[[_Turns], None], blocks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """What `work` writes while it reads `blocks`."""
-    turns = _Turns(work)
+async def _through(
+    work: Callable[[_Turns], None], at_once: Callable[[bytes], bytes], blocks: AsyncIterator[bytes]
+) -> AsyncIterator[bytes]:
+    """What `work` writes while it reads `blocks`. A single slice goes through `at_once`, which needs no thread."""
+    turns = None
     try:
-        async for block in blocks:
+        first, ended = await gather(blocks, SLICE_BYTES)
+        if ended:
+            if written := at_once(first):
+                yield written
+            return
+        turns = _Turns(work)
+        block: bytes | None = first
+        while block is not None:
             for at in range(0, len(block), SLICE_BYTES):
                 if written := await turns.give(block[at : at + SLICE_BYTES]):
                     yield written
+            block = await anext(blocks, None)
         if written := await turns.give(b""):
             yield written
     finally:
-        turns.end()
+        if turns is not None:
+            turns.end()
         if close := getattr(blocks, "aclose", None):
             await close()
 

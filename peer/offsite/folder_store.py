@@ -15,12 +15,13 @@ import secrets
 import stat
 import threading
 import time
+from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Iterator
 from concurrent.futures import Future
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from typing import Any, BinaryIO, Final, TypeVar
 
-from peer.offsite.store import Entry, TargetError, parts_of, whole
+from peer.offsite.store import Entry, TargetError, gather, parts_of, whole
 
 T = TypeVar("T")
 OWN, INCOMING = b".atoll", b".incoming"
@@ -30,6 +31,8 @@ ENDING_S: Final = 5.0
 """How long an operation waits until its files are closed. It keeps a disk that hangs from delaying a peer's stop."""
 STUCK_MOST: Final = 8
 """With so many threads past their deadline, no more are started."""
+IDLE_S: Final = 1.0
+"""How long a thread waits for another errand. Starting one holds the event loop up until it runs."""
 BLOCK_BYTES: Final = 1 << 20
 UNSYNCED_BYTES: Final = 32 << 20
 PAGE: Final = 1000
@@ -42,21 +45,43 @@ _ABSENT: Final = (FileNotFoundError, NotADirectoryError)
 
 
 class _Errand:
-    """A thread for the steps of one operation. It is no pool's, since a disk that hangs must block neither other work nor
-    the exit of the process."""
+    """A thread for the steps of one operation. It is no executor's, since a disk that hangs must block neither other work
+    nor the exit of the process."""
 
-    def __init__(self) -> None:
+    def __init__(self, idle: deque[_Runner]) -> None:
         self.held = ExitStack()
         """Closed by the thread, after its last step."""
+        self.holds = True
+        """False once it is known that there is nothing to close."""
         self.is_late = False
         self._steps: queue.SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = queue.SimpleQueue()
-        self.thread = threading.Thread(target=self._run, name="backup-folder", daemon=True)
-        self.thread.start()
+        try:
+            runner = idle.pop()
+        except IndexError:
+            runner = _Runner(idle)
+        self.thread = runner.thread
+        runner.errands.put(self)
 
     async def do(self, step: Callable[..., T], *arguments: Any) -> T:
         return await self._result(self._begin(lambda: step(*arguments)), DEADLINE_S)
 
+    async def do_all(self, step: Callable[[ExitStack], T]) -> T:
+        """As the only step, which saves a turn of the thread for the closing."""
+
+        def alone() -> T:
+            try:
+                return step(self.held)
+            finally:
+                with suppress(OSError):
+                    self.held.close()
+                self.holds = False
+
+        return await self.do(alone)
+
     async def end(self) -> None:
+        if not self.holds:
+            self._steps.put(None)
+            return
         closed = self._begin(self.held.close)
         self._steps.put(None)
         if not self.is_late:
@@ -77,12 +102,35 @@ class _Errand:
             self.is_late = not done.done()
             raise _DiskError(error) from None
 
-    def _run(self) -> None:
+    def run(self) -> None:
         for step, done in iter(self._steps.get, None):
             try:
                 done.set_result(step())
             except Exception as error:  # noqa: BLE001 - the waiting task gets it
                 done.set_exception(error)
+
+
+class _Runner:
+    """A thread that does one errand after the other. Whoever takes it out of `idle` must give it one."""
+
+    def __init__(self, idle: deque[_Runner]) -> None:
+        self.errands: queue.SimpleQueue[_Errand] = queue.SimpleQueue()
+        self.thread = threading.Thread(target=self._run, args=(idle,), name="backup-folder", daemon=True)
+        self.thread.start()
+
+    def _run(self, idle: deque[_Runner]) -> None:
+        while True:
+            try:
+                errand = self.errands.get(timeout=IDLE_S)
+            except queue.Empty:
+                with suppress(ValueError, IndexError):  # it was taken, or the deque has changed meanwhile
+                    idle.remove(self)
+                    return
+                continue
+            errand.run()
+            if errand.is_late:
+                return
+            idle.append(self)
 
 
 class _DiskError(Exception):
@@ -94,6 +142,7 @@ class FolderStore:
         self._shown = folder
         self._root = folder.encode()
         self._stuck: builtins.list[threading.Thread] = []
+        self._idle: deque[_Runner] = deque()
         self._sweep_at = 0.0
 
     async def put(self, name: str, data: bytes) -> None:
@@ -103,17 +152,22 @@ class FolderStore:
             commit()
 
         async with self._errand("write", name) as errand:
-            await errand.do(write, errand.held)
+            await errand.do_all(write)
 
     async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_about: int) -> None:
+        block, ended = await gather(blocks, BLOCK_BYTES)
+        if ended:
+            await self.put(name, block)
+            return
         async with self._errand("write", name) as errand:
             file, commit = await errand.do(self._begin, errand.held, name)
             unsynced = 0
-            async for block in blocks:
+            while block:
                 await errand.do(file.write, block)
                 if (unsynced := unsynced + len(block)) >= UNSYNCED_BYTES:
                     await errand.do(_sync, file)
                     unsynced = 0
+                block, _ = await gather(blocks, BLOCK_BYTES)
             await errand.do(commit)
 
     async def get(self, name: str) -> AsyncGenerator[bytes, None]:
@@ -134,6 +188,7 @@ class FolderStore:
             more = True
             while more:
                 page, more = await errand.do(_page, found)
+                errand.holds = more
                 if page:
                     yield page
 
@@ -142,7 +197,7 @@ class FolderStore:
             return sorted(self._subfolders(prefix)) if self._is_folder(held, prefix) else []
 
         async with self._errand("list", prefix) as errand:
-            return await errand.do(look, errand.held)
+            return await errand.do_all(look)
 
     async def delete(self, name: str) -> None:
         def remove(held: ExitStack) -> None:
@@ -157,7 +212,7 @@ class FolderStore:
                         os.rmdir(part, dir_fd=folder)
 
         async with self._errand("delete", name) as errand:
-            await errand.do(remove, errand.held)
+            await errand.do_all(remove)
 
     async def now_us(self) -> int:
         def touch(held: ExitStack) -> int:
@@ -170,11 +225,11 @@ class FolderStore:
             return os.fstat(incoming).st_mtime_ns // 1000
 
         async with self._errand("read", "") as errand:
-            return await errand.do(touch, errand.held)
+            return await errand.do_all(touch)
 
     async def probe(self) -> None:
         async with self._errand("write", "") as errand:
-            await errand.do(self._probe, errand.held)
+            await errand.do_all(self._probe)
 
     async def close(self) -> None:
         pass
@@ -184,7 +239,7 @@ class FolderStore:
         self._stuck = [thread for thread in self._stuck if thread.is_alive()]
         if len(self._stuck) >= STUCK_MOST:
             raise self._explained(TimeoutError(), verb, name)
-        errand = _Errand()
+        errand = _Errand(self._idle)
         try:
             yield errand
         except _DiskError as error:

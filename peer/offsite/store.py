@@ -83,6 +83,16 @@ def parts_of(name: str) -> list[str]:
     return parts
 
 
+async def gather(blocks: AsyncIterator[bytes], enough: int) -> tuple[bytes, bool]:
+    """Read on until there are `enough` bytes. Return them, and whether the stream has ended before."""
+    found, size = [], 0
+    async for block in blocks:
+        found.append(block)
+        if (size := size + len(block)) >= enough:
+            break
+    return b"".join(found), size < enough
+
+
 async def whole(blocks: AsyncGenerator[bytes, None], most: int, name: str) -> bytes:
     """`Store.read` by means of `get`."""
     found, size = [], 0

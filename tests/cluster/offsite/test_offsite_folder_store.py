@@ -167,7 +167,7 @@ def test_a_killed_writer_leaves_no_half_file_and_is_cleaned_up_after(store: Fold
 import asyncio, os
 from peer.offsite.folder_store import FolderStore
 async def blocks():
-    yield bytes(100_000)
+    yield bytes(2_000_000)
     os.kill(os.getpid(), 9)
 asyncio.run(FolderStore({str(root)!r}).put_stream("a/file", blocks(), 0))
 """
@@ -183,7 +183,7 @@ asyncio.run(FolderStore({str(root)!r}).put_stream("a/file", blocks(), 0))
 
 def test_a_cancelled_write_leaves_nothing(store: FolderStore, root: Path) -> None:
     async def blocks() -> AsyncIterator[bytes]:
-        yield b"x"
+        yield bytes(folder_store.BLOCK_BYTES + 1)
         asyncio.current_task().cancel()
         yield b"y"
 
