@@ -7,7 +7,7 @@ import os
 import re
 import subprocess
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import count
@@ -15,12 +15,15 @@ from pathlib import Path
 from statistics import median
 
 import pytest
+import uvloop
 
 from tests.support.cluster_world import ClusterWorld
 from tests.support.s3_comparison import Account
 from tools.bench.blocking import Act, LargeClient, LargeLoad
 from tools.bench.bodies import Bodies
-from tools.bench.sources import S3Heads
+from tools.bench.load import Load
+from tools.bench.sources import Put, S3Heads
+from tools.bench.stats import Round
 from tools.bench.target import cpu_of_pid
 from tools.bench.wire import Endpoint
 from tools.bench.workloads import LARGE, LARGE_CLIENTS
@@ -35,6 +38,15 @@ _NEW_NETWORK = 0x40000000
 def proc_sum(pids: Sequence[int], file: str, name: str) -> int:
     texts = (Path(f"/proc/{pid}/{file}").read_text() for pid in pids)
     return sum(int(number) for text in texts for number in re.findall(rf"(?m)^{name}: +(\d+)", text))
+
+
+def store_small(world: ClusterWorld, bucket: str, keys: Iterable[str], size: int = 4096) -> Round:
+    """Store the keys through S3, by 32 clients."""
+    heads, bodies, shared = S3Heads(bucket, *world.credentials), Bodies(bucket), iter(keys)
+    ends = [[Endpoint.of(world.place(one % world.layout.peers).s3_url)] for one in range(32)]
+    done = uvloop.run(Load(120.0).run([Put(heads, bodies, shared, size) for _ in ends], ends, None))
+    assert not done.errors, done.errors
+    return done
 
 
 @dataclass

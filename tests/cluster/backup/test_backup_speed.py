@@ -1,0 +1,227 @@
+"""What a backup and a restore cost, each beside something else in the same run (docs/benchmarks.md)."""
+
+from __future__ import annotations
+
+import re
+import resource
+import subprocess
+import sys
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from datetime import UTC, datetime
+from itertools import count
+from pathlib import Path
+from statistics import median
+
+import pytest
+import uvloop
+
+from peer.offsite.opening import open_store
+from peer.offsite.store import Address, Credentials
+from tests.support import other_stores
+from tests.support.cluster_world import ClusterWorld
+from tests.support.drills import Target, claim_of, succeed
+from tests.support.s3_comparison import Account
+from tests.support.throughput import BUCKET, LINGER_S, Servers, in_turns, proc_sum, store_small
+from tests.support.waiting import wait_until
+from tools.bench.workloads import LARGE, LARGE_CLIENTS
+
+pytestmark = pytest.mark.full
+Record = Callable[[str, object], None]
+ROUNDS = 3
+SMALL = 400
+"""Objects of 4 KiB in a round."""
+LARGE_MB = LARGE_CLIENTS * LARGE / 1e6
+SIZES = (2_000, 8_000)
+IDLE_S = 40
+POLL_S = 0.5
+"""Asking more often would show in the peers' CPU time."""
+
+
+@pytest.fixture(params=("folder", "minio"))
+def target(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Target]:
+    (home := tmp_path / "target").mkdir()
+    with ExitStack() as running:
+        if request.param == "folder":
+            yield Target.folder(home)
+        else:
+            yield Target.bucket(home, running.enter_context(other_stores.minio(home)))
+
+
+def wait_for(holds: Callable[[], object], what: str) -> None:
+    wait_until(lambda: holds() or time.sleep(POLL_S), what, 1200)
+
+
+def catch_up(world: ClusterWorld) -> None:
+    now = datetime.now(UTC)
+    wait_for(lambda: (claim_of(world) or now) > now, "the backup is complete")
+
+
+def cpu_of(servers: Servers, *acts: Callable[[], object]) -> float:
+    before_s = servers.cpu_s()
+    for act in acts:
+        act()
+    return servers.cpu_s() - before_s
+
+
+def record_medians(record: Record, figures: dict[str, list[float]]) -> None:
+    for name, found in figures.items():
+        record(name, f"{median(found):,.1f} ({min(found):,.1f} to {max(found):,.1f})")
+
+
+def test_puts_with_and_without_a_backup(target: Target, tmp_path: Path, record_property: Record) -> None:
+    """Two clusters of three peers take turns."""
+    figures: dict[str, list[float]] = defaultdict(list)
+    serial = count()
+    with (
+        ClusterWorld(tmp_path / "a") as bare,
+        ClusterWorld(tmp_path / "b") as world,
+        world.client() as client,
+    ):
+        without, backed = Servers.of(bare), Servers.of(world)
+        succeed(world, *target.add)
+
+        def put(where: ClusterWorld, name: str) -> None:
+            done = store_small(where, BUCKET, [f"small/{next(serial)}" for _ in range(SMALL)])
+            figures[f"4 KiB a second, {name}"].append(done.ops / done.elapsed_s)
+            time.sleep(LINGER_S)
+
+        def resume() -> None:
+            client.command_workers("resume", "backup")
+            wait_for(lambda: client.backups()[0].state != "failing", "the copying begins")
+
+        for one in (bare, world):
+            store_small(one, BUCKET, [f"warm/{number}" for number in range(64)])
+        catch_up(world)
+        for _ in range(ROUNDS):
+            figures["4 KiB, no backup"].append(SMALL / cpu_of(without, lambda: put(bare, "no backup")))
+            client.command_workers("pause", "backup")
+            paused_s = cpu_of(backed, lambda: put(world, "paused"))
+            rest_s = cpu_of(backed, resume, lambda: put(world, "catching up"), lambda: catch_up(world))
+            figures["4 KiB, with the copying"].append(2 * SMALL / (paused_s + rest_s))
+            began_s = time.monotonic()
+            client.put(BUCKET, "one", b"x")
+            catch_up(world)
+            figures["from a put to its claim, s"].append(time.monotonic() - began_s)
+        for _ in range(ROUNDS):
+            figures["MB, no backup"].append(without.put())
+            client.command_workers("pause", "backup")
+            paused = backed.put()
+            figures["MB leaving"].append(
+                leaving := LARGE_MB / cpu_of(backed, resume, lambda: catch_up(world))
+            )
+            figures["MB, with the copying"].append(1 / (1 / paused + 1 / leaving))
+            figures["MB got by clients"].append(backed.get(1))
+    record_medians(record_property, figures)
+
+
+def test_an_idle_backup_and_puts_beside_a_paused_one(tmp_path: Path, record_property: Record) -> None:
+    with ClusterWorld(tmp_path / "a") as bare, ClusterWorld(tmp_path / "b") as world:
+        both = {"no backup": Servers.of(bare), "backup": Servers.of(world)}
+        succeed(world, *Target.folder(tmp_path / "target").add)
+        catch_up(world)
+        time.sleep(IDLE_S / 2)
+        before = [servers.cpu_s() for servers in both.values()]
+        time.sleep(IDLE_S)
+        for (name, servers), before_s in zip(both.items(), before, strict=True):
+            record_property(
+                f"{name}, CPU-seconds a day", round((servers.cpu_s() - before_s) * 86_400 / IDLE_S)
+            )
+        with world.client() as client:
+            client.command_workers("pause", "backup")
+        serial = count()
+
+        def small(where: ClusterWorld, servers: Servers) -> float:
+            keys = [f"small/{next(serial)}" for _ in range(2 * SMALL)]
+            return len(keys) / cpu_of(
+                servers, lambda: store_small(where, BUCKET, keys), lambda: time.sleep(LINGER_S)
+            )
+
+        without, backed = both.values()
+        for name, rates in (
+            ("4 KiB", in_turns(lambda: small(bare, without), lambda: small(world, backed), rounds=7)),
+            ("MB", in_turns(without.put, backed.put, rounds=ROUNDS)),
+        ):
+            record_property(
+                name, f"no backup {rates[0]:.0f}, paused {rates[1]:.0f}: {rates[1] / rates[0]:.0%}"
+            )
+
+
+def test_a_first_copy_and_a_comparison_at_two_sizes(tmp_path: Path, record_property: Record) -> None:
+    """One peer, and another Atoll as the target. A check is the daily comparison and a sample of 200 keys."""
+    with (
+        ClusterWorld(tmp_path / "a", 1, replicas=1, executed=True) as world,
+        ClusterWorld(tmp_path / "b", 1, replicas=1) as other,
+        world.client() as client,
+    ):
+        servers, account = Servers.of(world), Account(other.place(0).s3_url, *other.credentials)
+
+        def requests() -> int:
+            lines = re.findall(
+                r'(?m)^atoll_http_requests_total{api="s3".* (\S+)',
+                other.call("GET", "/metrics").body.decode(),
+            )
+            return round(sum(map(float, lines)))
+
+        def measure(what: str, *acts: Callable[[], object]) -> None:
+            Path(f"/proc/{world.pid(0)}/clear_refs").write_text("5")  # resets the peak
+            asked, before = requests(), proc_sum(servers.pids, "status", "VmRSS") >> 10
+            used_s = cpu_of(servers, *acts)
+            peak = proc_sum(servers.pids, "status", "VmHWM") >> 10
+            record_property(
+                what, f"{used_s:.2f} CPU-s, {requests() - asked} requests, RSS {before} to {peak} MiB"
+            )
+
+        def check() -> None:
+            asked = client.check_backup("offsite").raw["check"]["asked"]
+            wait_for(
+                lambda: (now := client.backups()[0].raw["check"])["asked"] >= asked and now["ended"],
+                "a check",
+            )
+
+        async def list_target(address: str) -> None:
+            store = open_store(Address.parse(address), Credentials(*other.credentials))
+            async for _ in store.list(f"{BUCKET}/"):
+                pass
+            await store.close()
+
+        for stored, size in zip((0, *SIZES), SIZES, strict=False):
+            target = Target.bucket(tmp_path / f"target-{size}", account, f"copy-{size}")
+            store_small(world, BUCKET, (f"small/{number}" for number in range(stored, size)))
+            measure(
+                f"{size}: first copy", lambda add=target.add: succeed(world, *add), lambda: catch_up(world)
+            )
+            measure(f"{size}: check", check)
+            measure(f"{size}: listing the cluster", lambda: list(client.versions(BUCKET)))
+            asked, before_s = requests(), time.process_time()
+            uvloop.run(list_target(target.address))
+            record_property(
+                f"{size}: listing the target",
+                f"{time.process_time() - before_s:.2f} CPU-s, {requests() - asked} requests",
+            )
+            client.remove_backup("offsite")
+
+
+def test_a_restore_beside_puts(target: Target, tmp_path: Path, record_property: Record) -> None:
+    with ClusterWorld(tmp_path / "a") as world, world.client() as client:
+        servers, keys = Servers.of(world), [f"small/{number}" for number in range(ROUNDS * SMALL)]
+        client.create_bucket("small")
+        record_property(
+            "4 KiB put", round(len(keys) / cpu_of(servers, lambda: store_small(world, "small", keys)))
+        )
+        record_property("MB put", round(median(servers.put() for _ in range(2))))
+        succeed(world, *target.add)
+        catch_up(world)
+        client.remove_backup("offsite")
+        access, secret = world.credentials
+        told = {"ATOLL_ENDPOINT": world.api_url(), "ATOLL_ACCESS_KEY": access, "ATOLL_SECRET_KEY": secret}
+        for name, bucket, amount in (("4 KiB", "small", len(keys)), ("MB", BUCKET, 2 * LARGE_MB)):
+            line = [sys.executable, "-m", "atoll", *target.restore, bucket, "--into", f"{bucket}-again"]
+            before_s, own_s = servers.cpu_s(), sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+            subprocess.run(line, env=told | {"ATOLL_CONFIG_HOME": str(tmp_path)}, check=True, timeout=1200)
+            own_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - own_s
+            peers_s = servers.cpu_s() - before_s
+            record_property(f"{name} restored", f"peers {amount / peers_s:.0f}, command {amount / own_s:.0f}")
+            assert len(list(client.list(f"{bucket}-again"))) == len(list(client.list(bucket)))
