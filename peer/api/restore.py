@@ -12,9 +12,9 @@ from peer.api.arguments import decode
 from peer.api.context import Call
 from peer.api.declare import Raw, route
 from peer.api.encryption import need_masters
-from peer.backup.catalog_restore import CatalogRestore
+from peer.backup.restore.catalog import CatalogRestore
+from peer.backup.restore.steps import Entry, Outcome, Outcomes, Step
 from peer.backup.states import saved_of
-from peer.backup.steps import Entry, Outcome, Outcomes, Step
 from peer.errors import Invalid, NotFound
 from peer.http.bodies import Body
 from peer.objects.names import check_bucket_name, check_key

@@ -1,30 +1,24 @@
 """Keeps a copy of buckets, their settings and the accounts at a target, and takes in what a restore sends.
 
-    records                   the rows of backups
-    setup                     adds, changes and removes one
-    trial                     tries a new target
-    reaching                  opens a target behind the guard of webhooks
-    service                   this peer's part in all backups; who leads
-    options                   periods and bounds
-    journal                   the rows that this peer has committed lately
-    continuity                whether the journals have missed a change
-    leader                    rounds and claims
-    backlog                   the keys that wait, and who gets them
-    comparison                compares both sides; prunes; checks
-    worker                    syncs keys for leaders
-    target                    one backup on one peer: what it covers, its limit, its right to write
-    copier                    syncs, prunes and verifies one key
-    items                     what is copied: versions of keys in areas
-    objects                   a bucket as an area
-    states                    the state of an object's version
-    catalog                   the areas of accounts and buckets
-    catalog_accounts          the first of them
-    catalog_buckets           the second
-    catalog_states            what they share
-    steps                     what a restore sends
-    catalog_restore           its steps that concern no object
-    catalog_restore_accounts  those for accounts
-    catalog_restore_buckets   those for buckets
+    records       the rows of backups
+    setup         adds, changes and removes one
+    trial         tries a new target
+    reaching      opens a target behind the guard of webhooks
+    service       this peer's part in all backups; who leads
+    options       periods and bounds
+    journal       the rows that this peer has committed lately
+    continuity    whether the journals have missed a change
+    leader        rounds and claims
+    backlog       the keys that wait, and who gets them
+    comparison    compares both sides; prunes; checks
+    worker        syncs keys for leaders
+    target        one backup on one peer: what it covers, its limit, its right to write
+    copier        syncs, prunes and verifies one key
+    items         what is copied: versions of keys in areas
+    objects       a bucket as an area
+    states        the state of an object's version
+    catalog       the areas of accounts and buckets
+    restore       takes in what a restore sends
 
 BACKUP-1  The **claim** "complete up to T" means that every key's state at T, or a later one, is at the target. It is
     never made without enough peers for every partition, and is withdrawn while the target is known to lack something.

@@ -15,8 +15,9 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple, cast
 
-from peer.backup import catalog, objects
+from peer.backup import objects
 from peer.backup.backlog import Backlog, Failure
+from peer.backup.catalog import areas as catalog
 from peer.backup.comparison import Comparison, Plan, label_of
 from peer.backup.continuity import Continuity, unmet
 from peer.backup.journal import Cursor, parts_of

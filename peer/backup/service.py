@@ -15,8 +15,8 @@ from functools import partial
 from typing import Any, Final, cast
 
 from peer.accounts.sealing import Sealer
-from peer.backup import catalog
 from peer.backup.backlog import Failure
+from peer.backup.catalog import areas as catalog
 from peer.backup.comparison import label_of
 from peer.backup.journal import Cursor, Journal
 from peer.backup.leader import Host, Leader

@@ -10,8 +10,8 @@ from blake3 import blake3
 
 from peer.accounts.records import encode
 from peer.accounts.sealing import Sealer
-from peer.backup.catalog import Catalog
-from peer.backup.catalog_states import Reading
+from peer.backup.catalog.areas import Catalog
+from peer.backup.catalog.states import Reading
 from peer.backup.copier import Copier, Synced
 from peer.backup.items import NOTHING_NOTED, Area, Item
 from peer.backup.objects import BucketArea

@@ -22,9 +22,9 @@ from peer.accounts.sealing import Sealer
 from peer.accounts.service import Accounts
 from peer.accounts.users import NewUser
 from peer.api.arguments import decode
-from peer.backup.catalog import Catalog
-from peer.backup.catalog_restore import CatalogRestore
-from peer.backup.steps import Entry, Note, Outcome, Step
+from peer.backup.catalog.areas import Catalog
+from peer.backup.restore.catalog import CatalogRestore
+from peer.backup.restore.steps import Entry, Note, Outcome, Step
 from peer.bucketsettings import table
 from peer.bucketsettings.cors import Cors, CorsRule
 from peer.bucketsettings.policies import BucketPolicy

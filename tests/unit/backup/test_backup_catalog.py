@@ -20,8 +20,8 @@ from peer.accounts.factors import SecondFactorRequired
 from peer.accounts.links import LinkTarget
 from peer.accounts.records import Tenant, User
 from peer.accounts.users import NewUser
-from peer.backup.catalog import CARRIED, key_of_row
-from peer.backup.catalog_states import LEFT_OUT, from_json, to_json
+from peer.backup.catalog.areas import CARRIED, key_of_row
+from peer.backup.catalog.states import LEFT_OUT, from_json, to_json
 from peer.bucketsettings import table
 from peer.objects.heads import Bucket
 from peer.offsite.names import ACCOUNTS, BUCKETS

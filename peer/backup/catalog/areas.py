@@ -1,4 +1,4 @@
-"""What a backup carries besides objects: the areas `.accounts` and `.buckets`. `catalog_restore` takes them back in."""
+"""The areas `.accounts` and `.buckets` as one backup sees them, and the rows that change them."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator, Collection, Mapping
 from typing import Final
 
 from peer.accounts.sealing import Sealer
-from peer.backup import catalog_accounts
-from peer.backup.catalog_accounts import KINDS, AccountsArea
-from peer.backup.catalog_buckets import OF_RIGHTS, BucketsArea
-from peer.backup.catalog_states import rows_in
+from peer.backup.catalog import accounts
+from peer.backup.catalog.accounts import KINDS, AccountsArea
+from peer.backup.catalog.buckets import OF_RIGHTS, BucketsArea
+from peer.backup.catalog.states import rows_in
 from peer.backup.items import Area
 from peer.objects.bucketkeys import KEYS_ID
 from peer.objects.heads import BUCKET_ID_BYTES, Bucket, bucket_names
@@ -36,7 +36,7 @@ def key_of_row(row: bytes) -> tuple[str, bytes] | None:
         return BUCKETS, row[PREFIX_BYTES:]
     if space == SETTINGS_ID:  # new rights count once the record names them
         return None if row.startswith(_OF_RIGHTS, id_end) else (BUCKETS, _BY_ID + row[PREFIX_BYTES:id_end])
-    key = catalog_accounts.key_of_row(row)
+    key = accounts.key_of_row(row)
     return None if key is None else (ACCOUNTS, key)
 
 

@@ -16,9 +16,9 @@ from peer.access.policy import denials_of
 from peer.access.rules import BLOCK, OWNERSHIP, POLICY, PRINCIPALS, owner_of, policy_in
 from peer.accounts.records import Limits, limits_of
 from peer.accounts.tenants import Tenants
-from peer.backup.catalog_buckets import CLUSTER, FORMER, RESTORING
-from peer.backup.catalog_states import State, from_json, typed, understanding, without
-from peer.backup.steps import Outcome
+from peer.backup.catalog.buckets import CLUSTER, FORMER, RESTORING
+from peer.backup.catalog.states import State, from_json, typed, understanding, without
+from peer.backup.restore.steps import Outcome
 from peer.bucketsettings.places import InRecord, InRegister, InRights
 from peer.bucketsettings.table import LIFECYCLE, SETTINGS
 from peer.errors import Conflict, NotFound

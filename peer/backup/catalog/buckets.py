@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Final
 
 from peer.access.rules import PRINCIPALS
-from peer.backup.catalog_states import Reading, State, rows_in, to_json, without
+from peer.backup.catalog.states import Reading, State, rows_in, to_json, without
 from peer.backup.items import NOTHING_NOTED, Item
 from peer.bucketsettings.places import InRegister
 from peer.bucketsettings.table import SETTINGS

@@ -31,7 +31,7 @@ from peer.accounts.tables import GIVEN_LEVEL, LEVEL, SHARDS, Table
 from peer.accounts.tenants import MADE_FOR
 from peer.accounts.throttles import NETWORKS, SIGNED_IN
 from peer.accounts.users import WANTED
-from peer.backup.catalog_states import Reading, State, rows_in, to_json, without
+from peer.backup.catalog.states import Reading, State, rows_in, to_json, without
 from peer.backup.items import NOTHING_NOTED, Item
 from peer.base.caches import remember
 from peer.notifications import targets

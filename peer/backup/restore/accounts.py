@@ -12,9 +12,9 @@ from peer.accounts.proofs import MARKING
 from peer.accounts.records import ROOT_USER, AccessKey, Link, Proof, Reference, Tenant, User
 from peer.accounts.service import Accounts
 from peer.accounts.tables import Table
-from peer.backup.catalog_accounts import ENCRYPTION, Kind, creation_of, kind_of, rebound
-from peer.backup.catalog_states import Reading, State, from_json, typed, understanding
-from peer.backup.steps import Outcome
+from peer.backup.catalog.accounts import ENCRYPTION, Kind, creation_of, kind_of, rebound
+from peer.backup.catalog.states import Reading, State, from_json, typed, understanding
+from peer.backup.restore.steps import Outcome
 from peer.errors import Conflict
 from peer.notifications.targets import Target
 from peer.objects.callers import OPERATORS

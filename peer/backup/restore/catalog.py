@@ -17,12 +17,12 @@ from typing import Final
 from peer.accounts.records import OPERATOR
 from peer.accounts.service import Accounts
 from peer.accounts.tables import GIVEN_LEVEL
-from peer.backup.catalog_accounts import TENANTS, USERS
-from peer.backup.catalog_restore_accounts import AccountsRestore
-from peer.backup.catalog_restore_buckets import BucketsRestore
-from peer.backup.catalog_states import State, rows_in
+from peer.backup.catalog.accounts import TENANTS, USERS
+from peer.backup.catalog.states import State, rows_in
 from peer.backup.records import BackupTable, Restored, Secrets, seal
-from peer.backup.steps import Outcome, Step
+from peer.backup.restore.accounts import AccountsRestore
+from peer.backup.restore.buckets import BucketsRestore
+from peer.backup.restore.steps import Outcome, Step
 from peer.base.times import iso_time
 from peer.errors import Conflict, Invalid
 from peer.objects.callers import OPERATORS

@@ -31,7 +31,7 @@ LEFT_OUT: Final = {
     19: "intents of renames",
     20: "the backups' own rows",
 }
-"""The system spaces that no backup carries. A test fails for a space that is neither here nor in `catalog.CARRIED`."""
+"""The system spaces that no backup carries. A test fails for a space that is neither here nor in `areas.CARRIED`."""
 
 State = dict[str, Any]
 T = TypeVar("T")
