@@ -23,7 +23,7 @@ from peer.errors import Conflict
 from peer.offsite.ciphers import Cipher
 from peer.offsite.folders import Horizon
 from peer.offsite.names import TIME, parse, time_in, time_text
-from peer.offsite.records import FORMAT, check_format
+from peer.offsite.records import FORMAT, Formatted, check_format
 from peer.offsite.store import Address, Entry, Store, TargetError
 
 ROOT: Final = ".atoll/"
@@ -80,15 +80,11 @@ class Claims(NamedTuple):
     """The last claim up to the time that was asked for; the first one if there is none."""
 
 
-class _Format(msgspec.Struct):
-    format: int
-
-
-class _Salt(_Format):
+class _Salt(Formatted):
     salt: str
 
 
-class _Claim(_Format):
+class _Claim(Formatted):
     buckets: tuple[str, ...]
     left_out: tuple[str, ...]
 
@@ -456,7 +452,7 @@ async def _delete_all(store: Store, names: list[str]) -> None:
 
 def _decoded(data: bytes, kind: type[T], what: str) -> T:
     try:
-        check_format(msgspec.json.decode(data, type=_Format).format, "the backup at the target")
+        check_format(data, "the backup at the target")
         return msgspec.json.decode(data, type=kind)
     except (msgspec.DecodeError, ValueError) as error:
         raise TargetError(f"{what} is damaged at the target: {error}", "damaged") from None

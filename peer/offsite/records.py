@@ -35,7 +35,7 @@ class Described(NamedTuple):
     size: int | None = None
 
 
-class _Format(msgspec.Struct):
+class Formatted(msgspec.Struct):
     format: int
 
 
@@ -83,8 +83,8 @@ async def close(blocks: AsyncIterator[bytes]) -> None:
         await aclose()
 
 
-def check_format(found: int, what: str) -> None:
-    if found > FORMAT:
+def check_format(data: bytes, what: str) -> None:
+    if (found := msgspec.json.decode(data, type=Formatted).format) > FORMAT:
         raise Invalid(
             f"{what} has format {found}, and this version of Atoll reads only format {FORMAT}; upgrade Atoll",
             code="BackupTooNew",
@@ -214,7 +214,7 @@ def _encode(described: Described, named: list[str]) -> bytes:
 
 def _decode(data: bytes) -> tuple[Described, list[str]]:
     try:
-        check_format(msgspec.json.decode(data, type=_Format).format, "a record of the backup")
+        check_format(data, "a record of the backup")
         found = msgspec.json.decode(data, type=_Json)
         key = base64.b64decode(found.key_base64, validate=True) or found.key.encode()
     except (msgspec.DecodeError, ValueError, RecursionError) as error:

@@ -10,12 +10,11 @@ from peer.client.model import format_time
 from peer.errors import AtollError, Invalid, NotFound
 from peer.offsite.folders import Folder
 from peer.offsite.marks import CLAIMED_US, Claim, Claims
-from peer.offsite.names import NULL, Gone, Record, folder_of, key_of, prefix_of
+from peer.offsite.names import ACCOUNTS, BUCKETS, NULL, Gone, Record, folder_of, key_of, prefix_of
 from peer.offsite.records import Described
 from tools.cli.moments import moment_text
 from tools.restoring.source import Damaged, Source
 
-ACCOUNTS, BUCKETS = ".accounts", ".buckets"
 TOO_LATE = "that time is after the one up to which the backup is complete; changes in between may be missing"
 MINUTE_US = 60_000_000
 _1970, _MICROSECOND = datetime.fromtimestamp(0, UTC), timedelta(microseconds=1)

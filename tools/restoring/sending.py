@@ -13,11 +13,11 @@ from peer.client.restoring import Outcome
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable
 from peer.offsite.folders import Folder
-from peer.offsite.names import Record, key_of, prefix_of
+from peer.offsite.names import ACCOUNTS, Record, key_of, prefix_of
 from peer.offsite.records import Described
 from tools.cli.parallel import Tally, run_parallel
 from tools.cli.progress import Transfers
-from tools.restoring.plan import ACCOUNTS, Part, Plan, Scope, listed, size_of, unrecorded
+from tools.restoring.plan import Part, Plan, Scope, listed, size_of, unrecorded
 from tools.restoring.source import Damaged
 
 BATCH, BATCH_BYTES = 200, 1 << 20
