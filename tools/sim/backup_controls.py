@@ -200,7 +200,7 @@ def _by_own_age(self: Folder, files: list[Any], horizon: Horizon) -> list[Any]:
     return [file for file in files[:-1] if self.entries[file].modified_us <= horizon.listed_us]
 
 
-async def _by_own_clock(self: Marks, store: Any, wall_us: int, keep_s: int) -> Pruning:
+async def _by_own_clock(self: Marks, store: Any, wall_us: int, keep_s: int, **_: bool) -> Pruning:
     horizon_us = wall_us - keep_s * 1_000_000
     return Pruning(store, Horizon(horizon_us, horizon_us), self.pruned_us)
 
