@@ -35,7 +35,7 @@ def system_spaces() -> set[int]:
     root, found = Path(peer.__file__).parent, set()
     for path in root.rglob("*.py"):
         text = path.read_text()
-        if ("Table(" not in text and "SYSTEM," not in text) or path.name.startswith("catalog"):
+        if ("Table(" not in text and "SYSTEM," not in text) or path.parent.name == "catalog":
             continue
         module = ".".join(path.relative_to(root.parent).with_suffix("").parts)
         for call in (node for node in ast.walk(ast.parse(text)) if isinstance(node, ast.Call)):
