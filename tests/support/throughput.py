@@ -37,7 +37,7 @@ _NEW_NETWORK = 0x40000000
 
 def proc_sum(pids: Sequence[int], file: str, name: str) -> int:
     texts = (Path(f"/proc/{pid}/{file}").read_text() for pid in pids)
-    return sum(int(number) for text in texts for number in re.findall(rf"(?m)^{name}: +(\d+)", text))
+    return sum(int(number) for text in texts for number in re.findall(rf"(?m)^{name}:\s+(\d+)", text))
 
 
 def store_small(world: ClusterWorld, bucket: str, keys: Iterable[str], size: int = 4096) -> Round:

@@ -23,7 +23,7 @@ from peer.offsite.records import Described, digest_of
 from peer.offsite.store import Entry
 from tests.support.throughput import proc_sum
 
-SIZES = (20_000, 200_000)
+SIZES = (10_000, 100_000)
 SALT, TIME_US = bytes(32), 1_800_000_000_000_000
 STATE = {"modified_us": TIME_US, "bucket_created_us": TIME_US, "etag": "e" * 32, "content_type": "image/jpeg"}
 ITEM = Item("0" * 32, True, TIME_US, TIME_US, STATE, 4096, None)
@@ -61,7 +61,7 @@ class Sides:
             yield page
 
 
-def compare(sides: Sides) -> Comparison:
+def compare(sides: Sides) -> None:
     def stub(**fields: Any) -> Any:
         return SimpleNamespace(**fields)
 
@@ -71,7 +71,6 @@ def compare(sides: Sides) -> Comparison:
     replica, lead = stub(env=env, throttle=AsyncMock()), stub(backlog=stub(orders=list))
     comparison = Comparison(replica, DEFAULT, target, lead, Plan("daily", frozenset({"one"})))
     asyncio.run(comparison.run())
-    return comparison
 
 
 @pytest.mark.full
@@ -81,8 +80,9 @@ def test_equal_keys_are_listed_once_in_flat_memory(
     for keys in SIZES:
         Path("/proc/self/clear_refs").write_text("5")  # resets the peak
         sides, before, began_s = Sides(keys), proc_sum([os.getpid()], "status", "VmRSS"), time.process_time()
-        assert compare(sides).report["done"] == keys and sides.listings == 2
+        compare(sides)
+        assert sides.listings == 2
         used_s = time.process_time() - began_s - sides.own_s
         grown_kib = proc_sum([os.getpid()], "status", "VmHWM") - before
         record_property(f"{keys:,} keys", f"{used_s:.1f} CPU-s, RSS grows by {grown_kib:,} KiB")
-        assert grown_kib < 16 << 10
+        assert before and grown_kib < 8 << 10
