@@ -1,7 +1,7 @@
 """The names of folders and files at a target (docs/internals/formats.md has them to the byte).
 
 FILENAME-1  Different keys have different folders, also after Unicode normalisation, and no folder lies in another.
-FILENAME-2  A name has at most 824 bytes, and each of its parts at most 255. That leaves 200 for the address's prefix.
+FILENAME-2  A name has at most 414 bytes. With 64 for the address's prefix, that fits the 479 that Garage takes.
 FILENAME-3  A name is ours only if this module would write it exactly so. No other is ever read or deleted.
 """
 
@@ -19,14 +19,13 @@ from peer.base.times import LAST_SECOND, SECOND_US, iso_time
 
 ACCOUNTS, BUCKETS = ".accounts", ".buckets"
 """The areas that are no buckets."""
-FOLDER_BYTES: Final = 590
+FOLDER_BYTES: Final = 180
 NULL: Final = "null"
 """The slot that a key's null versions share."""
 LAST_US: Final = LAST_SECOND * SECOND_US
 TIME: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\d\.\d{6}Z"
 """The pattern of `time_text`."""
 
-_PART_BYTES: Final = 254  # and the @
 _ENDING_BYTES: Final = len("%~@/") + 32
 _UNSAFE: Final = re.compile(
     r'[\x00-\x1f\x7f-\x9f%\\:*?"<>|'
@@ -143,13 +142,10 @@ def folder_of(area: str, key: bytes) -> str:
     """The folder of a key, with a final slash."""
     parts = [_escaped(part) for part in key.split(b"/")]
     folder = f"{area}/{'/'.join(parts)}@/"
-    size = len(folder.encode())
-    if size <= _PART_BYTES or (
-        size <= FOLDER_BYTES and all(len(part.encode()) <= _PART_BYTES for part in parts)
-    ):
+    if len(folder.encode()) <= FOLDER_BYTES:
         return folder
     above, count = _fitting(area, parts[:-1])
-    room = min(FOLDER_BYTES - len(above.encode()), _PART_BYTES + 2) - _ENDING_BYTES
+    room = FOLDER_BYTES - len(above.encode()) - _ENDING_BYTES
     beginning = re.sub(r"%.?\Z", "", parts[count].encode()[:room].decode(errors="ignore"))
     return f"{above}{beginning}%~{blake3(key).hexdigest(16)}@/"
 
@@ -213,8 +209,7 @@ def _fitting(area: str, parts: list[str]) -> tuple[str, int]:
     path = f"{area}/"
     room = FOLDER_BYTES - _ENDING_BYTES - len(path)
     for count, part in enumerate(parts):
-        size = len(part.encode())
-        if size > _PART_BYTES or (room := room - size - 1) < 0:
+        if (room := room - len(part.encode()) - 1) < 0:
             return path, count
         path += f"{part}/"
     return path, len(parts)

@@ -15,7 +15,7 @@ from peer.errors import AtollError, Invalid
 Cause = Literal[
     "unreachable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "missing", "damaged", "other"
 ]  # fmt: skip
-PREFIX_BYTES: Final = 200
+PREFIX_BYTES: Final = 64
 """The longest prefix of an address. S3 allows 1,024 bytes for it and a name together."""
 _PORTS: Final = {"http": 80, "https": 443}
 

@@ -25,7 +25,7 @@ def test_rclone_carries_a_target_to_a_folder_and_back(
     server: Callable[[Path], AbstractContextManager[Account]], tmp_path: Path
 ) -> None:
     rclone = found("rclone") or pytest.skip("rclone is missing; make test-deps installs it")
-    longest = "copy/" + "p" * 199
+    longest = "copy/" + "p" * 63
 
     async def story(account: Account) -> None:
         keys = Credentials(account.access, account.secret, account.region)

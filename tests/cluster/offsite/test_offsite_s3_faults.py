@@ -376,7 +376,7 @@ def test_an_address_has_one_normal_form(text: str, normal: str) -> None:
 @pytest.mark.parametrize(
     "text",
     ["", "disk", "~/disk", "s3://copy", "https://host", "https://host:x/copy", "https://me:hidden@host/copy",
-     "https://host/copy?hidden", "https://host/copy/../other", "https://host/copy/%00", f"https://host/copy/{'a' * 200}"],
+     "https://host/copy?hidden", "https://host/copy/../other", "https://host/copy/%00", f"https://host/copy/{'a' * 64}"],
 )  # fmt: skip
 def test_a_wrong_address_is_refused_without_quoting_it(text: str) -> None:
     with pytest.raises(Invalid, match="write the target like") as caught:

@@ -146,7 +146,7 @@ def test_an_s3_store_conforms(
     assert account.send("PUT", f"{bucket}/beside", body=b"theirs").status == 200
 
     async def main() -> None:
-        async with opened(account, f"{bucket}/ü +{'p' * 195}") as store:
+        async with opened(account, f"{bucket}/ü +{'p' * 59}") as store:
             await conforms(store)
 
     uvloop.run(main())

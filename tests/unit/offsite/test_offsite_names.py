@@ -14,7 +14,9 @@ from peer.offsite.names import Content, Gone, Record, Sent, folder_of, key_of, p
 from peer.offsite.store import PREFIX_BYTES
 from tests.support.copier_world import ODD_KEYS
 
-PIECES = [*ODD_KEYS[:36], b"/", b"/", b"\xff", b"\xc3", "\u0301".encode(), b"y" * 110, b"z" * 217, b"\1" * 40]
+GARAGE_BYTES = 479
+"""The longest key that Garage takes with its default database, LMDB."""
+PIECES = [*ODD_KEYS[:36], b"/", b"/", b"\xff", b"\xc3", "\u0301".encode(), b"y" * 70, b"z" * 137, b"\1" * 40]
 keys = st.lists(st.sampled_from(PIECES) | st.binary(max_size=3), min_size=1, max_size=12).map(
     lambda pieces: b"".join(pieces)[:1024]
 )
@@ -55,7 +57,7 @@ def test_escaping_is_reversible_and_no_folder_holds_the_files_of_another(
 def test_odd_keys_have_the_folders_of_format_1() -> None:
     folders = [check("photos", key) for key in ODD_KEYS]
     assert len(set(folders)) == len(ODD_KEYS)
-    assert blake3("\n".join(folders).encode()).hexdigest(8) == "0e9bf9cdaae1d243"
+    assert blake3("\n".join(folders).encode()).hexdigest(8) == "98f96fa5f9e6985f"
 
 
 @pytest.mark.parametrize(
@@ -90,7 +92,7 @@ def test_every_file_is_parsed_back_and_fits(time_us: int, size: int, suffix: str
     gones = Gone(folder, time_us, "null", True), Gone(folder, time_us, version)
     for file in (content, record, record._replace(null=False), bare, bare._replace(version=""), *gones):
         assert parse(file.name) == file
-        assert PREFIX_BYTES + names.FOLDER_BYTES + len(file.name.removeprefix(folder)) <= 1024
+        assert PREFIX_BYTES + names.FOLDER_BYTES + len(file.name.removeprefix(folder)) <= GARAGE_BYTES
 
 
 @pytest.mark.parametrize(
