@@ -21,6 +21,12 @@ from peer.state.report import Report
 from peer.status.backups import Standing, standings
 
 Named: TypeAlias = Annotated[str, about("A backup's name.", pattern=f"^{NAME.pattern}$")]
+AtTarget: TypeAlias = Annotated[
+    bool,
+    about(
+        "`copied_up_to` is what the target itself says, as a restore reads it, or null; it is renewed within seconds."
+    ),
+]
 REFUSED = (
     409,
     "Nothing changed. CannotChange: address, machine and recipient stay. TargetNotEmpty: the place has other files."
@@ -34,9 +40,12 @@ class CheckToBegin(Struct):
 
 
 @route("GET /v1/backups", "view_cluster", Action.Operate)
-async def list_backups(call: Call) -> records.Backups:
+async def list_backups(call: Call, *, at_target: AtTarget = False) -> records.Backups:
     """All backups, with their settings and states."""
-    return {"backups": await _described(call, await call.context.backups.table.all())}
+    backups = await call.context.backups.table.all()
+    if at_target and backups:
+        await call.context.backups.want_claims()
+    return {"backups": await _described(call, backups, at_target)}
 
 
 @route(
@@ -74,7 +83,7 @@ async def check_backup(call: Call, name: Named, body: CheckToBegin) -> records.B
     return told
 
 
-async def _described(call: Call, backups: list[Backup]) -> list[records.Backup]:
+async def _described(call: Call, backups: list[Backup], at_target: bool = False) -> list[records.Backup]:
     """The states are polled anew, so `as_of` is later than the request."""
     for _ in range(2):
         infos = list((await call.context.cluster.infos(anew=True)).values()) if backups else []
@@ -82,18 +91,19 @@ async def _described(call: Call, backups: list[Backup]) -> list[records.Backup]:
         if all(
             one.name in known and known[one.name].report["created_us"] == one.created_us for one in backups
         ):
-            return [_whole(one, known[one.name], infos) for one in backups]
+            return [_whole(one, known[one.name], infos, at_target) for one in backups]
         await call.context.backups.wake()
     raise Unavailable("the peers have not read the backups yet; try again")
 
 
-def _whole(backup: Backup, standing: Standing, infos: list[Report]) -> records.Backup:
+def _whole(backup: Backup, standing: Standing, infos: list[Report], at_target: bool) -> records.Backup:
     report = standing.report
     every = [one for info in infos for one in info.get("backups", ()) if one["name"] == backup.name]
     keep_from_us = (backup.more or {}).get(KEEP_FROM, 0)
-    comparing = report["comparing"]
+    comparing, up_to_us = report["comparing"], report["claimed_us"] if at_target else report["complete_us"]
     return {
         **standing.summary(),
+        "copied_up_to": iso_time(up_to_us) if up_to_us else None,
         "to": backup.address,
         "machine": backup.machine or None,
         "recipient": backup.recipient or None,

@@ -106,6 +106,10 @@ class Leader:
         """The last round in which anything changed, and the last whose claim was stored."""
         self._wrote_in, self._claimed_in = 0, -1
         """The same for the target. The leader before this one may have owed it a claim."""
+        self._wanted_in = -1
+        """The first round after somebody has asked for a claim at the target."""
+        self.claimed_us = 0
+        """This leader's last claim at the target."""
         self._claimed_s = self._thinned_s = -math.inf
         self._withdrawn = 0
         self._damaged: tuple[Any, ...] = ()
@@ -137,6 +141,11 @@ class Leader:
             self._deposed.set()
         if stored.asked_us > self.progress.asked_us:
             self.progress = self.progress._replace(asked_us=stored.asked_us, asked_all=stored.asked_all)
+
+    def want_claim(self) -> None:
+        """Have the next round claimed at the target, even if nothing changes, unless an earlier one is still wanted."""
+        if self._wanted_in <= self._claimed_in:
+            self._wanted_in = self._number + 1
 
     # --- the tasks
 
@@ -409,11 +418,12 @@ class Leader:
         target, age_s = self._target, self._env.now() - self._claimed_s
         pause_s = QUIET_CLAIM_S if last.number > self._changed_in else CLAIM_S
         due = not self.complete_us or (self._claimed_in < self._wrote_in and age_s >= pause_s)
+        due = due or self._claimed_in < self._wanted_in <= last.number
         if not due and age_s < self._options.compare_s:
             return False
         await target.guard(self._options.guard_s)
         await marks.claim(target.store, last.time_us, target.backup.buckets, self.left_out)
-        self._claimed_in, self._claimed_s = last.number, self._env.now()
+        self._claimed_in, self._claimed_s, self.claimed_us = last.number, self._env.now(), last.time_us
         if self._claimed_s - self._thinned_s >= THIN_S:
             await marks.thin_claims(target.store)
             self._thinned_s = self._claimed_s

@@ -117,6 +117,8 @@ class Restored(NamedTuple):
     sealed: bytes
     """The target's salt, with which this cluster can take it over."""
     complete: bool = False
+    used: bool = False
+    """Whether the target was taken over since it last ended."""
     more: dict[str, Any] | None = None
 
 

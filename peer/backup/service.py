@@ -102,12 +102,25 @@ class Backups:
         """Have all living peers read the rows anew. One that misses this does so within `refresh_s`."""
         with suppress(AtollError):
             await self._refresh()
+        await self._tell_others(changed=True)
+
+    async def want_claims(self) -> None:
+        """Have each leader write a claim to its target soon. The request may be lost."""
+        self._want_claims()
+        await self._tell_others(claim=True)
+
+    def _want_claims(self) -> None:
+        for part in self._parts.values():
+            if part.leader is not None:
+                part.leader.want_claim()
+
+    async def _tell_others(self, *, changed: bool = False, claim: bool = False) -> None:
         replica = self._replica
         others = [
             one.id for one in replica.epoch.everybody if one.id != replica.me and replica.may_be_alive(one.id)
         ]
         if others:
-            await Poll(self._env, replica.send, (BACKUP_WAKE, 0, True), others, WAKE_S).run()
+            await Poll(self._env, replica.send, (BACKUP_WAKE, 0, changed, claim), others, WAKE_S).run()
 
     async def check(self, name: str, everything: bool) -> int:
         """Ask for a check, durably. Return the `asked_us` by which its report is known."""
@@ -142,6 +155,7 @@ class Backups:
             name=backup.name, created_us=backup.created_us, machine=backup.machine,
             leads=leader is not None or part.failure is not None,
             complete_us=leader.complete_us if leader else part.complete_us,
+            claimed_us=min(leader.claimed_us, leader.complete_us) if leader else 0,
             left_out=leader.left_out if leader else list(stored.left_out),
             problem=failure.message if failure else "", cause=failure.cause if failure else "",
             failing_since_us=failure.since_us if failure else 0,
@@ -186,6 +200,8 @@ class Backups:
             await self._refresh()
             reply((OK,))
 
+        if message.claim:
+            self._want_claims()
         if self._begun and (message.changed or not self.known):
             return answer_later(self._env, refresh, reply, "backups")
         return reply((OK,))
@@ -306,7 +322,7 @@ class Backups:
             part.greeted = leader or ""
 
     def _greet(self, member: str) -> None:
-        self._replica.send(member, (BACKUP_WAKE, 0, False), WAKE_S, partial(self._answered, member))
+        self._replica.send(member, (BACKUP_WAKE, 0, False, False), WAKE_S, partial(self._answered, member))
 
     def _resign(self, part: _Part) -> None:
         if part.task is not None:

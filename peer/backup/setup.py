@@ -73,7 +73,7 @@ class BackupToSet(Struct):
     buckets: Annotated[list[str], msgspec.Meta(max_length=BUCKETS_MOST)] | None = None
     """Empty for all."""
     keep_s: Annotated[int, msgspec.Meta(ge=1, le=100 * 365 * 86_400)] | None = None
-    """How long replaced and deleted data stays at the target; by default as it did there before, or 30 days."""
+    """How long replaced and deleted data stays at the target; by default 30 days, or longer if that applies there."""
     bytes_per_s: Annotated[int, msgspec.Meta(ge=0, le=2**53), about("0 for no limit.")] | None = None
     local: bool | None = None
     """Whether it may have an address of the peers' own machines or a link-local one."""
@@ -273,7 +273,12 @@ class Setup:
     async def _need_restore(self, marks: Marks, draft: Backup, confirm: bool) -> None:
         """BACKUP-3"""
         restored = await self._table.restored()
-        if restored is None or restored.backup_id != marks.marker.id or not restored.complete:
+        if (
+            restored is None
+            or restored.backup_id != marks.marker.id
+            or not restored.complete
+            or restored.used
+        ):
             why = (
                 "choose an empty place. To take it over, first restore all of it into this cluster, to the end:"
                 " `atoll backup restore --from ADDRESS`"
@@ -293,7 +298,7 @@ class Setup:
         epoch, cipher = self._replica.epoch, cipher_of(draft)
         draft = draft._replace(
             id=marks.marker.id if marks else secrets.token_hex(16),
-            keep_s=draft.keep_s or (marks.keeps[-1].keep_s if marks and marks.keeps else KEEP_S),
+            keep_s=draft.keep_s or max(KEEP_S, marks.keep_in_force(await store.now_us())[0] if marks else 0),
         )
         salt = await self._salt(store, marks, draft)
         await self._keep_salt(draft, salt)
@@ -345,7 +350,7 @@ class Setup:
     async def _use_up_restore(self, backup_id: str) -> None:
         """A restore permits one taking over, since the target may have gone on elsewhere afterwards."""
         await self._table.change_restored(
-            lambda now: now._replace(complete=False) if now and now.backup_id == backup_id else now
+            lambda now: now._replace(used=True) if now and now.backup_id == backup_id else now
         )
 
     async def _commit(self, read: Backup | None, wanted: Backup) -> None:

@@ -45,9 +45,11 @@ class BackupOperations:
     """What operators can do with backups."""
 
     @Operation
-    def backups(self) -> Call[Sequence[BackupInfo]]:
-        """All backups with their states, sorted by name. For operators."""
-        return read(PATH, "backups", lambda answer: list(map(BackupInfo.from_json, answer["backups"])))
+    def backups(self, *, at_target: bool = False) -> Call[Sequence[BackupInfo]]:
+        """All backups with their states, sorted by name. For operators. With `at_target`, `copied_up_to` is what
+        the target itself says to a restore, or None; asking so has it renewed within seconds."""
+        path = f"{PATH}?at_target=true" if at_target else PATH
+        return read(path, "backups", lambda answer: list(map(BackupInfo.from_json, answer["backups"])))
 
     @Operation
     def set_backup(

@@ -516,6 +516,8 @@ class BackupWake(NamedTuple):
 
     tag: f.Tag
     changed: f.Flag
+    claim: f.Flag
+    """Whether leaders shall write a claim to their targets."""
 
 
 class BackupSet(NamedTuple):

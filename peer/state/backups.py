@@ -45,6 +45,8 @@ class BackupReport(TypedDict):
     machine: str
     complete_us: int
     """The claim (BACKUP-1); 0: there is none yet, or it was withdrawn."""
+    claimed_us: int
+    """The last claim that this peer, as the leader, has written to the target; or 0."""
     left_out: list[str]
     problem: str
     """Why the claim does not advance, in words; "" if nothing fails."""

@@ -90,7 +90,7 @@ class Standing:
         if (check := report["checked"]) and check["found"]:
             why = f"its last check found {counted(check['found'], 'key')} lost or damaged at the target"
             todo = f"Check the target, then run `atoll backup check {self.name} --all`."
-            found["damaged"] = f"{why}; {check['mended']:,} could be copied again", todo
+            found["damaged"] = f"{why}; {check['mended']:,} copied again", todo
         if self._is_late and not self.problem and not report["held"]:
             why = (
                 "it does not keep up with the changes"
@@ -156,7 +156,7 @@ class Standing:
 
     def _extent(self) -> str:
         if not self.report["complete_us"]:
-            return "its target may lack any data"
+            return "its target is not known to be complete"
         return f"it has copied up to {iso_time(self.report['complete_us'])[:19]}Z"
 
 

@@ -112,12 +112,12 @@ def minio_user(root: Account, home: Path, name: str, *actions: str) -> Account:
 
 
 @contextmanager
-def garage(home: Path) -> Iterator[Account]:
-    """Start Garage with its usual region; yield a key that may create buckets."""
+def garage(home: Path, database: str = "lmdb") -> Iterator[Account]:
+    """Start Garage with its usual region and, by default, database; yield a key that may create buckets."""
     port = free_base(1)
     key = Account(f"http://127.0.0.1:{port}", f"GK{secrets.token_hex(12)}", secrets.token_hex(32), "garage")
     (home / "garage.toml").write_text(
-        f'metadata_dir = "{home}/meta"\ndata_dir = "{home}/data"\ndb_engine = "sqlite"\nreplication_factor = 1\n'
+        f'metadata_dir = "{home}/meta"\ndata_dir = "{home}/data"\ndb_engine = "{database}"\nreplication_factor = 1\n'
         f'rpc_bind_addr = "127.0.0.1:{port + 1}"\nrpc_public_addr = "127.0.0.1:{port + 1}"\n'
         f'rpc_secret = "{secrets.token_hex(32)}"\n[s3_api]\ns3_region = "garage"\napi_bind_addr = "127.0.0.1:{port}"\n'
     )

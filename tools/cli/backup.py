@@ -18,7 +18,7 @@ from peer.client.sync import Client
 from peer.errors import AtollError, Invalid, NotFound
 from tools.cli import backup_text, candidates
 from tools.cli.backup_restore import restore
-from tools.cli.common_options import LIFETIME, confirms, connects, current, lists
+from tools.cli.common_options import LIFETIME, Seconds, confirms, connects, current, lists
 from tools.cli.exits import DEGRADED, DONE, PARTLY
 from tools.cli.limits import Size
 from tools.cli.output import clean, emit, emit_one, write
@@ -40,6 +40,17 @@ class Rate(Size):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         return super().convert(str(value).strip().removesuffix("/s"), param, ctx)
+
+
+class Keep(Seconds):
+    """A time that needs its unit: who types 30 means days, and would get seconds."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if isinstance(value, str) and re.fullmatch(r"\s*\+?[\d._]+\s*", value):
+            self.fail(f"give a unit, as in {value.strip()}d for days", param, ctx)
+        if weeks := re.fullmatch(r"(?i)\s*(\d{1,9})\s*w(?:eeks?)?\s*", str(value)):
+            value = f"{7 * int(weeks[1])}d"
+        return super().convert(value, param, ctx)
 
 
 @click.group()
@@ -74,10 +85,19 @@ backup.add_command(restore)
     help="The store's access_key and secret_key, and perhaps its region, as JSON.",
 )  # fmt: skip
 @click.option("--to-ca-file", "ca", metavar="FILE", help="Certificate authorities to trust there, as PEM.")
-@click.option("--encrypt-to", metavar="RECIPIENT", help="Encrypt for this public key of age (age1...).")
+@click.option(
+    "--encrypt-to",
+    "recipients",
+    multiple=True,
+    metavar="RECIPIENT",
+    help="Encrypt for this public key of age (age1...).",
+)
 @click.option("--plain", is_flag=True, help="Do not encrypt, and leave out encrypted buckets and secrets.")
 @click.option(
-    "--keep", type=LIFETIME, metavar="TIME", help="How long replaced and deleted data stays there.  [30d]"
+    "--keep",
+    type=Keep(LIFETIME.min, LIFETIME.max),
+    metavar="TIME",
+    help="How long replaced and deleted data stays there.  [30d]",
 )
 @click.option("--limit", type=Rate(), metavar="RATE", help="The most bytes a second, as in 10MB; or `none`.")
 @click.option("--all", "every", is_flag=True, help="Copy all buckets again, after some were named.")
@@ -89,7 +109,7 @@ backup.add_command(restore)
 @lists
 @connects
 def add(
-    name: str, buckets: tuple[str, ...], to: str | None, keys: Path | None, ca: str | None, encrypt_to: str | None,
+    name: str, buckets: tuple[str, ...], to: str | None, keys: Path | None, ca: str | None, recipients: tuple[str, ...],
     plain: bool, keep: float | None, limit: int | None, every: bool, local: bool, confirmed: bool,
 ) -> None:  # fmt: skip
     """Add a backup of all buckets or of the named ones, or change one.
@@ -97,6 +117,11 @@ def add(
     A new one needs --to, and --encrypt-to or --plain; these never change. For an existing one, give only what shall
     change. The target is tried first, and nothing changes if that fails.
     """
+    if len(set(recipients)) > 1:
+        raise Invalid(
+            "a backup has one recipient; give --encrypt-to once, and add another backup for a second key"
+        )
+    encrypt_to = recipients[0] if recipients else None
     if re.search("(?i)AGE-SECRET-KEY-|PRIVATE KEY", encrypt_to or ""):  # it must not leave this machine
         raise Invalid(
             "--encrypt-to got a private key; give the public one, which `age-keygen -y FILE` prints"
@@ -119,7 +144,7 @@ def add(
 
 def _place(client: Client, to: str) -> str:
     """The target as the peers need it. A folder is meant on this machine if that is one of the cluster's."""
-    if not to.startswith(("/", "~", "./", "../")):
+    if not to.startswith(("/", "~", "./", "../")) and not os.path.isdir(to):
         return to
     folder, here = os.path.abspath(os.path.expanduser(to)), socket.gethostname()
     if not current().endpoint and any(node.raw.get("zone") == here for node in client.nodes()):
@@ -156,10 +181,14 @@ def status(name: str | None, wait: bool) -> int:
             def is_there(one: BackupInfo) -> bool:
                 return one.copied_up_to is not None and one.copied_up_to >= goals[one.name]
 
-            for one in found:
-                _follow(client, one.name, is_there, backup_text.copying)
-            found = [one for each in goals for one in _named(client, each)]
+            found = [_follow(client, each, is_there, backup_text.copying, at_target=True) for each in goals]
             reached = all(map(is_there, found))
+            # While it waited for one, another may have failed.
+            now = [one for each in goals for one in _named(client, each)]
+            found = [
+                old if is_there(old) and old.state == new.state else new
+                for old, new in zip(found, now, strict=True)
+            ]
     if current().output == "table":
         for number, one in enumerate(found):
             write("\n" * (number > 0) + clean(f"{one.name}: {one.message}"))
@@ -229,9 +258,9 @@ def _told(one: BackupInfo) -> Backup:
     return cast("Backup", one.raw)
 
 
-def _named(client: Client, name: str | None) -> Sequence[BackupInfo]:
+def _named(client: Client, name: str | None, at_target: bool = False) -> Sequence[BackupInfo]:
     """The backup with this name, or all; at least one."""
-    every = client.backups()
+    every = client.backups(at_target=at_target)
     if found := [one for one in every if name in (None, one.name)]:
         return found
     if not every:
@@ -241,14 +270,18 @@ def _named(client: Client, name: str | None) -> Sequence[BackupInfo]:
 
 
 def _follow(
-    client: Client, name: str, reached: Callable[[BackupInfo], bool], progress: Callable[[Backup], str]
+    client: Client,
+    name: str,
+    reached: Callable[[BackupInfo], bool],
+    progress: Callable[[Backup], str],
+    at_target: bool = False,
 ) -> BackupInfo:
     """Show a backup's progress until it has `reached` the goal, is held back, or keeps failing."""
     patience_s = FAILING_S if (given := current().patience) is None else given
     pause_s, well_s = FIRST_PAUSE_S, time.monotonic()
     with Waiting() as screen:
         while True:
-            (found,) = _named(client, name)
+            (found,) = _named(client, name, at_target)
             if not found.raw["problem"]:
                 well_s = time.monotonic()
             elif time.monotonic() - well_s >= patience_s:

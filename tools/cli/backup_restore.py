@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import re
+import socket
 from contextlib import closing
 from datetime import datetime
 from pathlib import Path
@@ -98,6 +100,17 @@ def _source(place: str, credentials: dict[str, str] | None) -> Source:
     from peer.offsite.store import Address, Credentials
     from tools.restoring.source import Source
 
+    if not os.path.isdir(place):
+        if on := re.fullmatch(r"([^/]+):(/(?!/).*)", place):
+            machine, place = on.groups()
+            if machine != socket.gethostname():
+                raise Invalid(
+                    f"a folder is read where this command runs; run this on {machine}, with --from {place}"
+                )
+        elif re.fullmatch(r"[a-z0-9-]+", place):
+            raise Invalid(
+                f"there is no folder {place}; --from takes a backup's address, which `atoll backup list` shows"
+            )
     if place.startswith(("~", "./", "../")) or (place and os.path.isdir(place)):
         place = os.path.abspath(os.path.expanduser(place))
     address = Address.parse(place)

@@ -58,7 +58,7 @@ def copying(backup: Backup) -> str:
     elif one:
         parts.append(f"{count_text(one['keys'], 'key')} listed so far ({size_text(one['bytes'])})")
     if backup["waiting"]:
-        oldest = f", the longest {backup['oldest']}" if backup["oldest"] else ""
+        oldest = f", longest of all {backup['oldest']}" if backup["oldest"] else ""
         parts.append(f"{count_text(backup['waiting'], 'key')} waiting{oldest}")
     return "; ".join([*parts, f"{size_text(backup['sent_bytes'])} sent"])
 

@@ -117,7 +117,11 @@ class CatalogRestore:
     async def _end(self, backup_id: str) -> Outcome:
         """Note that everything is restored, so that this cluster may take the target over."""
         await self._table.change_restored(
-            lambda now: now._replace(complete=True) if now and now.backup_id == backup_id else _not_begun()
+            lambda now: (
+                now._replace(complete=True, used=False)
+                if now and now.backup_id == backup_id
+                else _not_begun()
+            )
         )
         return Outcome("restored")
 

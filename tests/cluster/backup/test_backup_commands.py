@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import socket
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -76,20 +77,28 @@ def keys_file(path: Path, access: str, secret: str) -> tuple[str, ...]:
 
 
 def test_a_folder_is_added_changed_removed_and_taken_up_again(
-    site: ClusterWorld, atoll: Atoll, backup: Run, disk: Path
+    site: ClusterWorld, atoll: Atoll, backup: Run, disk: Path, tmp_path: Path
 ) -> None:
     assert "no backup" in backup("status", code=3).err and "backup" not in atoll("status").out
     assert "written by the machine nas-1" in backup("add", "usb", "--to", f"nas-1:{disk}/", *SEALED).out
     backup("status", "--wait")
     atoll("put", "-", "photos/new.txt", stdin=b"new")
     assert backup("status", "--wait").out.startswith("usb: complete up to")
+    for _ in ("after a change", "while nothing changes"):
+        (told,) = backup("status", "--wait", "-o", "json").json
+        assert (disk / ".atoll" / "complete" / f"{told['copied_up_to'].replace(':', '-')}.json").exists()
+    (tmp_path / "backup.key").write_text(str(IDENTITY))
+    restore = ("restore", "photos", "-n", "--identity", tmp_path / "backup.key", "--from")
+    assert f"run this on nas-1, with --from {disk}" in backup(*restore, f"nas-1:{disk}", code=2).err
+    assert "`atoll backup list`" in backup(*restore, "usb", code=2).err
+    backup(*restore, f"{socket.gethostname()}:{disk}", "--at", told["copied_up_to"])
     assert files(disk / "photos" / "new.txt@") and not files(disk / ".atoll" / "trial")
     assert "backup usb: complete up to" in atoll("status").out
     assert b'atoll_backup_state{backup="usb",state="complete"} 1.0' in site.call("GET", "/metrics").body
     for route in ("/v1/backups", "/v1/cluster"):
         check(site.call("GET", route), "GET", route)
 
-    assert "for 7 days from 20" in backup("add", "usb", "--keep", "7d").out, "BACKUP-2"
+    assert "for 7 days from 20" in backup("add", "usb", "--keep", "1 week").out, "BACKUP-2"
     changed = backup("add", "usb", "photos", "--limit", "5MB/s", "-o", "json").json
     assert (changed["buckets"], changed["bytes_per_s"], changed["keep_s"]) == (
         ["photos"],
@@ -108,7 +117,7 @@ def test_a_folder_is_added_changed_removed_and_taken_up_again(
     assert backup("list", "-o", "json").json == []
     assert "never changes" in backup("add", "again", "--to", disk, "--encrypt-to", other, code=6).err
     again = backup("add", "again", "--to", disk, *SEALED, "-o", "json").json
-    assert (again["machine"], again["keep_s"], bool(again["keep_from"])) == ("nas-0", 7 * 86_400, True)
+    assert (again["machine"], again["keep_s"], again["keep_from"]) == ("nas-0", 30 * 86_400, None)
     backup("status", "again", "--wait")
     assert files(disk) - files(disk / ".atoll") == before
     assert {"backup.set", "backup.remove"} <= {one["kind"] for one in site.json_of("/v1/audit")["events"]}
@@ -133,6 +142,9 @@ def test_refusals_name_their_cause_and_change_nothing(
         (2, "cannot be used with", ("--to", disk, "--plain", *SEALED)),
         (2, "private key", ("--to", disk, "--encrypt-to", IDENTITY)),
         (2, "typing error", ("--to", disk, "--encrypt-to", SEALED[1][:-1])),
+        (2, "one recipient", ("--to", disk, *SEALED, "--encrypt-to", x25519.Identity.generate().to_public())),
+        (2, "as in 30d", ("--to", disk, "--plain", "--keep", "30")),
+        (6, "mine.txt", ("--to", "used/", "--plain")),
         (3, "fotos", ("photos", "fotos", "--to", disk, "--plain")),
         (2, "too low", ("--to", disk, "--plain", "--limit", "10")),
         (2, "on the machine nas-0 does not exist", ("--to", disk / "new", "--plain")),

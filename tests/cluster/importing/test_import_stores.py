@@ -36,7 +36,7 @@ def minio(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Account]:
 
 @pytest.fixture(scope="module")
 def garage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Account]:
-    with other_stores.garage(tmp_path_factory.mktemp("garage")) as key:
+    with other_stores.garage(tmp_path_factory.mktemp("garage"), "sqlite") as key:
         yield key
 
 

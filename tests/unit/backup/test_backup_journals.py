@@ -111,7 +111,7 @@ ROWS: dict[str, Any] = {
         Backup("usb", "id", "/mnt", "host", b"s", True, "age1", 60, ("b",), 5, 7, 1, False),
     "9f0103a5372031206409020391a16d9193a16d04050608c381a5666f756e640091a1789192a16691a16ec0":
         Progress(3, "7 1 d", 9, 2, 3, ("m",), (["m", 4, 5],), 6, 8, True, {"found": 0}, ("x",), (["f", ["n"]],)),
-    "9601a2696409c40173c3c0":
+    "9701a2696409c40173c3c2c0":
         Restored("id", 9, b"s", True),
 }  # fmt: skip
 

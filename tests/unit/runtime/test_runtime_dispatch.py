@@ -93,7 +93,7 @@ VALID: dict[int, list[Any]] = {
         [[1, "photos", b"a.jpg", False, 0, [], [[KEY, BALLOT]]]],
         [1],
     ],
-    m.BACKUP_WAKE: [0, True],
+    m.BACKUP_WAKE: [0, True, False],
     m.BACKUP_SET: [1, "usb", b"\x80"],
     m.INFO: [0],
     m.METRICS: [0],
