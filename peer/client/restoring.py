@@ -56,7 +56,9 @@ def step(
     """The call for a step, and its body if it has content."""
     asked = {"step": name, "entries": [dict(one) for one in entries], "dry": dry, "note": dict(note or {})}
     line = json.dumps(asked, separators=(",", ":")).encode() + b"\n"
-    what = f"restore {entries[0].get('area')}/{entries[0].get('key')}" if len(entries) == 1 else "restore"
+    what = "restore"
+    if len(entries) == 1:
+        what += " " + f"{entries[0].get('area')}/{entries[0].get('key')}".removeprefix(".buckets/")
     request = Request(
         "POST", "/v1/restore", what, Repeat.FREELY if dry else Repeat.SAME_RESULT,
         {"Content-Type": "application/octet-stream"}, None if content else line, silence_s=wire.UPLOAD_SILENCE_S,

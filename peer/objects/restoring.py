@@ -198,7 +198,7 @@ class _Restore:
                 await versions.describe(look.same.version, partial(self._as_saved, wanted))
                 result.wrote = True
             elif await self._make_current(known, versions, look.same, shown):
-                return replace(result, wrote=True, why="it is current again as a new version")
+                return replace(result, wrote=True, why="a restored object is current again as a new version")
         raise contended()
 
     def _note_accepted(self) -> None:

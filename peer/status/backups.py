@@ -156,7 +156,7 @@ class Standing:
 
     def _extent(self) -> str:
         if not self.report["complete_us"]:
-            return "its target is not known to be complete"
+            return "some data may be missing at its target"
         return f"it has copied up to {iso_time(self.report['complete_us'])[:19]}Z"
 
 

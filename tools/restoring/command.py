@@ -130,9 +130,14 @@ class Command:
         yield f"backup at {self._source.address}, {how}"
         if self._claims is not None:
             yield f"  complete up to {when(self._claims.last_us)}"
-            yield f"  goes back to {when(max(self._claims.first_us, self._marks.pruned_us))}"
+            first_us = max(self._claims.first_us, self._marks.pruned_us)
+            yield (
+                f"  goes back to {when(first_us)}"
+                if first_us <= self._claims.last_us
+                else "  has no earlier state"
+            )
             if self._claims.at.buckets:
-                yield f"  of the buckets, it was to have only {listed(list(self._claims.at.buckets))}"
+                yield f"  covers only the buckets {listed(list(self._claims.at.buckets))}"
             yield from (f"  leaves out {what}" for what in self._claims.at.left_out)
         if self._plan.at_us is not None:
             yield f"as of {when(self._plan.at_us)}:"
@@ -172,7 +177,7 @@ class Command:
         if work.damaged:
             yield (
                 f"the backup is damaged in {count_text(work.damaged, 'place')}, named above; "
-                "an earlier state of these objects may be whole: name one, with --at"
+                "if these objects have an earlier state, it may be whole: name one, with --at"
             )
         if work.tally.failed > work.damaged:
             yield f"the restore is not finished, for the reasons above; {self._again()}"

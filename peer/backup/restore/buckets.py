@@ -36,7 +36,7 @@ from peer.replication.replica import Replica
 LEVEL: Final = 3
 NOT_FOR_OTHERS: Final = "without its policy, ACL, lifecycle rules and notifications"
 EXPIRES: Final = (
-    "restored versions keep their age, so the bucket's lifecycle rules may delete them again soon"
+    "restored versions keep their age, so a lifecycle rule that covers them may delete them again soon"
 )
 
 

@@ -65,7 +65,7 @@ VALUES = {
     "--depth": "2", "--to": "hook", "peer --tls": "auto", "init --tls": "auto", "serve --tls": "auto",
     "doctor --tls": "auto", "bucket cors --set": "cors.json", "--secrets": "tree", "--prefix": "a",
     "--suffix": "z", "serve --code": "auto", "--secret-file": "more/a",
-    "backup add --to": "/disk", "--to-credentials-file": "keys.json",
+    "backup add --to": "/disk", "backup add --keep": "7d", "--to-credentials-file": "keys.json",
     "--at": "2020-03-03", "rewind --to": "2020-03-03",
 }  # fmt: skip
 """By default: a number, another choice, the file "secret", the folder "more" or a word."""
