@@ -106,7 +106,9 @@ HANDED_TO: dict[str, dict[str, Any]] = {
     },
     "backup restore": {
         "_source": SimpleNamespace(close=int), "_identities": "identities",
-        "Command": SimpleNamespace(look=print, run=lambda client, *given: print(given, client.backups())),
+        "tools.restoring.command.Command": SimpleNamespace(
+            look=print, run=lambda client, *given: print(given, client.backups())
+        ),
     },
     "recover export": {"Export": nullcontext(SimpleNamespace(objects=list, problems=[], peers=1))},
     "recover epoch": {"plan": OVERRIDE, "write": None},
