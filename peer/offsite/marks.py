@@ -64,6 +64,11 @@ class Keep(NamedTuple):
     keep_s: int
 
 
+def encrypted_bucket(name: str) -> str:
+    """How a claim names a bucket that it leaves out. A restore looks for these words, so they never change."""
+    return f"the encrypted bucket {name}"
+
+
 class Claim(NamedTuple):
     """The backup was complete up to `time_us` (BACKUP-1)."""
 

@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 from peer.client.model import format_time
 from peer.errors import AtollError, Invalid, NotFound
 from peer.offsite.folders import Folder
-from peer.offsite.marks import CLAIMED_US, Claim, Claims
+from peer.offsite.marks import CLAIMED_US, Claim, Claims, encrypted_bucket
 from peer.offsite.names import ACCOUNTS, BUCKETS, NULL, Gone, Record, folder_of, key_of, prefix_of
 from peer.offsite.records import Described
 from tools.cli.moments import moment_text
@@ -132,7 +132,7 @@ def not_copied(claim: Claim, buckets: Iterable[str]) -> list[str]:
     names = [
         name
         for name in buckets
-        if (claim.buckets and name not in claim.buckets) or f"the encrypted bucket {name}" in claim.left_out
+        if (claim.buckets and name not in claim.buckets) or encrypted_bucket(name) in claim.left_out
     ]
     doubt = f"on {when(claim.time_us)} the backup did not copy {listed(names)}; what it has of that is from another time"
     return [doubt] if names else []

@@ -15,6 +15,7 @@ from peer.objects.bucketkeys import KEYS_ID
 from peer.objects.heads import BUCKET_ID_BYTES, Bucket, bucket_names
 from peer.objects.settings import SETTINGS_ID
 from peer.objects.store import Objects
+from peer.offsite.marks import encrypted_bucket
 from peer.offsite.names import ACCOUNTS, BUCKETS
 from peer.replication.keys import PREFIX_BYTES, SYSTEM
 from peer.replication.replica import Replica
@@ -76,7 +77,7 @@ class Catalog:
         ]
         more = [f"{len(names) - NAMED_MOST:,} more encrypted buckets"] if len(names) > NAMED_MOST else []
         secrets = "the secrets of accounts (passwords, authenticator apps, access keys, share links, webhook targets)"
-        return [secrets, *(f"the encrypted bucket {name}" for name in names[:NAMED_MOST]), *more]
+        return [secrets, *map(encrypted_bucket, names[:NAMED_MOST]), *more]
 
     def wants(self, name: str) -> bool:
         return not self._wanted or name in self._wanted
