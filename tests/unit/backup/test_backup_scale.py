@@ -23,7 +23,7 @@ from peer.offsite.records import Described, digest_of
 from peer.offsite.store import Entry
 from tests.support.throughput import proc_sum
 
-SIZES = (10_000, 100_000)
+SIZES = (10_000, 1_000_000)
 SALT, TIME_US = bytes(32), 1_800_000_000_000_000
 STATE = {"modified_us": TIME_US, "bucket_created_us": TIME_US, "etag": "e" * 32, "content_type": "image/jpeg"}
 ITEM = Item("0" * 32, True, TIME_US, TIME_US, STATE, 4096, None)
