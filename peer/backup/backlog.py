@@ -2,6 +2,9 @@
 
 A key has one job at a time. A change that is noted while the job is out makes it run once more. A job is never given up:
 after a failure it waits, and goes to the next peer that can do it.
+
+A key whose folder has grown **rests** after it was copied, which bounds the folder of one that is overwritten all the time.
+Its next job waits, and holds up the claim like any other (BACKUP-1).
 """
 
 from __future__ import annotations
@@ -95,6 +98,7 @@ class Backlog:
         self._terms = terms
         self._ended = ended
         self._jobs: dict[tuple[str, bytes, bool], Job] = {}
+        self._resting: set[tuple[str, bytes, bool]] = set()
         self._peers: dict[str, _Peer] = {}
         self._needs: Counter[int] = Counter()
         self._failures: dict[Job, Failure] = {}
@@ -172,7 +176,7 @@ class Backlog:
                 peer.task.cancel()
 
     def _queue(self, job: Job) -> None:
-        if self._closed:
+        if self._closed or job.order[:3] in self._resting:
             return
         able = self._peers_for(job.partition)
         first, now_s = job.tries % len(able), self._env.now()
@@ -251,6 +255,8 @@ class Backlog:
                 worked = True
                 if not more[1] and job.again is None:
                     job.again = self._latest + 1
+                if more[0] and len(more) > 2:
+                    self._rest(job.order[:3], more[2])
                 self._done(job, more[0])
                 continue
             job.again = None
@@ -275,6 +281,18 @@ class Backlog:
         peer.queues = [(deque(), deque()) for _ in peer.queues]
         for job in (*more, *waiting):
             self._queue(job)
+
+    def _rest(self, key: tuple[str, bytes, bool], files: int) -> None:
+        def wake() -> None:
+            self._resting.remove(key)
+            if key in self._jobs:
+                self._queue(self._jobs[key])
+
+        options = self._options
+        rest_s = min(options.rest_most_s, files / options.rest_files)
+        if rest_s > options.round_s and len(self._resting) < options.backlog:
+            self._resting.add(key)
+            self._env.call_later(rest_s, wake)
 
     def _done(self, job: Job, wrote: bool) -> None:
         self._failures.pop(job, None)
@@ -311,4 +329,6 @@ class Backlog:
             for watcher in watchers:
                 watcher(None)
         delay_s = min(most_s, self._options.retry_s * 2 ** min(job.failures - 1, 20))
+        if cause == "outrun":  # each try sends for minutes
+            delay_s = self._options.retry_most_s * min(5 * job.failures, 15)
         self._env.call_later(delay_s, partial(self._queue, job))

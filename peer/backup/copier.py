@@ -36,6 +36,8 @@ from peer.replication.env import Env
 
 PASSES: Final = 4
 """How often one sync begins anew for a key that keeps changing."""
+BROKEN_MOST: Final = 2
+"""So many contents may break off, because their bytes are gone, before a sync gives up."""
 UNREAD_MOST: Final = 5
 """So many versions of a key may be unreadable before a sync gives up on the older ones."""
 
@@ -50,6 +52,8 @@ class Synced(NamedTuple):
     settled: bool = True
     """False if the key kept changing. A state from after the call began is at the target, but the key must be synced
     again (COPIER-3)."""
+    listed: int = 0
+    """How many files the key's folder had; 0 from `sync_folders`."""
 
 
 class Damage(NamedTuple):
@@ -73,6 +77,18 @@ class InDoubt(TargetError):
         self.name = name
 
 
+class Outrun(Changed):
+    """The bytes of a replaced version stay only for a while, and copying takes longer."""
+
+    def __init__(self) -> None:
+        Unavailable.__init__(
+            self,
+            "it is replaced faster than it can be copied; turn on versioning for its bucket, or raise `--garbage-after`"
+            " above the time of one copy",
+            code="Outrun",
+        )
+
+
 class _Job:
     """The terms of one call of `sync` or `sync_folders`, and what it has written."""
 
@@ -81,7 +97,7 @@ class _Job:
         self.deletions = deletions
         self.after_us = after_us
         self.distrusted = distrusted
-        self.files = self.size = 0
+        self.files = self.size = self.listed = self.broken = 0
 
     def wrote(self, size: int) -> None:
         self.files += 1
@@ -120,7 +136,7 @@ class Copier:
         `distrusted`: names of files that count as missing, or that may still arrive (COPIER-4)."""
         job = _Job(area, deletions, after_us, distrusted)
         settled = await self._sync(job, key, noted)
-        return Synced(job.files, job.size, settled)
+        return Synced(job.files, job.size, settled, job.listed)
 
     async def sync_folders(
         self,
@@ -187,9 +203,10 @@ class Copier:
     async def _sync(self, job: _Job, key: bytes, noted: Mapping[bytes, bytes]) -> bool:
         """Return whether the key has settled."""
         name, copied = folder_of(job.area.name, key), False
+        job.broken = 0
         for _ in range(PASSES):
             folder = await read_folder(self._store, name)  # COPIER-1
-            files = job.files
+            files, job.listed = job.files, len(folder.entries)
             with suppress(Changed):
                 items = self._by_digest(job.area, key, await job.area.read(key, noted))
                 if not self._cipher.suffix and any(map(_is_secret, items.values())):
@@ -202,8 +219,10 @@ class Copier:
                     self._by_digest(job.area, key, await job.area.read(key)).keys() == items.keys()
                 ):  # COPIER-3
                     return True
+            if job.broken == BROKEN_MOST:
+                break
         if not copied:
-            raise Changed
+            raise Outrun if job.broken == BROKEN_MOST else Changed
         return False
 
     async def _write(self, job: _Job, key: bytes, folder: Folder, items: dict[str, Item]) -> None:
@@ -281,6 +300,9 @@ class Copier:
             blocks = sent.through(self._cipher.seal_stream(read))
         try:
             await self._store.put_stream(content.name, blocks, item.size)
+        except Changed:
+            job.broken += plain.size > 0
+            raise
         finally:
             await close(blocks)
             await close(read)

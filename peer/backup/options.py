@@ -18,6 +18,9 @@ class Options:
     """A peer writes only if it has seen the marker, and no other writer, at most this long ago."""
     retry_s: float = 1.0
     retry_most_s: float = 60.0
+    rest_files: int = 100
+    rest_most_s: float = 45.0
+    """After a key was copied it rests a second for each `rest_files` files in its folder, but at most this long."""
     compare_s: float = 86_400.0
     check_s: float = 7 * 86_400.0
     journal_bytes: int = 8 << 20

@@ -27,7 +27,12 @@ from peer.replication.replica import Replica
 
 STEP_S: Final = 0.5
 """A transfer that waits for the limit looks this often whether the limit has changed."""
-_CAUSES: Final = {"NoBackupThere": "marker", "OtherBackup": "marker", "OtherWriter": "writer"}
+_CAUSES: Final = {
+    "Outrun": "outrun",
+    "NoBackupThere": "marker",
+    "OtherBackup": "marker",
+    "OtherWriter": "writer",
+}
 
 
 class LeftOut(Exception):

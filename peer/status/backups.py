@@ -47,6 +47,10 @@ CAUSES: Final = {
     ),
     "peers": ("too few of the peers that it needs answer", "Start the peers that are down, with this version."),
     "paused": ("it is paused", "Resume it: `atoll repair resume backup`."),
+    "outrun": (
+        "an object is replaced faster than it can be copied",
+        "`atoll backup status {name}` names the object. Turn on versioning for its bucket, or raise `--garbage-after`.",
+    ),
     "key": ("an object cannot be read", "`atoll backup status {name}` names the object. Repair or delete it."),
 }  # fmt: skip
 """By cause: what is wrong, and what to do."""

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
 import pytest
 
+from peer.backup.items import Changed
 from peer.backup.objects import BucketArea
 from peer.backup.options import DEFAULT
 from peer.errors import Corrupt
@@ -208,3 +209,43 @@ def test_while_it_is_held_a_backup_copies_but_neither_records_deletions_nor_clai
         assert await world.until_complete() and any("_deleted_" in name for name in world.target.files)
 
     run(schedule)
+
+
+def test_a_key_with_a_grown_folder_rests_and_holds_up_the_claim_but_no_other_key() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        for size in range(1, 21):
+            await put(world, 0, size)
+            await asyncio.sleep(2)
+        assert len(contents(world, 0)) <= 8
+        assert await world.until_complete(15.0)
+        before = len(contents(world, 0))
+        await put(world, 0, 99)
+        await put(world, 1)
+        assert not await world.until_complete(4.0) and contents(world, 1)
+        assert len(contents(world, 0)) == before
+        assert await world.until_complete(15.0)
+        assert len(world.target.files[max(contents(world, 0))].data) == 99
+
+    run(schedule, rest_files=1, rest_most_s=10.0)
+
+
+def test_an_object_that_outruns_its_copy_is_named_and_tried_rarely() -> None:
+    content, tries = BucketArea._content, []
+
+    async def breaking(self: BucketArea, known: Any, key: bytes, version: Any) -> AsyncIterator[bytes]:
+        async for block in content(self, known, key, version):
+            yield block
+        if key == b"0":
+            tries.append(key)
+            raise Changed
+
+    async def schedule(world: BackupWorld) -> None:
+        with patch.object(BucketArea, "_content", breaking):
+            await put(world, 0, 200)
+            await put(world, 1)
+            assert not await world.until_complete(15.0) and contents(world, 1)
+            assert (len(tries), report(world)["cause"], contents(world, 0)) == (2, "outrun", [])
+            assert report(world)["problem"].startswith("extra-a/0 is not copied: it is replaced faster")
+        assert await world.until_complete() and contents(world, 0)
+
+    run(schedule, retry_most_s=4.0, lanes=((100, 4), (1 << 62, 1)))
