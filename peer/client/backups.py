@@ -71,7 +71,7 @@ class BackupOperations:
             plain=plain or None, buckets=None if buckets is None else list(buckets), keep_s=keep_s,
             bytes_per_s=bytes_per_s, local=local or None, confirm=confirm or None,
         )  # fmt: skip
-        what = f"set backup {name}"
+        what = f"add or change backup {name}"
         return send("PUT", _path(name), what, body, BackupInfo.from_json, silence_s=wire.UPLOAD_SILENCE_S)
 
     @Operation

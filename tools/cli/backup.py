@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 FIRST_PAUSE_S, PAUSE_S = 0.1, 1.0
 FAILING_S = 60.0
 """How long a wait goes on while the backup fails, unless --patience is given."""
+NONE = "this cluster has no backup; `atoll backup add` sets one up"
 _NAME = click.argument("name", shell_complete=candidates.backups)
 
 
@@ -158,7 +159,10 @@ def _place(client: Client, to: str) -> str:
 def list_backups() -> None:
     """List the backups."""
     with _connected() as client:
-        emit((one.raw for one in client.backups()), backup_text.COLUMNS, lambda row: str(row["name"]))
+        every = client.backups()
+    emit((one.raw for one in every), backup_text.COLUMNS, lambda row: str(row["name"]))
+    if not every and current().output == "table":
+        note(NONE)
 
 
 @backup.command()
@@ -264,7 +268,7 @@ def _named(client: Client, name: str | None, at_target: bool = False) -> Sequenc
     if found := [one for one in every if name in (None, one.name)]:
         return found
     if not every:
-        raise NotFound("this cluster has no backup; `atoll backup add` sets one up", code="NoSuchBackup")
+        raise NotFound(NONE, code="NoSuchBackup")
     names = ", ".join(one.name for one in every)
     raise NotFound(f"there is no backup {name!r}, only {names}", code="NoSuchBackup")
 

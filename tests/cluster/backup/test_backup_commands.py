@@ -80,6 +80,7 @@ def test_a_folder_is_added_changed_removed_and_taken_up_again(
     site: ClusterWorld, atoll: Atoll, backup: Run, disk: Path, tmp_path: Path
 ) -> None:
     assert "no backup" in backup("status", code=3).err and "backup" not in atoll("status").out
+    assert "`atoll backup add`" in backup("list").err
     assert "written by the machine nas-1" in backup("add", "usb", "--to", f"nas-1:{disk}/", *SEALED).out
     backup("status", "--wait")
     atoll("put", "-", "photos/new.txt", stdin=b"new")
