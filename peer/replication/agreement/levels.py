@@ -11,6 +11,8 @@ stored or sent that needs a higher level than the epoch's.
 | 4 | access keys that are given, notes of what `serve --apply` has applied: earlier software refuses such keys, and
       does not keep them revoked |
 | 5 | a code, and fragments: earlier software takes their records for free space |
+| 6 | policies of users, groups and keys, temporary keys, providers, another root key or none: earlier software passes
+      over the limits |
 """
 
 from __future__ import annotations
@@ -33,6 +35,7 @@ NEEDS: Final = {
     3: Needs(database=5, wire=4),
     4: Needs(database=6, wire=5),
     5: Needs(database=7, wire=6),
+    6: Needs(database=8, wire=7),
 }
 READS: Final = max(NEEDS)
 """The highest level that this software reads. New clusters have it."""
