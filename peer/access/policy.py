@@ -27,7 +27,12 @@ DENY: Final = "Deny"
 MAX_BYTES: Final = 20 << 10
 """The longest policy, as in S3."""
 ARN: Final = "arn:aws:s3:::"
+VERSIONS: Final = ("2012-10-17", "2008-10-17")
 EVERYBODY: Final = "*"
+USERNAME: Final = "aws:username"
+LITERAL: Final = {ord("*"): "\ud800", ord("?"): "\ud801"}
+"""For `str.translate`: how a Pattern spells a `*` or `?` that is no wildcard. No UTF-8 text has these surrogates."""
+_UNQUOTED: Final = {ord(spelling): re.escape(chr(sign)) for sign, spelling in LITERAL.items()}
 OBJECT_TAG: Final = "s3:existingobjecttag/"
 REQUEST_TAG: Final = "s3:requestobjecttag/"
 COPY_SOURCE: Final = "s3:x-amz-copy-source"
@@ -110,7 +115,10 @@ class Pattern:
         """Compile the pattern `text`. `flags`: those of `re`, such as IGNORECASE."""
         self.text = text
         parts = text.split("*")
-        self._parts = [re.compile("(?s:.)".join(map(re.escape, part.split("?"))), flags) for part in parts]
+        self._parts = [
+            re.compile("(?s:.)".join(map(re.escape, part.split("?"))).translate(_UNQUOTED), flags)
+            for part in parts
+        ]
         self._last = len(parts[-1])
 
     def matches(self, text: str) -> bool:
@@ -211,17 +219,19 @@ class Condition(NamedTuple):
     wanted: tuple[str, ...]
 
     @staticmethod
-    def parse(name: str, key: str, wanted: tuple[str, ...]) -> Condition:
+    def parse(name: str, key: str, wanted: tuple[str, ...], *, of_identity: bool = False) -> Condition:
         """Read one condition. `name` is its operator as written, such as `StringNotLikeIfExists`. Raises PolicyError:
-        NotImplemented for an unknown operator or key, or a policy variable; MalformedPolicy for an invalid value."""
+        NotImplemented for an unknown operator or key, or a policy variable; MalformedPolicy for an invalid value.
+        `of_identity`: it may ask for USERNAME, and its variables have been replaced."""
         operator = name.removesuffix("IfExists")
         base = NEGATED.get(operator, operator)
         lower = key.lower()
         if base not in TESTS and operator != NULL:
             raise _unknown(f"the condition operator {name[:80]}")
-        if lower not in KEYS and not lower.startswith((OBJECT_TAG, REQUEST_TAG)):
+        known = lower in KEYS or (of_identity and lower == USERNAME)
+        if not known and not lower.startswith((OBJECT_TAG, REQUEST_TAG)):
             raise _unknown(f"the condition key {key[:80]}")
-        if any("${" in value for value in wanted):
+        if not of_identity and any("${" in value for value in wanted):
             raise _unknown("policy variables")
         sample = next((sample for start, sample in SAMPLES.items() if operator.startswith(start)), "")
         try:
@@ -389,7 +399,7 @@ def _document(text: str) -> dict[str, Any]:
     if not isinstance(found, dict):
         raise malformed("Policies must be valid JSON and the first byte must be '{'")
     _only(found, "Version", "Id", "Statement")
-    if found.get("Version", "2012-10-17") not in ("2012-10-17", "2008-10-17"):
+    if found.get("Version", VERSIONS[0]) not in VERSIONS:
         raise malformed("The policy must contain a valid version string")
     return found
 
@@ -459,7 +469,7 @@ def _statement(one: dict[str, Any], bucket: str, principals: Mapping[str, str]) 
         other_actions,
         tuple(Pattern(resource.removeprefix(ARN)) for resource in resources),
         other_resources,
-        tuple(_conditions(one.get("Condition", {}))),
+        tuple(Condition.parse(*each) for each in written_conditions(one.get("Condition", {}))),
     )
 
 
@@ -502,8 +512,8 @@ def _texts(told: Any, what: str) -> tuple[str, ...]:
     return tuple(listed)
 
 
-def _conditions(told: Any) -> Iterator[Condition]:
-    """Read the conditions of a statement. Raises PolicyError."""
+def written_conditions(told: Any) -> Iterator[tuple[str, str, tuple[str, ...]]]:
+    """Yield operator, key and values of each condition of a statement. Raises PolicyError."""
     if not isinstance(told, dict) or not all(isinstance(keys, dict) for keys in told.values()):
         raise malformed("Policy has invalid conditions")
     for operator, keys in told.items():
@@ -512,4 +522,4 @@ def _conditions(told: Any) -> Iterator[Condition]:
             if not listed or not all(isinstance(value, str | int | float | bool) for value in listed):
                 raise malformed(f"Policy has invalid values of {key[:80]}")
             values = (str(value).lower() if isinstance(value, bool) else str(value) for value in listed)
-            yield Condition.parse(operator, key, tuple(values))
+            yield operator, key, tuple(values)

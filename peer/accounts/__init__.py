@@ -2,6 +2,7 @@
 account.
 
 principal     the sender of a request, and what it may do: start here
+builtin       the policies that every tenant has
 credentials   finds the principal of a header, access key or token
 fresh         caches records of accounts for a few seconds
 tenants       the owners of buckets

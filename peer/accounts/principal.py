@@ -3,12 +3,29 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Literal, NamedTuple
 
 from peer.accounts.records import READ, WRITE, Grant
 from peer.errors import Denied
 from peer.objects import callers
 from peer.objects.callers import Caller
+
+
+class Named(NamedTuple):
+    """A policy of a user, a group or a key."""
+
+    name: str
+    text: str
+    """Its JSON; "" if it is missing, which denies everything."""
+    via: str = ""
+    """How the sender has it, if not directly: "group staff"."""
+
+
+class Layer(NamedTuple):
+    """Policies of which one must allow a request, and none may deny it. Without any, nothing is allowed."""
+
+    of: Literal["user", "key", "session"]
+    policies: tuple[Named, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +45,14 @@ class Principal:
     """Whether the sender may see the state of the cluster without being an operator."""
     unlock: bool = False
     """Whether the sender may lift legal holds and bypass governance although it has grants."""
+    limits: tuple[Layer, ...] = ()
+    """Each must allow a request. Only the gate reads them: `may` and `knows` do not."""
+    temporary: bool = False
+    """Whether the request has a temporary key."""
+
+    def __post_init__(self) -> None:
+        if self.operator and (self.limits or self.temporary):
+            object.__setattr__(self, "operator", False)  # an operator could lift its own limits
 
     def may(self, action: str, bucket: str, key: bytes | None = None) -> bool:
         """Whether READ or WRITE is allowed for a key; with None as `key`, for the bucket itself and everything in it. A
@@ -94,4 +119,4 @@ def _covers(grant: Grant, action: str, bucket: str, key: bytes | None) -> bool:
 ROOT: Final = Principal(callers.ROOT, "root", operator=True)
 STRANGER: Final = Principal(callers.NOBODY, "a stranger", operator=False, grants=())
 """The sender of a request without credentials. It has no grants."""
-__all__ = ["READ", "ROOT", "STRANGER", "WRITE", "Principal"]
+__all__ = ["READ", "ROOT", "STRANGER", "WRITE", "Layer", "Named", "Principal"]
