@@ -8,6 +8,9 @@ fresh         caches records of accounts for a few seconds
 tenants       the owners of buckets
 users         the people who can sign in
 keys          access keys, for programs
+policies      the policies of tenants, and the layers that they make for a sender
+groups        users who share policies
+shelf         what policies and groups have in common
 applied       what the cluster has applied of the files of `atoll apply`
 sessions      what a user has after signing in
 removal       deletes tenants, and users with their own tenants

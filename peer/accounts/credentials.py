@@ -13,7 +13,8 @@ from typing import NamedTuple
 
 from peer.accounts.keys import AccessKeys
 from peer.accounts.passes import PREFIX, VIEWS, Passes
-from peer.accounts.principal import ROOT, Principal
+from peer.accounts.policies import Policies, Sources, are_current
+from peer.accounts.principal import ROOT, Layer, Principal
 from peer.accounts.records import (
     ACTIVE,
     OPERATOR,
@@ -22,6 +23,7 @@ from peer.accounts.records import (
     VIEWER,
     AccessKey,
     Grant,
+    Link,
     Session,
     Tenant,
     User,
@@ -54,6 +56,7 @@ class _KeptHolder(NamedTuple):
     key: AccessKey
     user: User
     tenant: Tenant
+    sources: Sources
 
 
 class Credentials:
@@ -67,6 +70,7 @@ class Credentials:
         keys: AccessKeys,
         sessions: Sessions,
         passes: Passes,
+        policies: Policies,
     ) -> None:
         self._replica = replica
         self._tenants = tenants
@@ -74,6 +78,7 @@ class Credentials:
         self._keys = keys
         self._sessions = sessions
         self._passes = passes
+        self._policies = policies
         self._epoch: Epoch | None = None
         self._root = b""
         self._holders: OrderedDict[str, _KeptHolder] = OrderedDict()
@@ -124,22 +129,16 @@ class Credentials:
         key = None if kept is None else self._keys.fresh.known(kept.key.user + kept.key.number)
         user = None if key is None else self._users.fresh.known(key.user)
         tenant = None if user is None else self._tenants.fresh.known(user.tenant)
-        if key is None or user is None or tenant is None:
+        if (
+            kept is None
+            or (kept.key, kept.user, kept.tenant) != (key, user, tenant)
+            or self._is_over(kept.key)
+        ):
             return None
-        return self._holder(access_key, key, user, tenant)
+        return kept.holder if not kept.sources or are_current(kept.sources) else None
 
-    def _holder(self, access_key: str, key: AccessKey, user: User, tenant: Tenant) -> Holder | None:
-        """Cache and return the holder of an access key; None if the key has expired, or its user or tenant is not
-        ACTIVE. Raises Corrupt if its secret cannot be decrypted."""
-        over = bool(key.until_us) and self._replica.env.wall_us() >= key.until_us
-        if over or user.state != ACTIVE or tenant.state != ACTIVE:
-            return None
-        kept = self._holders.get(access_key)
-        if kept is not None and (kept.key, kept.user, kept.tenant) == (key, user, tenant):
-            return kept.holder
-        holder = Holder(_principal(user, tenant, key=key), self._keys.secret_of(key))
-        remember(self._holders, access_key, _KeptHolder(holder, key, user, tenant), HOLDERS_KEPT)
-        return holder
+    def _is_over(self, key: AccessKey) -> bool:
+        return bool(key.until_us) and self._replica.env.wall_us() >= key.until_us
 
     async def of_key(self, access_key: str) -> Holder | None:
         """Return the holder of an access key; None if there is no such key, or it cannot be used now. Raises
@@ -151,7 +150,13 @@ class Credentials:
         if key is None:
             return None
         user, tenant = await self._user(key.user)
-        return None if user is None or tenant is None else self._holder(access_key, key, user, tenant)
+        if user is None or tenant is None or self._is_over(key):
+            return None
+        sources: Sources = []
+        limits = await self._policies.limits(user, key, sources)
+        holder = Holder(_principal(user, tenant, limits, key=key), self._keys.secret_of(key))
+        remember(self._holders, access_key, _KeptHolder(holder, key, user, tenant, sources), HOLDERS_KEPT)
+        return holder
 
     # --- sessions
 
@@ -165,7 +170,7 @@ class Credentials:
         if found is None:
             raise Denied("this session has ended; sign in again", code="SessionEnded", status=401)
         self._sessions.note_use(found[0])
-        return _principal(found[1], found[2], session=found[0])
+        return await self._of_session(*found)
 
     async def of_pass(self, text: str, path: str = "", *, renews: bool = False) -> Principal:
         """Return the principal of the session for which the pass `text` was made, and note the session's use.
@@ -185,7 +190,7 @@ class Credentials:
                 status=401,
             )
         self._sessions.note_use(found[0])
-        return _principal(found[1], found[2], session=found[0])
+        return await self._of_session(*found)
 
     def of_views(self, text: str) -> Principal:
         """Return an anonymous viewer for a pass for VIEWS, without looking up its session. It is used while `check`
@@ -205,7 +210,10 @@ class Credentials:
             holder = await self.of_key(principal.access_key)
             return holder is not None and holder.principal == principal
         found = await self._signed_in(principal.caller.user + principal.session)
-        return found is not None and _principal(found[1], found[2], session=found[0]) == principal
+        return found is not None and await self._of_session(*found) == principal
+
+    async def _of_session(self, session: Session, user: User, tenant: Tenant) -> Principal:
+        return _principal(user, tenant, await self._policies.limits(user), session=session)
 
     async def _signed_in(self, row: bytes) -> tuple[Session, User, Tenant] | None:
         """Return the session whose record has the key `row`, with its user and tenant; None if it has ended, or if the
@@ -222,16 +230,24 @@ class Credentials:
             self._users.fresh.forget(user.id)
         return None
 
-    async def without_session(self, user: bytes, grants: tuple[Grant, ...]) -> Principal | None:
+    async def without_session(
+        self, user: bytes, grants: tuple[Grant, ...], link: Link | None = None
+    ) -> Principal | None:
         """Return a principal that acts for a user without a session, as share links do; with ROOT_USER, for the root
-        key. It is limited to `grants`, and is never an operator or viewer. None if the user or its tenant is gone or
-        not ACTIVE. Raises Unavailable."""
+        key. It is limited to `grants` and by the policies of the user and the link, and is never an operator or viewer.
+        None if the user or its tenant is gone or not ACTIVE. Raises Unavailable."""
         if user == ROOT_USER:
             return Principal(ROOT.caller, ROOT.name, False, grants)
         found, tenant = await self._user(user)
         if found is None or tenant is None:
             return None
-        return Principal(Caller(tenant.id, found.id), found.name, False, grants)
+        return Principal(
+            Caller(tenant.id, found.id),
+            found.name,
+            False,
+            grants,
+            limits=await self._policies.limits(found, link),
+        )
 
     async def _user(self, id: bytes) -> tuple[User | None, Tenant | None]:
         """Return a user and its tenant; (None, None) if one of them is gone or not ACTIVE."""
@@ -243,14 +259,20 @@ class Credentials:
 
 
 def _principal(
-    user: User, tenant: Tenant, *, key: AccessKey | None = None, session: Session | None = None
+    user: User,
+    tenant: Tenant,
+    limits: tuple[Layer, ...],
+    *,
+    key: AccessKey | None = None,
+    session: Session | None = None,
 ) -> Principal:
-    """The principal of a user with an access key or a session. A key with grants has no rights of operators or viewers."""
+    """The principal of a user with an access key or a session. Grants and policies take away the rights of its role."""
     grants = None if key is None else key.grants
+    whole = grants is None and not limits
     return Principal(
-        Caller(tenant.id, user.id), user.name, user.role == OPERATOR and grants is None, grants,
-        "" if key is None else key.id, b"" if session is None else session.id, user.role == VIEWER and grants is None,
-        key is not None and key.unlock,
+        Caller(tenant.id, user.id), user.name, user.role == OPERATOR and whole, grants,
+        "" if key is None else key.id, b"" if session is None else session.id, user.role == VIEWER and whole,
+        key is not None and key.unlock, limits=limits,
     )  # fmt: skip
 
 

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import base64
 import binascii
-from typing import Any, Final, NamedTuple, TypeVar
+from collections.abc import Sequence
+from typing import Any, Final, Literal, NamedTuple, TypeVar
 
 import msgpack
 
@@ -31,6 +32,12 @@ REVOKED: Final = "revoked"
 """The optional field of a given access key that was revoked. Its record stays, so that it cannot be given again."""
 MOVING: Final = "moving"
 """The optional field of a share link that holds a `Moving`."""
+POLICIES, GROUPS, CONFINED = "policies", "groups", "confined"
+"""Optional fields of a user; see its properties."""
+SSO: Final = "sso"
+"""The optional field of a user who signs in through a provider: [issuer, subject]."""
+POLICY, LAYERS, MADE_IN = "policy", "layers", "made in"
+"""With POLICIES, the optional fields of a key or link that hold its `Narrowing`."""
 KEY_BYTES: Final = 4
 GIVEN: Final = b"given\0"
 """How the `number` of a given access key begins. Its public id follows."""
@@ -89,6 +96,101 @@ class User(NamedTuple):
     limits: Limits = UNLIMITED
     more: dict[str, Any] | None = None
 
+    @property
+    def policies(self) -> tuple[str, ...]:
+        return tuple((self.more or {}).get(POLICIES, ()))
+
+    @property
+    def groups(self) -> tuple[str, ...]:
+        return tuple((self.more or {}).get(GROUPS, ()))
+
+    @property
+    def confined(self) -> bool:
+        """Whether the user may do nothing, instead of everything, without policies and groups."""
+        return bool(self.more and self.more.get(CONFINED))
+
+    @property
+    def is_limited(self) -> bool:
+        """Whether the user may only do what policies allow. Its role then gives it no rights."""
+        more = self.more
+        return bool(more and (more.get(POLICIES) or more.get(GROUPS) or more.get(CONFINED)))
+
+    def limited(
+        self, policies: Sequence[str] | None = None, groups: Sequence[str] | None = None, confined: bool | None = None
+    ) -> User:  # fmt: skip
+        """The record with these fields; None leaves one as it is."""
+        fields = {
+            POLICIES: list(self.policies if policies is None else policies),
+            GROUPS: list(self.groups if groups is None else groups),
+            CONFINED: self.confined if confined is None else confined,
+        }
+        return self._replace(more=_with(self.more, fields))
+
+
+class Policy(NamedTuple):
+    """Narrows what users, groups and access keys of a tenant may do. `text` is JSON, as it was given."""
+
+    tenant: bytes
+    name: str
+    text: str
+    created_us: int
+    more: dict[str, Any] | None = None
+
+
+class Group(NamedTuple):
+    """Gives its policies to the users who name it."""
+
+    tenant: bytes
+    name: str
+    policies: tuple[str, ...]
+    created_us: int
+    more: dict[str, Any] | None = None
+
+
+class Kept(NamedTuple):
+    """A layer of policies in a key or link: the names of some, and the texts of others."""
+
+    of: Literal["key", "session"]
+    names: tuple[str, ...]
+    texts: tuple[str, ...]
+
+
+class Narrowing(NamedTuple):
+    """The policies of a key or link: its own, by name and as a text, and those of its maker (LAYER-1)."""
+
+    policies: tuple[str, ...] = ()
+    policy: str = ""
+    inherited: tuple[Kept, ...] = ()
+    tenant: bytes = b""
+    """Whose policies the names mean (LAYER-2)."""
+
+    @property
+    def layers(self) -> tuple[Kept, ...]:
+        own = Kept("key", self.policies, (self.policy,) if self.policy else ())
+        return (*self.inherited, own) if own.names or own.texts else self.inherited
+
+    @classmethod
+    def of(cls, more: dict[str, Any] | None) -> Narrowing:
+        more = more or {}
+        kept = tuple(Kept(one[0], tuple(one[1]), tuple(one[2])) for one in more.get(LAYERS, ()))
+        return cls(tuple(more.get(POLICIES, ())), more.get(POLICY, ""), kept, more.get(MADE_IN, b""))
+
+    def into(self, more: dict[str, Any] | None) -> dict[str, Any] | None:
+        """The further fields of a record with this narrowing."""
+        fields = {
+            POLICIES: list(self.policies),
+            POLICY: self.policy,
+            LAYERS: [[one.of, list(one.names), list(one.texts)] for one in self.inherited],
+            MADE_IN: self.tenant if self.layers else b"",
+        }
+        return _with(more, fields)
+
+
+def _with(more: dict[str, Any] | None, fields: dict[str, Any]) -> dict[str, Any] | None:
+    """`more` with these fields, of which empty ones are left out."""
+    merged = (more or {}) | fields
+    return {name: value for name, value in merged.items() if value or name not in fields} or None
+
 
 class Reference(NamedTuple):
     """The owner of a name or an e-mail address. It counts only while the owner's record has the name as well."""
@@ -135,6 +237,10 @@ class AccessKey(NamedTuple):
         if self.is_given:
             return self.number.removeprefix(GIVEN).decode()
         return base64.b32encode(self.user + self.number).decode().rstrip("=")
+
+    @property
+    def narrowing(self) -> Narrowing:
+        return Narrowing.of(self.more)
 
     @property
     def unlock(self) -> bool:
@@ -267,6 +373,10 @@ class Link(NamedTuple):
     recent: tuple[Download, ...] = ()
     """Downloads that can still be continued (GUEST-3)."""
     more: dict[str, Any] | None = None
+
+    @property
+    def narrowing(self) -> Narrowing:
+        return Narrowing.of(self.more)
 
     @property
     def moving(self) -> Moving | None:

@@ -10,12 +10,14 @@ from peer.accounts.audit import Audit
 from peer.accounts.counting import Counting
 from peer.accounts.credentials import Credentials
 from peer.accounts.factors import Factors
+from peer.accounts.groups import Groups
 from peer.accounts.keys import AccessKeys
 from peer.accounts.links import Links
 from peer.accounts.mails import Mails
 from peer.accounts.outbox import Carrier, Hook, Outbox
 from peer.accounts.passes import Passes
 from peer.accounts.passwords import Hasher
+from peer.accounts.policies import Policies
 from peer.accounts.proofs import Proofs
 from peer.accounts.quotas import Quotas
 from peer.accounts.registration import OFF, Registration
@@ -65,6 +67,8 @@ class Accounts:
         self.sealer = sealer
         self.tenants = Tenants(env, self.tables)
         self.users = Users(env, self.tables, self.tenants, hasher)
+        self.groups = Groups(env, self.tables, self.tenants)
+        self.policies = Policies(env, self.tables, self.tenants, self.groups)
         self.keys = AccessKeys(replica, self.tables, sealer)
         self.applied = AppliedFiles(self.tables, sealer)
         self.sessions = Sessions(
@@ -91,5 +95,5 @@ class Accounts:
         self.quotas = Quotas(replica, self.usage, self.tenants, self.users, buckets)
         self.passes = Passes(env, sealer)
         self.credentials = Credentials(
-            replica, self.tenants, self.users, self.keys, self.sessions, self.passes
+            replica, self.tenants, self.users, self.keys, self.sessions, self.passes, self.policies
         )

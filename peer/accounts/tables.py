@@ -13,6 +13,8 @@
 | 14 | hash of what is counted 16 | Tries |
 | 17 | the id of a given access key | Reference to its user, for good (GIVEN-1) |
 | 18 | `files` | Applied |
+| 21 | tenant 8, name | Policy |
+| 22 | tenant 8, name | Group |
 
 ACCOUNT-1  The first field of a key decides the row's shard. So a scan of one shard finds all records of a kind that
     belong to a user.
@@ -23,14 +25,16 @@ ACCOUNT-2  Only names and addresses are stored twice: in the owner's record, and
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from peer.accounts.records import (
     AccessKey,
     Applied,
     Audited,
+    Group,
     Link,
+    Policy,
     Proof,
     Reference,
     Session,
@@ -54,6 +58,8 @@ LEVEL: Final = 3
 """The format level that accounts need. Earlier peers know only the root key, and would ignore the rights of users."""
 GIVEN_LEVEL: Final = 4
 """The format level that given access keys and the notes of applied files need."""
+IDENTITY_LEVEL: Final = 6
+"""The format level that policies and groups need. Earlier peers would pass over them."""
 
 R = TypeVar("R", bound=tuple[Any, ...])
 Change = Callable[[R | None], R | AtollError | None]
@@ -146,6 +152,14 @@ class Table(Generic[R]):
             start = page.next
         return found
 
+    async def each(self) -> AsyncIterator[R]:
+        """All records, read a page at a time."""
+        start: bytes | None = b""
+        while start is not None:
+            records, start = await self.page(start=start)
+            for record in records:
+                yield record
+
     def decode(self, payload: bytes) -> R:
         """The record that a row holds. Raises Corrupt."""
         return decode(self.kind, payload)
@@ -178,3 +192,5 @@ class Tables:
         self.tries = Table(replica, 14, Tries)
         self.given = Table(replica, 17, Reference, None, GIVEN_LEVEL)
         self.applied = Table(replica, 18, Applied, None, GIVEN_LEVEL)
+        self.policies = Table(replica, 21, Policy, level=IDENTITY_LEVEL)
+        self.groups = Table(replica, 22, Group, level=IDENTITY_LEVEL)

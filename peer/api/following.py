@@ -53,7 +53,9 @@ class Follower:
     @classmethod
     async def of(cls, call: Call, link: Link) -> Follower:
         reads_all = (Grant("", "", True, False),)
-        return cls(call, link, await call.context.accounts.credentials.without_session(link.user, reads_all))
+        return cls(
+            call, link, await call.context.accounts.credentials.without_session(link.user, reads_all, link)
+        )
 
     async def plan(self, to: Bucket | None, to_key: bytes) -> tuple[Moving, Obstacle | None] | None:
         """What to note before the link's files go to `to_key` in `to` (None: are deleted), and why the link cannot

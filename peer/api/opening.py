@@ -245,7 +245,7 @@ async def _open(call: Call, token: str, name: bytes, wanted: _Wanted) -> Opened:
     password = _password(headers.get("Authorization"))
     link = await links.open(token, password, call.origin.network, proof, partial(settled, call))
     granted = Grant(link.bucket, link.key.decode("utf-8", "replace"), True, False)
-    principal = await credentials.without_session(link.user, (granted,))
+    principal = await credentials.without_session(link.user, (granted,), link)
     if principal is None:
         raise no_link()
     call.act_for(principal)

@@ -303,7 +303,15 @@ class Assembly:
         )  # fmt: skip
         if sources.board is not None:
             accounts = self.accounts
-            for kind in (accounts.tenants, accounts.users, accounts.keys, accounts.sessions, accounts.links):
+            for kind in (
+                accounts.tenants,
+                accounts.users,
+                accounts.keys,
+                accounts.sessions,
+                accounts.links,
+                accounts.policies,
+                accounts.groups,
+            ):
                 kind.fresh.stamps = sources.board.stamps
         objects.obey(self.accounts.quotas)
         over = rules(self.accounts, objects.buckets)

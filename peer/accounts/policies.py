@@ -1,0 +1,189 @@
+"""The policies of tenants, and the layers that they make for users, keys and links. `peer.access` reads their texts.
+
+LAYER-1  A key or link keeps the key and session layers of its maker. It keeps stored policies by name, so that it is
+    narrowed with them.
+LAYER-2  The names in a key or link mean the policies of the tenant in which it was made. Once its user is in another
+    tenant they are missing, whatever that tenant calls so.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from typing import Any, Final, Literal, TypeAlias
+
+from peer.accounts.builtin import BUILT_IN
+from peer.accounts.fresh import Fresh
+from peer.accounts.groups import Groups
+from peer.accounts.principal import Layer, Named, Principal
+from peer.accounts.records import AccessKey, Kept, Link, Narrowing, Policy, User
+from peer.accounts.shelf import R, Shelf, row_of
+from peer.accounts.tables import Tables, read_records
+from peer.accounts.tenants import Tenants
+from peer.errors import Conflict, Denied, Invalid
+from peer.replication.env import Env
+
+TEXT_BYTES: Final = 20_480
+LAYERS_MOST: Final = 6
+"""Inherited layers of one key or link."""
+KEPT_BYTES: Final = 32_768
+"""All texts in one key or link."""
+OWN: Final = "(own)"
+"""The name of a policy whose text is in a key or link. No stored policy can be called so."""
+
+Sources: TypeAlias = list[tuple[Fresh[Any], bytes, Any]]
+"""The cache, row and record of all that some layers were made from; None for a missing record."""
+
+
+def are_current(sources: Sources) -> bool:
+    """Whether the caches still have these records."""
+    return all(record is not None and fresh.known(row) == record for fresh, row, record in sources)
+
+
+def inherited(maker: Principal) -> tuple[Kept, ...]:
+    """The layers that a key or link of this maker keeps (LAYER-1)."""
+    kept = []
+    for layer in maker.limits:
+        if layer.of != "user":
+            named = [one for one in layer.policies if layer.of == "key" and one.name != OWN]
+            texts = tuple(one.text for one in layer.policies if one not in named)
+            kept.append(Kept(layer.of, tuple(one.name for one in named), texts))
+    return tuple(dict.fromkeys(kept))
+
+
+def narrowing(maker: Principal, tenant: bytes, policies: tuple[str, ...] = (), text: str = "") -> Narrowing:
+    """What limits a new key or link for a user of `tenant`."""
+    layers = inherited(maker)
+    size = len(text.encode()) + sum(len(one.encode()) for layer in layers for one in layer.texts)
+    if len(layers) > LAYERS_MOST or size > KEPT_BYTES:
+        raise Invalid(
+            f"a key or link inherits at most {LAYERS_MOST} layers of policies, and holds {KEPT_BYTES} bytes of their"
+            " texts; sign in, and make it then",
+            code="InvalidArgument",
+        )
+    return Narrowing(policies, text, layers, tenant)
+
+
+def is_within(record: AccessKey | Link, sender: Principal) -> bool:
+    """Whether a key or link of the sender's user has all layers that the sender has."""
+    return set(inherited(sender)) <= set(record.narrowing.layers)
+
+
+def need_within(record: AccessKey | Link, sender: Principal) -> None:
+    if not is_within(record, sender):
+        what = "link" if isinstance(record, Link) else "key"
+        raise Denied(f"a policy limits your access key, and this {what} lacks those limits; sign in instead")
+
+
+def check_size(text: str) -> None:
+    if len(text.encode()) > TEXT_BYTES:
+        raise Invalid(f"a policy has at most {TEXT_BYTES} bytes; split it", code="InvalidArgument")
+
+
+class Policies(Shelf[Policy]):
+    """The policies, as one peer sees and changes them. Layers are made from caches (FRESH-1)."""
+
+    word = "policy"
+
+    def __init__(self, env: Env, tables: Tables, tenants: Tenants, groups: Groups) -> None:
+        super().__init__(env, tables.policies, tenants)
+        self._keys = tables.keys
+        self._groups = groups
+        self.other_uses: list[Callable[[bytes, str], AsyncIterator[str]]] = []
+        """Each says, in words, where else a tenant's policy is attached."""
+
+    async def set(self, tenant: bytes, name: str, text: str) -> tuple[Policy, Policy | None]:
+        """Create or change a policy, whose text the caller has checked. Return it, and what it was before."""
+        check_size(text)
+        new = Policy(tenant, self._check_own(name), text, self._env.wall_us())
+        return await self._put(new, lambda now: now._replace(text=text))
+
+    async def delete(self, tenant: bytes, name: str) -> None:
+        await super().delete(tenant, self._check_own(name))
+
+    async def layer(
+        self, tenant: bytes, names: Sequence[str], of: Literal["user", "key", "session"] = "user"
+    ) -> Layer:
+        """The layer of these policies."""
+        return Layer(of, await self._named(tenant, names, []))
+
+    async def limits(
+        self, user: User, record: AccessKey | Link | None = None, sources: Sources | None = None
+    ) -> tuple[Layer, ...]:
+        """The layers of a user, and of its key or link. What they are made from is added to `sources`."""
+        sources = [] if sources is None else sources
+        layers = [await self._of_user(user, sources)] if user.is_limited else []
+        if record is not None:
+            narrowed = record.narrowing
+            tenant = user.tenant if narrowed.tenant == user.tenant else None  # LAYER-2
+            for kept in narrowed.layers:
+                own = tuple(Named(OWN, text) for text in kept.texts)
+                layers.append(Layer(kept.of, await self._named(tenant, kept.names, sources) + own))
+        return tuple(layers)
+
+    async def _of_user(self, user: User, sources: Sources) -> Layer:
+        named = await self._named(user.tenant, user.policies, sources)
+        groups = await _read(self._groups.fresh, user.tenant, user.groups, sources)
+        shared = _stored(name for group in groups.values() if group for name in group.policies)
+        await _read(self.fresh, user.tenant, shared, [])  # at once, instead of group by group
+        for name, group in groups.items():
+            via = f"group {name}"
+            if group is None:
+                named += (Named(name, "", via),)
+            else:
+                named += await self._named(user.tenant, group.policies, sources, via)
+        return Layer("user", named)
+
+    async def _named(
+        self, tenant: bytes | None, names: Sequence[str], sources: Sources, via: str = ""
+    ) -> tuple[Named, ...]:
+        found = {} if tenant is None else await _read(self.fresh, tenant, _stored(names), sources)
+        texts = {name: policy.text for name, policy in found.items() if policy is not None}
+        return tuple(Named(name, BUILT_IN.get(name) or texts.get(name, ""), via) for name in names)
+
+    def _check_own(self, name: str) -> str:
+        if name.lower() in BUILT_IN:
+            raise Conflict(
+                f"policy {name.lower()!r} is built in, and stays as it is; choose another name",
+                code="BuiltIn",
+                status=409,
+            )
+        return self.check_name(name)
+
+    def _is_built_in(self, name: str) -> bool:
+        return name in BUILT_IN
+
+    async def _uses(self, tenant: bytes, name: str) -> AsyncIterator[str]:
+        for group in await self._groups.of(tenant):
+            if name in group.policies:
+                yield f"group {group.name!r}"
+        users = {}
+        async for user in self._groups.users(tenant):
+            users[user.id] = user.name
+            if name in user.policies:
+                yield f"user {user.name!r}"
+        async for key in self._keys.each():
+            narrowed = key.narrowing
+            if (
+                key.user in users
+                and narrowed.tenant == tenant
+                and any(name in one.names for one in narrowed.layers)
+            ):
+                yield f"access key {key.id} of {users[key.user]!r}"
+        for uses in self.other_uses:
+            async for use in uses(tenant, name):
+                yield use
+
+
+def _stored(names: Iterable[str]) -> list[str]:
+    return [name for name in dict.fromkeys(names) if name not in BUILT_IN]
+
+
+async def _read(
+    fresh: Fresh[R], tenant: bytes, names: Sequence[str], sources: Sources
+) -> dict[str, R | None]:
+    rows = [row_of(tenant, name) for name in names]
+    found = [fresh.known(row) for row in rows]
+    if None in found:
+        found = await read_records(fresh.get, rows)
+    sources += [(fresh, row, record) for row, record in zip(rows, found, strict=True)]
+    return dict(zip(names, found, strict=True))

@@ -1,0 +1,133 @@
+"""What policies and groups have in common: records of a tenant to which others refer by name.
+
+SHELF-1  A record that is in use is not deleted. If a use is added during the deletion, its name is missing afterwards,
+    and a missing name denies everything. So no race widens a right.
+"""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections.abc import AsyncIterator, Callable, Sequence
+from typing import ClassVar, Final, Generic, TypeVar
+
+from peer.accounts.fresh import Fresh
+from peer.accounts.records import Group, Policy
+from peer.accounts.tables import Table, read_records
+from peer.accounts.tenants import Tenants
+from peer.errors import Conflict, Invalid, NotFound
+from peer.replication.env import Env
+
+MOST: Final = 1000
+"""Policies, and groups, of one tenant."""
+ATTACHED_MOST: Final = 20
+"""Policies of one user, group or key, and groups of one user."""
+NAME_CHARACTERS: Final = 128
+USES_NAMED: Final = 5
+_NAME: Final = re.compile(r"\w([\w +=.@:-]*[\w+=.@:-])?")
+
+R = TypeVar("R", Policy, Group)
+
+
+def row_of(tenant: bytes, name: str) -> bytes:
+    return tenant + name.encode()
+
+
+class Shelf(Generic[R]):
+    """The records of one kind, of all tenants."""
+
+    word: ClassVar[str]
+
+    def __init__(self, env: Env, table: Table[R], tenants: Tenants) -> None:
+        self._env = env
+        self._table: Table[R] = table
+        self._tenants = tenants
+        self.fresh: Fresh[R] = Fresh(env, table.get)
+
+    def check_name(self, name: str) -> str:
+        """Return the name with composed accents. Capitals count."""
+        name = unicodedata.normalize("NFC", name)
+        if len(name) > NAME_CHARACTERS or not _NAME.fullmatch(name):
+            raise Invalid(
+                f"{name[:80]!r} cannot be the name of a {self.word}: use up to {NAME_CHARACTERS} letters, digits and"
+                " _ + = . @ : - with blanks between them, and begin with a letter or a digit",
+                code="InvalidArgument",
+            )
+        return name
+
+    async def get(self, tenant: bytes, name: str) -> R:
+        """Raises NotFound."""
+        found = await self._table.get(row_of(tenant, self.check_name(name)))
+        if found is None:
+            known = await self._tenants.get(tenant)
+            raise NotFound(
+                f"tenant {known.name if known else ''!r} has no {self.word} {name!r};"
+                f" `atoll {self.word} list` shows all",
+                code=f"NoSuch{self.word.title()}",
+            )
+        return found
+
+    async def of(self, tenant: bytes) -> list[R]:
+        """Those of a tenant, in the order of their names."""
+        return await self._table.all(tenant, 2 * MOST)
+
+    async def checked(self, tenant: bytes | None, names: Sequence[str]) -> tuple[str, ...]:
+        """The names as they are stored when attached: sorted, each once. Raises NotFound unless all exist. None as
+        `tenant`: one that is yet to be made."""
+        unique = sorted({self.check_name(name) for name in names})
+        if len(unique) > ATTACHED_MOST:
+            raise Invalid(f"name at most {ATTACHED_MOST} of the kind {self.word}", code="InvalidArgument")
+        stored = [name for name in unique if not self._is_built_in(name)]
+        if stored and tenant is None:
+            raise NotFound(
+                f"a user with a new tenant of its own has no {self.word} {stored[0]!r}; name the tenant that has it",
+                code=f"NoSuch{self.word.title()}",
+            )
+        await read_records(
+            lambda name: self.get(tenant or b"", name.decode()), [one.encode() for one in stored]
+        )
+        return tuple(unique)
+
+    async def delete(self, tenant: bytes, name: str) -> None:
+        """Raises Conflict, which says where, if the record is in use (SHELF-1)."""
+        name = (await self.get(tenant, name)).name
+        uses: list[str] = []
+        async for use in self._uses(tenant, name):
+            uses.append(use if len(uses) < USES_NAMED else "more")
+            if len(uses) > USES_NAMED:
+                break
+        if uses:
+            raise Conflict(
+                f"{self.word} {name!r} is in use by {', '.join(uses)}; take it away there first",
+                code=f"{self.word.title()}InUse",
+                status=409,
+            )
+        try:
+            await self._table.delete(row_of(tenant, name))
+        finally:
+            self.fresh.forget(row_of(tenant, name))
+
+    async def _put(self, new: R, change: Callable[[R], R]) -> tuple[R, R | None]:
+        row = row_of(new.tenant, new.name)
+        before = await self._table.get(row)
+        if before is None and len(await self.of(new.tenant)) >= MOST:
+            raise Conflict(
+                f"a tenant has at most {MOST} of the kind {self.word}; delete one", code="TooMany", status=409
+            )
+        try:
+            stands = await self._table.change(row, lambda now: new if now is None else change(now))
+        finally:
+            self.fresh.forget(row)
+        try:
+            await self._tenants.check_open(new.tenant)  # TENANT-1
+        except NotFound:
+            if before is None:
+                await self._table.delete(row)
+            raise
+        return stands or new, before
+
+    def _is_built_in(self, name: str) -> bool:
+        return False
+
+    def _uses(self, tenant: bytes, name: str) -> AsyncIterator[str]:
+        raise NotImplementedError
