@@ -14,14 +14,14 @@ from peer.replication.env import Env
 class Groups(Shelf[Group]):
     """The groups, as one peer sees and changes them."""
 
-    word = "group"
+    word, words = "group", "groups"
 
     def __init__(self, env: Env, tables: Tables, tenants: Tenants) -> None:
         super().__init__(env, tables.groups, tenants)
         self._users = tables.users
 
-    async def set(self, tenant: bytes, name: str, policies: tuple[str, ...]) -> tuple[Group, Group | None]:
-        """Create or change a group, with names from `Policies.checked`. Return it, and what it was before."""
+    async def set(self, tenant: bytes, name: str, policies: tuple[str, ...]) -> Group:
+        """Create or change a group, with names from `Policies.checked`."""
         new = Group(tenant, self.check_name(name), policies, self._env.wall_us())
         return await self._put(new, lambda now: now._replace(policies=policies))
 

@@ -16,9 +16,20 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
 from peer.accounts.fresh import Fresh
-from peer.accounts.records import GIVEN, KEY_BYTES, REVOKED, UNLOCK, AccessKey, Grant, Reference, key_in
+from peer.accounts.records import (
+    GIVEN,
+    KEY_BYTES,
+    REVOKED,
+    UNLOCK,
+    UNNARROWED,
+    AccessKey,
+    Grant,
+    Narrowing,
+    Reference,
+    key_in,
+)
 from peer.accounts.sealing import Sealer
-from peer.accounts.tables import GIVEN_LEVEL, Page, Tables
+from peer.accounts.tables import GIVEN_LEVEL, IDENTITY_LEVEL, Page, Tables
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
 from peer.objects.levels import need
@@ -90,6 +101,11 @@ class Given(NamedTuple):
     """Counted from the key's creation."""
     rights: tuple[Sequence[Grant] | None, bool | None] | None = None
     """`grants` and `unlock`, as for `AccessKeys.create`."""
+    policies: tuple[str, ...] | None = None
+    policy: str | None = None
+    """The text of its own policy; "" for none."""
+    tenant: bytes = b""
+    """Whose policies are meant."""
 
 
 class Outcome(NamedTuple):
@@ -98,6 +114,8 @@ class Outcome(NamedTuple):
     key: AccessKey
     is_new: bool
     changed: list[str]
+    freed: bool = False
+    """Whether it has lost its last policy."""
 
 
 class Issued(NamedTuple):
@@ -120,7 +138,7 @@ class AccessKeys:
 
     async def create(
         self, user: bytes, label: str = "", until_us: int = 0, grants: Sequence[Grant] | None = None, *,
-        unlock: bool | None = None,
+        unlock: bool | None = None, narrowing: Narrowing = UNNARROWED,
     ) -> Issued:  # fmt: skip
         """Create an access key. `until_us`: when it expires, 0: never; `grants`: all that it may do, None: everything
         that the user may do; `unlock`: see `AccessKey.unlock`. Raises Invalid, Conflict (TooManyKeys; expired keys count
@@ -135,11 +153,11 @@ class AccessKeys:
         secret = "".join(secrets.choice(_LETTERS) for _ in range(SECRET_CHARACTERS))
         key = AccessKey(
             user, number, self._sealer.seal(secret.encode(), user + number), label, self._env.wall_us(), until_us,
-            None if grants is None else tuple(grants), {UNLOCK: True} if unlock and grants else None,
+            None if grants is None else tuple(grants), narrowing.into({UNLOCK: True} if unlock and grants else None),
         )  # fmt: skip
         stands = await self._table.change(user + number, lambda now: now or key)
         if stands != key:  # the number is taken, which happens once in 2^32
-            return await self.create(user, label, until_us, grants, unlock=unlock)
+            return await self.create(user, label, until_us, grants, unlock=unlock, narrowing=narrowing)
         return Issued(key, secret)
 
     async def give(
@@ -152,7 +170,7 @@ class AccessKeys:
         """
         check_given(given.id, given.secret)
         check_key(given.label or "", *(given.rights or (None, None)))
-        need(self._replica.epoch, GIVEN_LEVEL)
+        need(self._replica.epoch, IDENTITY_LEVEL if given.policies or given.policy else GIVEN_LEVEL)
         await self._check_id(given.id)
         number = GIVEN + given.id.encode()
         row, sealed = given.user + number, self._sealer.seal(given.secret.encode(), given.user + number)
@@ -185,7 +203,11 @@ class AccessKeys:
             )
             stands = await self._table.change(row, judge) or stands
             self.fresh.forget(row)
-        return Outcome(stands, before is None, [] if before is None else _differences(before, stands))
+        if before is None:
+            return Outcome(stands, True, [])
+        return Outcome(
+            stands, False, _differences(before, stands), before.is_limited and not stands.is_limited
+        )
 
     async def of(self, user: bytes) -> list[AccessKey]:
         """The access keys of a user, including expired ones that the sweep has not removed."""
@@ -267,7 +289,12 @@ def _changed(key: AccessKey, given: Given) -> AccessKey:
         more = {name: value for name, value in (key.more or {}).items() if name != UNLOCK}
         more |= {UNLOCK: True} if unlock and grants else {}
         key = key._replace(grants=None if grants is None else tuple(grants), more=more or None)
-    return key
+    narrowing = key.narrowing
+    if given.policies is not None:
+        narrowing = narrowing._replace(policies=given.policies, tenant=given.tenant)
+    if given.policy is not None:
+        narrowing = narrowing._replace(policy=given.policy, tenant=narrowing.tenant or given.tenant)
+    return key._replace(more=narrowing.into(key.more))
 
 
 def _differences(old: AccessKey, new: AccessKey) -> list[str]:
@@ -278,7 +305,11 @@ def _differences(old: AccessKey, new: AccessKey) -> list[str]:
         "grants": "grants",
         "unlock": "unlock",
     }
-    return [name for field, name in called.items() if getattr(old, field) != getattr(new, field)]
+    changed = [name for field, name in called.items() if getattr(old, field) != getattr(new, field)]
+    was, now = old.narrowing, new.narrowing
+    if was.policies != now.policies or (now.policies and was.tenant != now.tenant):
+        changed.append("policies")
+    return changed if was.policy == now.policy else [*changed, "policy"]
 
 
 def _taken(access_key: str, why: str) -> Conflict:

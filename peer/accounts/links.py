@@ -29,7 +29,7 @@ from typing import Final, NamedTuple
 
 from peer.accounts.fresh import Fresh
 from peer.accounts.passwords import Hasher, check_password
-from peer.accounts.records import Download, Link, Moving
+from peer.accounts.records import UNNARROWED, Download, Link, Moving, Narrowing
 from peer.accounts.sealing import Sealer
 from peer.accounts.tables import READS_AT_ONCE, Change, Tables
 from peer.accounts.throttles import Throttles
@@ -105,8 +105,9 @@ class Links:
     # --- for the user who shares
 
     async def create(
-        self, user: bytes, target: LinkTarget, *, until_us: int = 0, password: str = "", most: int = 0
-    ) -> Link:
+        self, user: bytes, target: LinkTarget, *, until_us: int = 0, password: str = "", most: int = 0,
+        narrowing: Narrowing = UNNARROWED,
+    ) -> Link:  # fmt: skip
         """Create a link. `until_us`: when it ends, 0: never; `most`: the most downloads, 0: no limit. Raises Invalid,
         Conflict (TooManyLinks), Unavailable."""
         self._check_end(until_us)
@@ -119,7 +120,7 @@ class Links:
         row = row_of(secret)
         link = Link(
             user, row[ID_BYTES:], self._sealer.seal(secret, row), target.bucket.name, target.bucket.id, target.key,
-            target.is_prefix, target.version, self._env.wall_us(), until_us, hashed, most,
+            target.is_prefix, target.version, self._env.wall_us(), until_us, hashed, most, more=narrowing.into(None),
         )  # fmt: skip
         await self._table.change(row, lambda _: link)
         self._makers.setdefault(link.bucket_id, set()).add(user)

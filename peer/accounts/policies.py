@@ -22,7 +22,6 @@ from peer.accounts.tenants import Tenants
 from peer.errors import Conflict, Denied, Invalid
 from peer.replication.env import Env
 
-TEXT_BYTES: Final = 20_480
 LAYERS_MOST: Final = 6
 """Inherited layers of one key or link."""
 KEPT_BYTES: Final = 32_768
@@ -52,6 +51,8 @@ def inherited(maker: Principal) -> tuple[Kept, ...]:
 
 def narrowing(maker: Principal, tenant: bytes, policies: tuple[str, ...] = (), text: str = "") -> Narrowing:
     """What limits a new key or link for a user of `tenant`."""
+    if maker.temporary:
+        raise Denied("a temporary key makes no keys and links, which could outlast it; use another key")
     layers = inherited(maker)
     size = len(text.encode()) + sum(len(one.encode()) for layer in layers for one in layer.texts)
     if len(layers) > LAYERS_MOST or size > KEPT_BYTES:
@@ -74,15 +75,10 @@ def need_within(record: AccessKey | Link, sender: Principal) -> None:
         raise Denied(f"a policy limits your access key, and this {what} lacks those limits; sign in instead")
 
 
-def check_size(text: str) -> None:
-    if len(text.encode()) > TEXT_BYTES:
-        raise Invalid(f"a policy has at most {TEXT_BYTES} bytes; split it", code="InvalidArgument")
-
-
 class Policies(Shelf[Policy]):
     """The policies, as one peer sees and changes them. Layers are made from caches (FRESH-1)."""
 
-    word = "policy"
+    word, words = "policy", "policies"
 
     def __init__(self, env: Env, tables: Tables, tenants: Tenants, groups: Groups) -> None:
         super().__init__(env, tables.policies, tenants)
@@ -91,9 +87,8 @@ class Policies(Shelf[Policy]):
         self.other_uses: list[Callable[[bytes, str], AsyncIterator[str]]] = []
         """Each says, in words, where else a tenant's policy is attached."""
 
-    async def set(self, tenant: bytes, name: str, text: str) -> tuple[Policy, Policy | None]:
-        """Create or change a policy, whose text the caller has checked. Return it, and what it was before."""
-        check_size(text)
+    async def set(self, tenant: bytes, name: str, text: str) -> Policy:
+        """Create or change a policy, whose text the caller has checked."""
         new = Policy(tenant, self._check_own(name), text, self._env.wall_us())
         return await self._put(new, lambda now: now._replace(text=text))
 

@@ -186,6 +186,9 @@ class Narrowing(NamedTuple):
         return _with(more, fields)
 
 
+UNNARROWED: Final = Narrowing()
+
+
 def _with(more: dict[str, Any] | None, fields: dict[str, Any]) -> dict[str, Any] | None:
     """`more` with these fields, of which empty ones are left out."""
     merged = (more or {}) | fields
@@ -241,6 +244,10 @@ class AccessKey(NamedTuple):
     @property
     def narrowing(self) -> Narrowing:
         return Narrowing.of(self.more)
+
+    @property
+    def is_limited(self) -> bool:
+        return bool(self.narrowing.layers)
 
     @property
     def unlock(self) -> bool:
@@ -377,6 +384,10 @@ class Link(NamedTuple):
     @property
     def narrowing(self) -> Narrowing:
         return Narrowing.of(self.more)
+
+    @property
+    def is_limited(self) -> bool:
+        return bool(self.narrowing.layers)
 
     @property
     def moving(self) -> Moving | None:

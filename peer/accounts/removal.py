@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import Final
 
 from peer.accounts.records import ACTIVE, DELETING, Tenant, User
@@ -15,7 +16,9 @@ LOOK: Final = 100
 
 
 async def delete_tenant(accounts: Accounts, buckets: Buckets, tenant: Tenant) -> None:
-    """Delete a tenant that has no users and buckets. Raises Conflict (TenantNotEmpty) if it has any, Denied for the
+    """Delete a tenant that has no users and buckets, with its policies and groups.
+
+    Raises Conflict (TenantNotEmpty) if it has any, Denied for the
     operators' tenant, and NotFound if it is gone.
 
     `tenant` is the record on which the caller based its decision. Raises Conflict (TenantChanged) if the field `more`
@@ -39,6 +42,9 @@ async def delete_tenant(accounts: Accounts, buckets: Buckets, tenant: Tenant) ->
         await accounts.tenants.change(tenant.id, lambda now: now._replace(state=state))
         raise
     await accounts.tenants.delete(marked)
+    with contextlib.suppress(AtollError):  # else the sweep removes them
+        await accounts.groups.clear(tenant.id)
+        await accounts.policies.clear(tenant.id)
 
 
 async def delete_user(accounts: Accounts, buckets: Buckets, user: User) -> None:

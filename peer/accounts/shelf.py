@@ -37,6 +37,7 @@ class Shelf(Generic[R]):
     """The records of one kind, of all tenants."""
 
     word: ClassVar[str]
+    words: ClassVar[str]
 
     def __init__(self, env: Env, table: Table[R], tenants: Tenants) -> None:
         self._env = env
@@ -76,7 +77,7 @@ class Shelf(Generic[R]):
         `tenant`: one that is yet to be made."""
         unique = sorted({self.check_name(name) for name in names})
         if len(unique) > ATTACHED_MOST:
-            raise Invalid(f"name at most {ATTACHED_MOST} of the kind {self.word}", code="InvalidArgument")
+            raise Invalid(f"name at most {ATTACHED_MOST} {self.words}", code="InvalidArgument")
         stored = [name for name in unique if not self._is_built_in(name)]
         if stored and tenant is None:
             raise NotFound(
@@ -107,12 +108,17 @@ class Shelf(Generic[R]):
         finally:
             self.fresh.forget(row_of(tenant, name))
 
-    async def _put(self, new: R, change: Callable[[R], R]) -> tuple[R, R | None]:
+    async def clear(self, tenant: bytes) -> None:
+        """Delete all of a tenant that is gone."""
+        for record in await self.of(tenant):
+            await self._table.delete(row_of(tenant, record.name))
+
+    async def _put(self, new: R, change: Callable[[R], R]) -> R:
         row = row_of(new.tenant, new.name)
         before = await self._table.get(row)
         if before is None and len(await self.of(new.tenant)) >= MOST:
             raise Conflict(
-                f"a tenant has at most {MOST} of the kind {self.word}; delete one", code="TooMany", status=409
+                f"a tenant has at most {MOST} {self.words}; delete one", code="TooMany", status=409
             )
         try:
             stands = await self._table.change(row, lambda now: new if now is None else change(now))
@@ -124,7 +130,7 @@ class Shelf(Generic[R]):
             if before is None:
                 await self._table.delete(row)
             raise
-        return stands or new, before
+        return stands or new
 
     def _is_built_in(self, name: str) -> bool:
         return False

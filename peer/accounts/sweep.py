@@ -20,7 +20,7 @@ from typing import Any, Final, Generic, TypeVar
 
 from peer.accounts import links
 from peer.accounts.audit import KEPT_S
-from peer.accounts.records import ROOT_USER, Reference, Tenant
+from peer.accounts.records import ROOT_USER, Group, Policy, Reference, Tenant
 from peer.accounts.removal import delete_tenant, delete_user
 from peer.accounts.service import Accounts
 from peer.accounts.tables import LEVEL, SHARDS, Table
@@ -29,6 +29,7 @@ from peer.accounts.users import KIND
 from peer.base.times import SECOND_US
 from peer.errors import Corrupt
 from peer.objects.buckets import Buckets
+from peer.objects.callers import OPERATORS
 from peer.replication.env import RowStore
 from peer.replication.keys import PREFIX_BYTES
 from peer.replication.ownrows import ROWS_A_PAGE, OwnRows
@@ -86,11 +87,16 @@ def rules(accounts: Accounts, buckets: Buckets) -> Sequence[Rule[Any]]:
         user = (tenant.more or {}).get(MADE_FOR)
         return None if user is None else (tables.users, user)
 
+    def tenant_of(key: bytes, record: Policy | Group) -> tuple[Table[Any], bytes] | None:
+        return None if record.tenant == OPERATORS else (tables.tenants, record.tenant)
+
     return (
         Rule(
             table=tables.users, over=lambda _, user: users.is_stale(user), remove=partial(delete_user, accounts, buckets)
         ),
         Rule(table=tables.tenants, owner=made_for, remove=partial(delete_tenant, accounts, buckets)),
+        Rule(table=tables.policies, owner=tenant_of),
+        Rule(table=tables.groups, owner=tenant_of),
         Rule(table=tables.names, owner=named),
         Rule(table=tables.emails, owner=user_of),
         Rule(table=tables.keys, owner=user_of, over=lambda now_us, key: not key.is_given and expired(now_us, key)),

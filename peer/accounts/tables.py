@@ -105,7 +105,7 @@ class Table(Generic[R]):
     async def change(self, key: bytes, change: Change[R]) -> R | None:
         """Replace a record by what `change` returns for its present value; None means that there is no record. Return
         the new value. Raises the error that `change` returns, Unavailable, UnknownOutcome, Full, Corrupt, and 501 below
-        the table's level."""
+        the table's level, or below IDENTITY_LEVEL for a record that policies limit."""
         need(self._replica.epoch, self._level)
 
         def judge(current: Current) -> Assign | type[Keep] | AtollError:
@@ -114,6 +114,11 @@ class Table(Generic[R]):
             wanted = change(known)
             if isinstance(wanted, AtollError):
                 return wanted
+            if getattr(wanted, "is_limited", False):
+                try:
+                    need(self._replica.epoch, IDENTITY_LEVEL)
+                except AtollError as error:
+                    return error
             return Keep if wanted == known else Assign(None if wanted is None else encode(wanted))
 
         stands = await self._replica.registers.change(self.row(key), judge)

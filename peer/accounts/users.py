@@ -66,6 +66,9 @@ class NewUser(NamedTuple):
     limits: Limits = Limits()
     operation: bytes = b""
     """A random id of the request. If the request is sent again, through any peer, it creates no second user."""
+    policies: tuple[str, ...] = ()
+    groups: tuple[str, ...] = ()
+    confined: bool = False
 
 
 class Users:
@@ -155,7 +158,7 @@ class Users:
         user = User(
             secrets.token_bytes(ID_BYTES), name, email, phone, hashed, new.role, tenant, self._env.wall_us(),
             limits=new.limits, more={MADE_BY: new.operation} if new.operation else None,
-        )  # fmt: skip
+        ).limited(new.policies, new.groups, new.confined)  # fmt: skip
         await self._tables.users.change(user.id, lambda _: user)
         try:
             await self._reserve_name(user)
@@ -236,15 +239,26 @@ class Users:
 
         return await self.change(user.id, judge)
 
-    async def set_tenant(self, user: User, tenant: bytes) -> User:
+    async def set_tenant(
+        self, user: User, tenant: bytes, also: Callable[[User], User | AtollError] = lambda now: now
+    ) -> User:
         """Move a user to another tenant. The buckets stay in the old one. Raises NotFound if the user or the new tenant
         is gone, or the tenant is being deleted; the move is undone then. After Unavailable, the user may be in either
-        tenant."""
-        moved = await self.change(user.id, lambda now: now._replace(tenant=tenant))
+        tenant. `also` is a further change in the same write."""
+
+        def move(now: User) -> User | AtollError:
+            changed = also(now)
+            return changed if isinstance(changed, AtollError) else changed._replace(tenant=tenant)
+
+        def undo(now: User) -> User:
+            back = now._replace(tenant=user.tenant, role=user.role)
+            return back.limited(user.policies, user.groups, user.confined)
+
+        moved = await self.change(user.id, move)
         try:
             await self._tenants.check_open(tenant)
         except NotFound:
-            await self.change(user.id, lambda now: now._replace(tenant=user.tenant))
+            await self.change(user.id, undo)
             raise
         return moved
 

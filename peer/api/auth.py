@@ -17,6 +17,7 @@ from peer.accounts.sessions import NewSession
 from peer.api.context import Call
 from peer.api.declare import JSON, OPERATION, Answer, Reply, as_json, route
 from peer.api.objects import operation_of
+from peer.api.policies import Layer, layers_of_sender
 from peer.api.users import Factors, NewPassword
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
@@ -163,6 +164,10 @@ class Me(Struct):
     email: str | None
     phone: str | None
     factors: Factors
+    limited: bool | UnsetType = UNSET
+    """Policies limit the sender. Missing if none do, like the next."""
+    layers: list[Layer] | UnsetType = UNSET
+    """Each must allow a request."""
 
 
 class Session(Struct):
@@ -356,6 +361,8 @@ async def me(call: Call) -> Me:
         email=(user.email or None) if user else None,
         phone=(user.phone or None) if user else None,
         factors=list(user.factors) if user else [],
+        limited=bool(principal.limits) or UNSET,
+        layers=layers_of_sender(call) or UNSET,
     )
 
 

@@ -7,13 +7,16 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
 from peer.access.actions import Action
+from peer.access.identity import check_policy
 from peer.accounts import records
 from peer.accounts.keys import GRANTS_MOST, ID, SECRET_LEAST, SECRET_MOST, Given
+from peer.accounts.policies import narrowing, need_within
 from peer.accounts.tables import read_records
 from peer.api.arguments import time_us
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
+from peer.api.policies import Layer, Names, Text
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 from peer.errors import Conflict, Denied, Invalid, NotFound
@@ -33,7 +36,7 @@ class Grant(Struct):
     write: bool = False
 
 
-class AccessKey(Struct):
+class AccessKey(Struct, kw_only=True):
     """An access key, without its secret."""
 
     access_key: Annotated[str, about(pattern=f"^{ID.pattern}$")]
@@ -46,6 +49,12 @@ class AccessKey(Struct):
     """null: whatever the user may."""
     unlock: bool
     """Whether it may lift legal holds and bypass governance where it may write."""
+    policies: list[str] | UnsetType = UNSET
+    """One of these or `policy` must allow what it does. Missing if it has none, like the next two."""
+    policy: str | UnsetType = UNSET
+    """The text of a policy of its own."""
+    layers: list[Layer] | UnsetType = UNSET
+    """The policies of the key that made it, which bind it as well."""
 
 
 class IssuedKey(AccessKey):
@@ -72,6 +81,9 @@ class KeyToCreate(Struct):
     """All that the key allows. Without it: whatever the user may."""
     unlock: bool | None = None
     """Lets a key with grants lift legal holds and bypass governance where it may write. Other keys always may."""
+    policies: Names = []
+    """Narrow the key to what one of these, or `policy`, allows. It also keeps the policies of a key that makes it."""
+    policy: Text | None = None
 
 
 class KeyToGive(Struct):
@@ -84,6 +96,10 @@ class KeyToGive(Struct):
     """All that the key allows. null: whatever the user may, as for a new key without it."""
     unlock: bool | None = None
     """With `grants`: lets the key lift legal holds and bypass governance where it may write."""
+    policies: Names | None = None
+    """Narrow the key to what one of these, or `policy`, allows."""
+    policy: str | None = None
+    """The text of a policy of its own; empty for none."""
     replace: bool = False
     """Change a key that exists and differs. What the body leaves out stays as it is."""
     plan: bool = False
@@ -96,6 +112,8 @@ class GivenKey(AccessKey):
     new: bool
     changed: list[str]
     """The fields in which a key that existed was changed."""
+    warning: str | UnsetType = UNSET
+    """That the key has lost its last policy."""
 
 
 @route("GET /v1/keys", "view_account", Action.Authenticated, errors=[404])
@@ -140,7 +158,13 @@ async def create_key(call: Call, body: KeyToCreate) -> IssuedKey:
             raise Denied(
                 f"access key {mine.id} expires, and cannot make a key that expires later; sign in instead"
             )
-    issued = await accounts.keys.create(owner.id, body.label, until_us, narrowed, unlock=body.unlock)
+    if body.policy is not None:
+        check_policy(body.policy)
+    policies = await accounts.policies.checked(owner.tenant, body.policies)
+    limits = narrowing(call.principal, owner.tenant, policies, body.policy or "")
+    issued = await accounts.keys.create(
+        owner.id, body.label, until_us, narrowed, unlock=body.unlock, narrowing=limits
+    )
     call.audit("key.create", f"{issued.key.id} of {owner.name}")
     return IssuedKey(**structs.asdict(_entry(issued.key, owner.name)), secret_key=issued.secret)
 
@@ -162,7 +186,11 @@ async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
         rights = None if body.grants is None else [_grant(one) for one in body.grants], body.unlock
     elif body.unlock is not None:
         raise Invalid("the key: unlock belongs to grants; give them, too", code="InvalidArgument")
-    given = Given(access_key, records.NO_USER, body.secret_key, body.label, body.lifetime_s, rights)
+    given = Given(
+        access_key, records.NO_USER, body.secret_key, body.label, body.lifetime_s, rights, policy=body.policy
+    )
+    if body.policy:
+        check_policy(body.policy)
     if await accounts.users.of_login(body.user) is None:
         try:
             await accounts.keys.give(given, plan=True)  # first say what creating the user would not mend
@@ -171,12 +199,20 @@ async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
                 raise
     owner = await accounts.users.find(body.user)
     latest_us = (await accounts.keys.get(sender)).until_us if sender else 0
-    key, is_new, changed = await accounts.keys.give(
-        given._replace(user=owner.id), replace=body.replace, plan=body.plan, latest_us=latest_us
+    if body.policies is not None:
+        given = given._replace(policies=await accounts.policies.checked(owner.tenant, body.policies))
+    key, is_new, changed, freed = await accounts.keys.give(
+        given._replace(user=owner.id, tenant=owner.tenant),
+        replace=body.replace,
+        plan=body.plan,
+        latest_us=latest_us,
     )
     if not body.plan and not is_new:
         call.audit("key.change", f"{access_key} of {owner.name}")
-    return GivenKey(**structs.asdict(_entry(key, owner.name)), new=is_new, changed=changed)
+    answer = GivenKey(**structs.asdict(_entry(key, owner.name)), new=is_new, changed=changed)
+    if freed and key.grants is None:
+        answer.warning = f"access key {key.id} has no policy any more, and may do whatever {owner.name} may"
+    return answer
 
 
 @route("GET /v1/keys/{key}", "view_account", Action.Authenticated)
@@ -189,6 +225,7 @@ async def get_key(call: Call, access_key: Named) -> AccessKey:
 async def revoke_key(call: Call, access_key: Named) -> None:
     """Revoke an access key. Within 5 s no peer accepts it."""
     key, _ = await _find(call, access_key)
+    need_within(key, call.principal)
     await call.context.accounts.keys.revoke(key.id)
 
 
@@ -226,6 +263,7 @@ def _grant(asked: Grant) -> records.Grant:
 
 def _entry(key: records.AccessKey, user: str) -> AccessKey:
     grants = [Grant(one.bucket or None, one.prefix, one.read, one.write) for one in key.grants or ()]
+    limits = key.narrowing
     return AccessKey(
         access_key=key.id,
         user=user,
@@ -234,4 +272,7 @@ def _entry(key: records.AccessKey, user: str) -> AccessKey:
         expires=iso_time(key.until_us) if key.until_us else None,
         grants=None if key.grants is None else grants,
         unlock=key.unlock,
+        policies=list(limits.policies) or UNSET,
+        policy=limits.policy or UNSET,
+        layers=[Layer(one.of, list(one.names), list(one.texts)) for one in limits.inherited] or UNSET,
     )

@@ -13,6 +13,7 @@ from peer.access.actions import Action
 from peer.access.facts import Does
 from peer.access.gate import Forbidden, Sight, forbidden
 from peer.accounts.links import ID_CHARACTERS, LinkTarget, id_text
+from peer.accounts.policies import is_within, narrowing, need_within
 from peer.accounts.principal import ROOT
 from peer.accounts.records import ROOT_USER, Link
 from peer.accounts.tables import READS_AT_ONCE
@@ -123,7 +124,8 @@ class Share(Struct, kw_only=True):
     id: str
     """Names the link, and does not open it."""
     url: str
-    """Whoever has this address can open it. Empty for the link of another user."""
+    """Whoever has this address can open it. Empty for the link of another user, and for one that lacks the
+    policies of your access key."""
     user: str | UnsetType = UNSET
     """Who made it, if not you."""
     bucket: str
@@ -176,7 +178,12 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
     )
     call.audit("share.create", f"{asked.bucket}/{text_of(name)}")
     link = await call.context.accounts.links.create(
-        user, target, until_us=until_us, password=asked.password or "", most=asked.downloads or 0
+        user,
+        target,
+        until_us=until_us,
+        password=asked.password or "",
+        most=asked.downloads or 0,
+        narrowing=narrowing(call.principal, call.principal.caller.tenant),
     )
     return _share(call, link)
 
@@ -211,6 +218,7 @@ async def change_share(call: Call, share: Named, body: ShareChange) -> Share:
     user = _user(call)
     call.audit("share.change", share if len(share) == ID_CHARACTERS else "")
     links, key_ends_us = call.context.accounts.links, await _with_key(call, 0)
+    await _check_within(call, user, share)
     if (
         key_ends_us
         and body.expires is UNSET
@@ -233,6 +241,7 @@ async def revoke_share(call: Call, share: Named) -> None:
     """End a link; within 5 seconds no peer opens it."""
     user = _user(call)
     call.audit("share.revoke", share if len(share) == ID_CHARACTERS else "")
+    await _check_within(call, user, share)
     await call.context.accounts.links.revoke(user, share)
 
 
@@ -282,6 +291,11 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
     if found and body.stage == "begin":
         call.audit("share.move", f"{source.name}/{text_of(found[0].link.key)}")
     return AllConcerned([one for one in await _each(note, found) if one is not None])
+
+
+async def _check_within(call: Call, user: bytes, share: str) -> None:
+    if call.principal.limits:
+        need_within(await call.context.accounts.links.find(user, share), call.principal)
 
 
 def _is_folder(key: str) -> bool:
@@ -359,9 +373,10 @@ async def _with_key(call: Call, until_us: int) -> int:
 
 
 def _share(call: Call, link: Link, other: str | None = None) -> Share:
+    shown = other is None and is_within(link, call.principal)
     return Share(
         id=id_text(link),
-        url=f"{links_url(call)}/s/{call.context.accounts.links.token_of(link)}" if other is None else "",
+        url=f"{links_url(call)}/s/{call.context.accounts.links.token_of(link)}" if shown else "",
         user=UNSET if other is None else other,
         bucket=link.bucket,
         key=UNSET if link.is_prefix else text_of(link.key),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Annotated, Any, Literal, TypeAlias
 from urllib.parse import quote
@@ -11,12 +11,13 @@ from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
 from peer.accounts import records
+from peer.accounts.builtin import BUILT_IN
 from peer.accounts.names import check_email, check_phone
 from peer.accounts.records import ACTIVE, DISABLED, NEW, OPERATOR, ROLES, USER
 from peer.accounts.removal import delete_user as remove
 from peer.accounts.removal import leave
 from peer.accounts.signin import INVITED_S, LINK_S
-from peer.accounts.tables import read_records
+from peer.accounts.tables import IDENTITY_LEVEL, read_records
 from peer.accounts.throttles import signed_in_us
 from peer.accounts.users import NewUser, check_role
 from peer.api.context import Call, links_url
@@ -24,10 +25,12 @@ from peer.api.declare import OPERATION, route
 from peer.api.limits import Limits
 from peer.api.objects import operation_of
 from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
+from peer.api.policies import Names
 from peer.base.shapes import Time, about
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import AtollError, Conflict, Invalid
 from peer.objects.callers import OPERATORS
+from peer.objects.levels import need
 from peer.objects.weights import user_label
 
 Named: TypeAlias = Annotated[str, about("A name, or an e-mail address.")]
@@ -71,6 +74,12 @@ class User(Struct):
     factors: Factors
     used: Used | UnsetType = UNSET
     """Only in lists; missing while it cannot be counted."""
+    policies: list[str] | UnsetType = UNSET
+    """Missing if there are none, like the next two. With any of the three, the user may only do what a policy allows."""
+    groups: list[str] | UnsetType = UNSET
+    confined: bool | UnsetType = UNSET
+    warning: str | UnsetType = UNSET
+    """Only after a change: that no policy limits the user any more."""
 
 
 class Users(Struct):
@@ -90,6 +99,11 @@ class UserToCreate(Struct):
     """Without one the user cannot sign in, but access keys work."""
     role: Role = USER
     limits: Limits = Limits()
+    policies: Names = []
+    """With policies or groups, the user may only do what one of their policies allows, and its role gives no rights."""
+    groups: Names = []
+    confined: bool = False
+    """Without policies and groups the user may do nothing, instead of everything in its tenant."""
 
 
 class UserChange(Struct):
@@ -104,6 +118,10 @@ class UserChange(Struct):
     """Remove the second factors of a user who has lost them."""
     end_sessions: bool = False
     """Sign the user out everywhere. Access keys go on."""
+    policies: Names | None = None
+    """All that the user is to have, like `groups`. A user who moves to another tenant needs both anew."""
+    groups: Names | None = None
+    confined: bool | None = None
 
 
 class Password(Struct):
@@ -163,6 +181,12 @@ async def create_user(call: Call, body: UserToCreate) -> User:
     call.audit("user.create", body.name)
     if body.tenant is not None:
         new = new._replace(tenant=(await accounts.tenants.find(body.tenant)).id)
+    home = new.tenant or (OPERATORS if new.role == OPERATOR else None)
+    new = new._replace(
+        policies=await accounts.policies.checked(home, body.policies),
+        groups=await accounts.groups.checked(home, body.groups),
+        confined=body.confined,
+    )
     return await _answer(call, await accounts.users.create(new))
 
 
@@ -174,7 +198,7 @@ async def get_user(call: Call, name: Named) -> User:
 
 @route(
     "PATCH /v1/users/{user}", "change_account", Action.Operate, what="the user", audit="user.change",
-    errors=[(409, "EmailTaken: somebody has the address. OwnAccount: operators cannot take their own rights.")],
+    errors=[(409, "EmailTaken. OwnAccount: operators cannot take their own rights. PoliciesStay: name new ones.")],
 )  # fmt: skip
 async def change_user(call: Call, name: Named, body: UserChange) -> User:
     """Change what the body names. Disabling a user ends all sessions within 5 s.
@@ -189,27 +213,71 @@ async def change_user(call: Call, name: Named, body: UserChange) -> User:
     phone = user.phone if body.phone is None else check_phone(body.phone)
     role, state, limits = check_role(body.role or user.role), body.state, body.limits.over(user.limits)
     factors = () if body.reset_factors else user.factors
-    if role != OPERATOR or state == DISABLED:
+    if role != OPERATOR or state == DISABLED or body.policies or body.groups or body.confined:
         _check_other(call, user)
     target = None if body.tenant is None else (await accounts.tenants.find(body.tenant)).id
+    demoted = role != OPERATOR and (user.role, user.tenant, target) == (OPERATOR, OPERATORS, None)
+    limit = await _limiting(call, user, body, None if demoted else target or user.tenant)
+    was_limited = user.is_limited
     if email is not None:
         user = await accounts.users.set_email(user, email)
-    if role != OPERATOR and (user.role, user.tenant, target) == (OPERATOR, OPERATORS, None):
+    if demoted:
         user = await accounts.users.demote(user)
     wanted: dict[str, Any] = {"phone": phone, "role": role, "limits": limits, "factors": factors}
     changes = {name: value for name, value in wanted.items() if value != getattr(user, name)}
-    if changes:  # only these: other fields may have changed since the record was read
-        user = await accounts.users.change(user.id, lambda now: now._replace(**changes))
+    before = user
+
+    def change(now: records.User) -> records.User | AtollError:
+        """One write for role, tenant and policies, so that no moment has more rights than before and after."""
+        return limit(now._replace(**changes))  # only these: other fields may have changed meanwhile
+
+    if target is not None and target != user.tenant:
+        user = await accounts.users.set_tenant(user, target, change)
+    elif changes or (body.policies, body.groups, body.confined) != (None, None, None):
+        user = await accounts.users.change(user.id, change)
     if state == ACTIVE and user.state == NEW:
         user = await accounts.users.activate(user.id)
     elif state is not None and state != user.state:
         user = await accounts.users.set_state(user.id, state)
     if body.end_sessions:
         user = await accounts.users.sign_out_everywhere(user.id)
-    if target is not None and target != user.tenant:
-        before, user = user, await accounts.users.set_tenant(user, target)
+    if target is not None and target != before.tenant:
         await leave(accounts, call.objects.buckets, before)
-    return await _answer(call, user)
+    answer = await _answer(call, user)
+    if was_limited and not user.is_limited:
+        may = (
+            "everything, as an operator" if user.role == OPERATOR else f"everything in tenant {answer.tenant}"
+        )
+        answer.warning = f"{user.name} has no policy or group any more, and may now do {may}"
+    return answer
+
+
+async def _limiting(
+    call: Call, user: records.User, body: UserChange, tenant: bytes | None
+) -> Callable[[records.User], records.User | AtollError]:
+    """Check the policies and groups of a user who is to be in `tenant` (None: a new one), and return their change."""
+    accounts = call.context.accounts
+    policies = None if body.policies is None else await accounts.policies.checked(tenant, body.policies)
+    groups = None if body.groups is None else await accounts.groups.checked(tenant, body.groups)
+    if policies or groups or body.confined:
+        need(call.context.replica.epoch, IDENTITY_LEVEL)
+
+    def limit(now: records.User) -> records.User | AtollError:
+        if (policies or groups) and tenant is not None and now.tenant not in (user.tenant, tenant):
+            return Conflict(f"{now.name} has moved to another tenant meanwhile; try again", status=409)
+        stay = [name for name in now.policies if policies is None and name not in BUILT_IN]
+        stay += now.groups if groups is None else ()
+        if stay and tenant not in (user.tenant, now.tenant):  # there the names may mean more
+            return Conflict(
+                f"{now.name} has policies or groups that stay in its present tenant ({', '.join(stay)}); name those"
+                " that it is to have in the new one",
+                code="PoliciesStay", status=409,
+            )  # fmt: skip
+        return now.limited(policies, groups, body.confined)
+
+    if isinstance(refusal := limit(user), AtollError):
+        raise refusal
+    return limit
 
 
 @route(
@@ -270,6 +338,9 @@ async def _entries(call: Call, users: Sequence[records.User]) -> list[User]:
             limits=Limits(*user.limits),
             password=bool(user.password),
             factors=list(user.factors),
+            policies=list(user.policies) or UNSET,
+            groups=list(user.groups) or UNSET,
+            confined=user.confined or UNSET,
         )
         for user in users
     ]

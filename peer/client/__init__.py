@@ -7,7 +7,7 @@ Both have the same methods (AsyncClient also follows events). They learn the add
 them, go on at another peer when one dies, and verify uploads and downloads.
 
     sync  aio               the two clients: start reading at `Client` in sync.py
-    buckets  objects  people  cluster  backups   what both can do, by subject: each method is written once, without I/O
+    buckets  objects  people  policies  cluster  backups   what both can do, by subject; written once, without I/O
     operations  calls       how such an operation becomes a method of both; one request, and how to read its answer
     core  wire              what both share: credentials and known peers, the meaning of answers. No I/O
     attempts  peers  pulse  when to retry a request, which peer to ask, and which peers are silent. No I/O
@@ -55,6 +55,7 @@ if TYPE_CHECKING:
     )
     from peer.client.past import Change, RewindPage
     from peer.client.people import Grant, KeyInfo, SignInLink, TargetInfo, TenantInfo, UserInfo
+    from peer.client.policies import GroupInfo, PolicyInfo
     from peer.client.profile import Profile, load_profile, load_profiles
     from peer.client.sync import Client
     from peer.errors import (
@@ -81,6 +82,7 @@ _HOMES = {
     ),
     "peer.client.past": ("Change", "RewindPage"),
     "peer.client.people": ("Grant", "KeyInfo", "SignInLink", "TargetInfo", "TenantInfo", "UserInfo"),
+    "peer.client.policies": ("GroupInfo", "PolicyInfo"),
     "peer.client.profile": ("Profile", "load_profile", "load_profiles"),
     "peer.client.sync": ("Client",),
     "peer.errors": (
@@ -107,6 +109,7 @@ __all__ = [
     "Event",
     "Full",
     "Grant",
+    "GroupInfo",
     "Invalid",
     "KeyInfo",
     "Moved",
@@ -114,6 +117,7 @@ __all__ = [
     "NotFound",
     "ObjectInfo",
     "Page",
+    "PolicyInfo",
     "Prefix",
     "Profile",
     "RewindPage",

@@ -49,6 +49,7 @@ from peer.client.once import once
 from peer.client.operations import CoroutineClient
 from peer.client.parts import worth_parts
 from peer.client.people import AccountOperations
+from peer.client.policies import PolicyOperations
 from peer.client.pulse import Waiting
 from peer.client.slots import most_connections
 from peer.client.transfer import Incoming, check_put, same_bytes
@@ -69,6 +70,7 @@ class AsyncClient(
     BucketOperations,
     ObjectOperations,
     AccountOperations,
+    PolicyOperations,
     BackupOperations,
     ClusterOperations,
     CoroutineClient,

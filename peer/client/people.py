@@ -28,6 +28,7 @@ from peer.client.calls import (
 from peer.client.core import Core
 from peer.client.model import Challenge, format_time, parse_time
 from peer.client.operations import Operation
+from peer.client.policies import Layer, names
 from peer.client.wire import Repeat, parse_json
 from peer.errors import AtollError, Denied, Invalid
 
@@ -55,6 +56,12 @@ class UserInfo:
     """The kinds of the user's second factors. If there are any, one is needed to sign in."""
     signed_in: datetime | None = None
     """The last sign-in, to a minute. None: never, or before peers recorded it."""
+    policies: tuple[str, ...] = ()
+    groups: tuple[str, ...] = ()
+    confined: bool = False
+    """Whether the user may do nothing, instead of everything in its tenant, without policies and groups."""
+    warning: str = ""
+    """Only from `change_user`: that no policy limits the user any more."""
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> UserInfo:
@@ -73,6 +80,10 @@ class UserInfo:
             password=bool(entry.get("password")),
             factors=tuple(entry.get("factors") or ()),
             signed_in=parse_time(entry["signed_in"]) if entry.get("signed_in") else None,
+            policies=tuple(entry.get("policies") or ()),
+            groups=tuple(entry.get("groups") or ()),
+            confined=bool(entry.get("confined")),
+            warning=str(entry.get("warning") or ""),
         )
 
     def to_json(self) -> dict[str, Any]:
@@ -89,7 +100,12 @@ class UserInfo:
             "password": self.password,
             "factors": list(self.factors),
             "signed_in": None if self.signed_in is None else format_time(self.signed_in),
-        }
+        } | _filled(
+            policies=list(self.policies),
+            groups=list(self.groups),
+            confined=self.confined,
+            warning=self.warning,
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,6 +182,11 @@ class KeyInfo:
     """Only the result of `create_access_key` has it."""
     unlock: bool = False
     """Whether it may lift legal holds and bypass governance where it may write."""
+    policies: tuple[str, ...] = ()
+    policy: str = ""
+    """The text of a policy of its own."""
+    layers: tuple[Layer, ...] = ()
+    """The policies of the key that made it, which bind it as well."""
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> KeyInfo:
@@ -180,6 +201,9 @@ class KeyInfo:
             grants=None if grants is None else tuple(Grant.from_json(one) for one in grants),
             secret_key=entry.get("secret_key"),
             unlock=bool(entry.get("unlock", grants is None)),
+            policies=tuple(entry.get("policies") or ()),
+            policy=str(entry.get("policy") or ""),
+            layers=tuple(map(Layer.from_json, entry.get("layers") or ())),
         )
 
     def to_json(self) -> dict[str, Any]:
@@ -192,7 +216,9 @@ class KeyInfo:
             "expires": None if self.expires is None else format_time(self.expires),
             "grants": None if self.grants is None else [one.to_json() for one in self.grants],
             "unlock": self.unlock,
-        }
+        } | _filled(
+            policies=list(self.policies), policy=self.policy, layers=[one.to_json() for one in self.layers]
+        )
         return fields if self.secret_key is None else fields | {"secret_key": self.secret_key}
 
 
@@ -204,11 +230,18 @@ class GivenKey:
     new: bool
     changed: tuple[str, ...]
     """The fields in which a key that existed was changed."""
+    warning: str = ""
+    """That the key has lost its last policy."""
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> GivenKey:
         """Make it from the API's answer."""
-        return cls(KeyInfo.from_json(entry), bool(entry.get("new")), tuple(entry.get("changed") or ()))
+        return cls(
+            KeyInfo.from_json(entry),
+            bool(entry.get("new")),
+            tuple(entry.get("changed") or ()),
+            str(entry.get("warning") or ""),
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -357,6 +390,9 @@ class AccountOperations:
         tenant: str | None = None,
         max_bytes: int | None = None,
         max_objects: int | None = None,
+        policies: Iterable[str] | None = None,
+        groups: Iterable[str] | None = None,
+        confined: bool = False,
     ) -> Call[UserInfo]:
         """Create a user, who can sign in if a password is given. `role` is "user" (the default), "viewer" or
         "operator".
@@ -364,8 +400,11 @@ class AccountOperations:
         Without `tenant`, a new tenant is created for a user or viewer, and an operator belongs to the tenant of the
         operators. Raises Invalid, NotFound for an unknown tenant, Conflict if the name or the e-mail address is taken,
         and UnknownOutcome after a lost answer.
+
+        With `policies` or `groups`, or if `confined`, the user may only do what one of its policies allows.
         """
         body = given(name=name, password=password, email=email, phone=phone, role=role, tenant=tenant)
+        body |= _filled(policies=names(policies), groups=names(groups), confined=confined)
         body |= limits(max_bytes, max_objects)
         return send("POST", "/v1/users", f"create user {name}", body, UserInfo.from_json)
 
@@ -383,6 +422,9 @@ class AccountOperations:
         max_objects: int | None = None,
         reset_factors: bool = False,
         end_sessions: bool = False,
+        policies: Iterable[str] | None = None,
+        groups: Iterable[str] | None = None,
+        confined: bool | None = None,
     ) -> Call[UserInfo]:
         """Change a user. What is not given stays as it is, except that a demoted operator moves from the operators'
         tenant to a new one. Buckets stay in their tenant. A tenant that was made for the user is deleted if the user
@@ -392,10 +434,13 @@ class AccountOperations:
         `reset_factors` removes the second factors of a user who has lost them. `end_sessions` signs the user out
         everywhere. Raises NotFound, Invalid, and Conflict, as when you would demote or disable yourself. After an
         error, some changes may have been made.
+
+        `policies` and `groups` replace the present ones. A user who moves to another tenant needs them anew.
         """
         body = given(
             email=email, phone=phone, role=role, tenant=tenant, state=state,
             reset_factors=reset_factors or None, end_sessions=end_sessions or None,
+            policies=names(policies), groups=names(groups), confined=confined,
         )  # fmt: skip
         body |= limits(max_bytes, max_objects)
         return patch(_path("users", name), f"change user {name}", body, UserInfo.from_json)
@@ -483,6 +528,8 @@ class AccountOperations:
         grants: Iterable[Grant] | None = None,
         user: str | None = None,
         unlock: bool = False,
+        policies: Iterable[str] | None = None,
+        policy: str | None = None,
     ) -> Call[KeyInfo]:
         """Create an access key, with which a program can act for you. Only this result has its secret.
 
@@ -491,7 +538,8 @@ class AccountOperations:
         create a key for another user. Raises Invalid, Conflict if the user has 100 keys (recently expired ones count),
         and Denied if your key has grants.
 
-        `unlock` lets a key with grants lift legal holds and bypass governance where it may write.
+        `unlock` lets a key with grants lift legal holds and bypass governance where it may write. `policies`
+        (names) and `policy` (a text) narrow the key to what one of them allows.
         """
         if expires is not None and expires.tzinfo is None:
             raise Invalid("expires needs a time zone, as in datetime.now(UTC) + timedelta(days=90)")
@@ -501,6 +549,8 @@ class AccountOperations:
             expires=None if expires is None else format_time(expires),
             grants=None if grants is None else [grant.to_json() for grant in grants],
             unlock=unlock or None,
+            policies=names(policies) or None,
+            policy=policy,
         )
         return send("POST", "/v1/keys", "create an access key", body, KeyInfo.from_json)
 
@@ -517,17 +567,21 @@ class AccountOperations:
         unlock: bool = False,
         replace: bool = False,
         plan: bool = False,
+        policies: Iterable[str] | None = None,
+        policy: str | None = None,
     ) -> Steps[GivenKey]:
         """Give a user an access key that a program has already. For operators. Said twice, it changes nothing.
 
         `lifetime_s` counts from the key's creation. `grants`: all that the key allows; empty: everything that the user
         may do. `replace`: change a key that exists and differs; what is None stays as it is. `plan`: only find the
         result. Raises Conflict for the root key, another user's key, and a revoked one (KeyRevoked).
+
+        `policies` and `policy` are as for `create_access_key`; empty ones remove those that the key has.
         """
         body = given(
             user=user, secret_key=secret_key, label=label, lifetime_s=lifetime_s, unlock=unlock or None
         )
-        body |= {"replace": replace, "plan": plan}
+        body |= {"replace": replace, "plan": plan} | given(policies=names(policies), policy=policy)
         if grants is not None:
             body["grants"] = [grant.to_json() for grant in grants] or None
         path, what = _path("keys", access_key), f"give access key {access_key}"
@@ -606,6 +660,10 @@ class AccountOperations:
 
         path = f"{_path('targets', name)}/test"
         return send("POST", path, f"test target {name}", None, parse, silence_s=wire.STREAM_SILENCE_S)
+
+
+def _filled(**fields: Any) -> dict[str, Any]:
+    return {name: value for name, value in fields.items() if value}
 
 
 def _path(kind: str, name: str) -> str:

@@ -35,6 +35,7 @@ from peer.client.once import once
 from peer.client.operations import BlockingClient
 from peer.client.parts import worth_parts
 from peer.client.people import AccountOperations
+from peer.client.policies import PolicyOperations
 from peer.client.transfer import Incoming, check_put, same_bytes
 from peer.client.watching import Watcher
 from peer.client.wire import Repeat, is_unknown
@@ -44,7 +45,13 @@ T = TypeVar("T")
 
 
 class Client(
-    BucketOperations, ObjectOperations, AccountOperations, BackupOperations, ClusterOperations, BlockingClient
+    BucketOperations,
+    ObjectOperations,
+    AccountOperations,
+    PolicyOperations,
+    BackupOperations,
+    ClusterOperations,
+    BlockingClient,
 ):
     """Access to an Atoll cluster. Thread-safe. Use it as a context manager, or call `close`.
 

@@ -1,0 +1,184 @@
+"""/v1/policies and /v1/groups: what narrows the rights of a tenant's users and access keys."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, TypeAlias
+
+from msgspec import UNSET, Struct, UnsetType
+
+from peer.access.actions import Action
+from peer.access.identity import check_policy
+from peer.accounts import records
+from peer.accounts.builtin import BUILT_IN
+from peer.accounts.policies import OWN
+from peer.accounts.shelf import ATTACHED_MOST, NAME_CHARACTERS
+from peer.api.context import Call
+from peer.api.declare import route
+from peer.base.shapes import Time, about
+from peer.base.times import iso_time
+from peer.errors import NotFound
+
+MEMBERS_SHOWN: Final = 1000
+Named: TypeAlias = Annotated[str, about("Capitals count.", maxLength=NAME_CHARACTERS)]
+Names: TypeAlias = Annotated[list[str], about(maxItems=ATTACHED_MOST)]
+Text: TypeAlias = Annotated[
+    str, about("A policy in IAM's language, without principals: its JSON, as a text.")
+]
+InTenant: TypeAlias = Annotated[str | None, about("For operators: this tenant instead of your own.")]
+
+
+class Policy(Struct):
+    """A policy."""
+
+    name: str
+    tenant: str
+    policy: Text
+    built_in: bool
+    """Every tenant has it, and it cannot be changed."""
+    created: Time | None
+
+
+class Policies(Struct):
+    """The policies of a tenant: the built-in ones, then the others by name."""
+
+    policies: list[Policy]
+
+
+class PolicyToSet(Struct):
+    policy: Text
+
+
+class Group(Struct):
+    """Users who share policies."""
+
+    name: str
+    tenant: str
+    policies: list[str]
+    created: Time
+    members: list[str] | UnsetType = UNSET
+    """Only in lists; at most 1,000."""
+
+
+class Groups(Struct):
+    """The groups of a tenant, by name."""
+
+    groups: list[Group]
+
+
+class GroupToSet(Struct):
+    policies: Names = []
+    """Without any, being a member allows nothing."""
+
+
+class Layer(Struct):
+    """Policies of which one must allow a request, and none may deny it."""
+
+    of: Annotated[str, about(enum=["user", "key", "session"])]
+    policies: list[str]
+    """The names of some."""
+    texts: list[str]
+    """Those that have no name."""
+
+
+@route("GET /v1/policies", "view_account", Action.Authenticated, errors=[404])
+async def list_policies(call: Call, *, tenant: InTenant = None) -> Policies:
+    """The policies of your tenant."""
+    if not call.principal.operator:
+        call.principal.need_user()
+    owner = await _tenant(call, tenant)
+    built_in = [Policy(name, owner.name, text, True, None) for name, text in BUILT_IN.items()]
+    return Policies(
+        built_in + [_policy(one, owner) for one in await call.context.accounts.policies.of(owner.id)]
+    )
+
+
+@route(
+    "PUT /v1/policies/{policy}", "change_account", Action.Operate, what="the policy", audit="policy.set",
+    errors=[(409, "BuiltIn: the name is reserved. TooMany: a tenant has at most 1,000.")],
+)  # fmt: skip
+async def set_policy(call: Call, name: Named, body: PolicyToSet, *, tenant: InTenant = None) -> Policy:
+    """Create a policy, or replace its text. Within 5 s every peer goes by it."""
+    owner = await _audited(call, "policy.set", name, tenant)
+    check_policy(body.policy)
+    return _policy(await call.context.accounts.policies.set(owner.id, name, body.policy), owner)
+
+
+@route(
+    "DELETE /v1/policies/{policy}", "change_account", Action.Operate, audit="policy.delete",
+    errors=[(409, "PolicyInUse: the message says where. BuiltIn.")],
+)  # fmt: skip
+async def delete_policy(call: Call, name: Named, *, tenant: InTenant = None) -> None:
+    """Delete a policy that no user, group, access key or rule of a provider has."""
+    owner = await _audited(call, "policy.delete", name, tenant)
+    await call.context.accounts.policies.delete(owner.id, name)
+
+
+@route("GET /v1/groups", "view_account", Action.Operate, errors=[404])
+async def list_groups(call: Call, *, tenant: InTenant = None) -> Groups:
+    """The groups of a tenant, with their members."""
+    groups, owner = call.context.accounts.groups, await _tenant(call, tenant)
+    found = await groups.of(owner.id)
+    members: dict[str, list[str]] = {group.name: [] for group in found}
+    if found:
+        async for user in groups.users(owner.id):
+            for name in user.groups:
+                if name in members and len(members[name]) < MEMBERS_SHOWN:
+                    members[name].append(user.name)
+    return Groups([_group(one, owner, sorted(members[one.name])) for one in found])
+
+
+@route(
+    "PUT /v1/groups/{group}", "change_account", Action.Operate, what="the group", audit="group.set",
+    errors=[(409, "TooMany: a tenant has at most 1,000.")],
+)  # fmt: skip
+async def set_group(call: Call, name: Named, body: GroupToSet, *, tenant: InTenant = None) -> Group:
+    """Create a group, or replace its policies. A user joins by a change of that user."""
+    accounts, owner = call.context.accounts, await _audited(call, "group.set", name, tenant)
+    policies = await accounts.policies.checked(owner.id, body.policies)
+    return _group(await accounts.groups.set(owner.id, name, policies), owner)
+
+
+@route(
+    "DELETE /v1/groups/{group}", "change_account", Action.Operate, audit="group.delete",
+    errors=[(409, "GroupInUse: it has members, which the message names.")],
+)  # fmt: skip
+async def delete_group(call: Call, name: Named, *, tenant: InTenant = None) -> None:
+    """Delete a group that has no members."""
+    owner = await _audited(call, "group.delete", name, tenant)
+    await call.context.accounts.groups.delete(owner.id, name)
+
+
+def layers_of_sender(call: Call) -> list[Layer]:
+    return [
+        Layer(
+            layer.of,
+            list(dict.fromkeys(one.name for one in layer.policies if one.name != OWN)),
+            [one.text for one in layer.policies if one.name == OWN],
+        )
+        for layer in call.principal.limits
+    ]
+
+
+async def _tenant(call: Call, name: str | None) -> records.Tenant:
+    tenants = call.context.accounts.tenants
+    own = await tenants.get(call.principal.caller.tenant)
+    if own is not None and name in (None, own.name):
+        return own
+    if name is None:
+        raise NotFound("your tenant was deleted meanwhile", code="NoSuchTenant")
+    call.context.gate.check(call.principal, Action.Operate)
+    return await tenants.find(name)
+
+
+async def _audited(call: Call, kind: str, name: str, tenant: str | None) -> records.Tenant:
+    owner = await _tenant(call, tenant)
+    call.audit(kind, f"{name} of {owner.name}")
+    return owner
+
+
+def _policy(policy: records.Policy, tenant: records.Tenant) -> Policy:
+    return Policy(policy.name, tenant.name, policy.text, False, iso_time(policy.created_us))
+
+
+def _group(group: records.Group, tenant: records.Tenant, members: list[str] | UnsetType = UNSET) -> Group:
+    return Group(group.name, tenant.name, list(group.policies), iso_time(group.created_us), members)

@@ -1,0 +1,167 @@
+"""Policies and groups: records, and the operations of both clients. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+from urllib.parse import quote
+
+from peer.client import wire
+from peer.client.calls import Call, Steps, Trace, every, remove, send
+from peer.client.model import format_time, parse_time
+from peer.client.operations import Operation
+from peer.errors import Invalid
+
+
+@dataclass(frozen=True, slots=True)
+class PolicyInfo:
+    """A policy, which narrows what users, groups and access keys of its tenant may do."""
+
+    name: str
+    tenant: str
+    text: str
+    """Its JSON, as it was given."""
+    built_in: bool = False
+    created: datetime | None = None
+
+    @classmethod
+    def from_json(cls, entry: Mapping[str, Any]) -> PolicyInfo:
+        """Make it from the API's JSON for a policy."""
+        created = parse_time(entry["created"]) if entry.get("created") else None
+        return cls(
+            str(entry["name"]), str(entry["tenant"]), str(entry["policy"]), bool(entry["built_in"]), created
+        )
+
+    def to_json(self) -> dict[str, Any]:
+        """The fields for JSON, with the text under `policy`."""
+        return {
+            "name": self.name,
+            "tenant": self.tenant,
+            "policy": self.text,
+            "built_in": self.built_in,
+            "created": None if self.created is None else format_time(self.created),
+        }
+
+
+@dataclass(frozen=True, slots=True)
+class GroupInfo:
+    """Users of one tenant who share policies."""
+
+    name: str
+    tenant: str
+    policies: tuple[str, ...]
+    created: datetime
+    members: tuple[str, ...] | None = None
+    """Only `groups` tells them; at most 1,000."""
+
+    @classmethod
+    def from_json(cls, entry: Mapping[str, Any]) -> GroupInfo:
+        """Make it from the API's JSON for a group."""
+        members = tuple(entry["members"]) if "members" in entry else None
+        return cls(
+            str(entry["name"]),
+            str(entry["tenant"]),
+            tuple(entry["policies"]),
+            parse_time(entry["created"]),
+            members,
+        )
+
+    def to_json(self) -> dict[str, Any]:
+        """The fields for JSON."""
+        fields = {
+            "name": self.name,
+            "tenant": self.tenant,
+            "policies": list(self.policies),
+            "created": format_time(self.created),
+        }
+        return fields if self.members is None else fields | {"members": list(self.members)}
+
+
+@dataclass(frozen=True, slots=True)
+class Layer:
+    """Policies that an access key has inherited from the key that made it: the names of some, and the texts of others."""
+
+    of: str
+    policies: tuple[str, ...]
+    texts: tuple[str, ...]
+
+    @classmethod
+    def from_json(cls, entry: Mapping[str, Any]) -> Layer:
+        """Make it from an entry of an access key's `layers`."""
+        return cls(str(entry["of"]), tuple(entry["policies"]), tuple(entry["texts"]))
+
+    def to_json(self) -> dict[str, Any]:
+        """The fields for JSON."""
+        return {"of": self.of, "policies": list(self.policies), "texts": list(self.texts)}
+
+
+class PolicyOperations:
+    """What a client can do with policies and groups. They are those of your tenant, unless an operator names another."""
+
+    @Operation
+    def policies(self, *, tenant: str | None = None) -> Steps[Sequence[PolicyInfo]]:
+        """The policies: the built-in ones, then the others by name."""
+        return (yield from every("/v1/policies", "policies", "policies", PolicyInfo.from_json, tenant=tenant))
+
+    @Operation
+    def set_policy(self, name: str, text: str, *, tenant: str | None = None) -> Call[PolicyInfo]:
+        """Create a policy, or replace its text. For operators. Raises Invalid with the place of a mistake, and Conflict
+        for the name of a built-in one."""
+        body = {"policy": wire.text("a policy", text)}
+        path, trace = _path("policies", name, tenant), _listed("policies", name, tenant, body)
+        return send("PUT", path, f"set policy {name}", body, PolicyInfo.from_json, trace=trace)
+
+    @Operation
+    def delete_policy(self, name: str, *, tenant: str | None = None) -> Call[None]:
+        """Remove a policy. For operators. Raises Conflict, which says where, while it is attached."""
+        return remove(
+            _path("policies", name, tenant), f"delete policy {name}", _listed("policies", name, tenant)
+        )
+
+    @Operation
+    def groups(self, *, tenant: str | None = None) -> Steps[Sequence[GroupInfo]]:
+        """The groups, by name. For operators."""
+        return (yield from every("/v1/groups", "groups", "groups", GroupInfo.from_json, tenant=tenant))
+
+    @Operation
+    def set_group(
+        self, name: str, policies: Iterable[str] = (), *, tenant: str | None = None
+    ) -> Call[GroupInfo]:
+        """Create a group, or replace its policies. Users join by `change_user`. For operators."""
+        body = {"policies": names(policies)}
+        path, trace = _path("groups", name, tenant), _listed("groups", name, tenant, body)
+        return send("PUT", path, f"set group {name}", body, GroupInfo.from_json, trace=trace)
+
+    @Operation
+    def delete_group(self, name: str, *, tenant: str | None = None) -> Call[None]:
+        """Remove a group. For operators. Raises Conflict while it has members."""
+        return remove(_path("groups", name, tenant), f"delete group {name}", _listed("groups", name, tenant))
+
+
+def names(given: Iterable[str] | None) -> list[str] | None:
+    """Names of policies or groups, as peers keep them."""
+    if isinstance(given, str):
+        raise Invalid(
+            f"policies and groups are lists of names, as in [{given[:80]!r}]", code="InvalidArgument"
+        )
+    return None if given is None else sorted({wire.text("a name", name) for name in given})
+
+
+def _path(kind: str, name: str, tenant: str | None) -> str:
+    if not wire.text("a name", name).strip(" ."):
+        raise Invalid("a name has at least one letter or digit", code="InvalidArgument")
+    return f"/v1/{kind}/{quote(name, safe='')}" + wire.query({"tenant": tenant})
+
+
+def _listed(kind: str, name: str, tenant: str | None, fields: Mapping[str, Any] | None = None) -> Trace:
+    """Finds out whether the record has these fields; with None, whether it is gone."""
+
+    def shows(answer: Mapping[str, Any] | None) -> bool:
+        if answer is None:
+            return False
+        found = next((one for one in answer[kind] if one["name"] == name), None)
+        return found is None if fields is None else found is not None and found == {**found, **fields}
+
+    return Trace(f"/v1/{kind}" + wire.query({"tenant": tenant}), shows)
