@@ -22,7 +22,7 @@ MOST: Final = 1000
 """Policies, and groups, of one tenant."""
 ATTACHED_MOST: Final = 20
 """Policies of one user, group or key, and groups of one user."""
-NAME_CHARACTERS: Final = 128
+NAME_BYTES: Final = 128
 USES_NAMED: Final = 5
 _NAME: Final = re.compile(r"\w([\w +=.@:-]*[\w+=.@:-])?")
 
@@ -48,9 +48,9 @@ class Shelf(Generic[R]):
     def check_name(self, name: str) -> str:
         """Return the name with composed accents. Capitals count."""
         name = unicodedata.normalize("NFC", name)
-        if len(name) > NAME_CHARACTERS or not _NAME.fullmatch(name):
+        if not _NAME.fullmatch(name) or len(name.encode()) > NAME_BYTES:
             raise Invalid(
-                f"{name[:80]!r} cannot be the name of a {self.word}: use up to {NAME_CHARACTERS} letters, digits and"
+                f"{name[:80]!r} cannot be the name of a {self.word}: use up to {NAME_BYTES} bytes of letters, digits and"
                 " _ + = . @ : - with blanks between them, and begin with a letter or a digit",
                 code="InvalidArgument",
             )

@@ -11,7 +11,7 @@ from peer.access.identity import check_policy
 from peer.accounts import records
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.policies import OWN
-from peer.accounts.shelf import ATTACHED_MOST, NAME_CHARACTERS
+from peer.accounts.shelf import ATTACHED_MOST, NAME_BYTES
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.base.shapes import Time, about
@@ -19,7 +19,7 @@ from peer.base.times import iso_time
 from peer.errors import NotFound
 
 MEMBERS_SHOWN: Final = 1000
-Named: TypeAlias = Annotated[str, about("Capitals count.", maxLength=NAME_CHARACTERS)]
+Named: TypeAlias = Annotated[str, about("Capitals count.", maxLength=NAME_BYTES)]
 Names: TypeAlias = Annotated[list[str], about(maxItems=ATTACHED_MOST)]
 Text: TypeAlias = Annotated[
     str, about("A policy in IAM's language, without principals: its JSON, as a text.")

@@ -10,6 +10,7 @@ from collections import OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from typing import Any, Final, NamedTuple
 
+from peer.accounts import records
 from peer.accounts.factors import TOTP
 from peer.accounts.proofs import APP, MARKING, RECOVERY, marking_of
 from peer.accounts.records import (
@@ -27,7 +28,7 @@ from peer.accounts.records import (
     decode,
 )
 from peer.accounts.sealing import Sealer
-from peer.accounts.tables import GIVEN_LEVEL, LEVEL, SHARDS, Table
+from peer.accounts.tables import GIVEN_LEVEL, IDENTITY_LEVEL, LEVEL, SHARDS, Table
 from peer.accounts.tenants import MADE_FOR
 from peer.accounts.throttles import NETWORKS, SIGNED_IN
 from peer.accounts.users import WANTED
@@ -87,8 +88,10 @@ KEYS: Final = Kind(b"3/key-", 5, AccessKey)
 PROOFS: Final = Kind(b"3/proof-", 13, Proof)
 TARGETS: Final = Kind(b"3/target-", targets.SPACE, targets.Target, None)
 GIVEN_IDS: Final = Kind(b"3/given-", 17, Reference, None, GIVEN_LEVEL)
+POLICIES: Final = Kind(b"3/policy-", 21, records.Policy, level=IDENTITY_LEVEL)
+GROUPS: Final = Kind(b"3/group-", 22, records.Group, level=IDENTITY_LEVEL)
 LINKS: Final = Kind(b"4/link-", 7, Link)
-KINDS: Final = (USERS, TENANTS, KEYS, PROOFS, TARGETS, GIVEN_IDS, LINKS)
+KINDS: Final = (USERS, TENANTS, KEYS, PROOFS, TARGETS, GIVEN_IDS, POLICIES, GROUPS, LINKS)
 _BY_SPACE: Final = {kind.space.to_bytes(8, "big"): kind for kind in KINDS}
 
 
@@ -254,7 +257,7 @@ def _lasting(record: Any) -> Any:
 def _without_secrets(record: Any) -> Any:
     if isinstance(record, User):
         return record._replace(factors=tuple(one for one in record.factors if one != TOTP))
-    is_harmless = isinstance(record, Tenant | Reference) or (
+    is_harmless = isinstance(record, Tenant | Reference | records.Policy | records.Group) or (
         isinstance(record, AccessKey) and record.is_revoked
     )
     return record if is_harmless else None

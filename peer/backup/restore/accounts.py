@@ -9,8 +9,9 @@ from typing import Any, Final
 from peer.accounts import tenants, users
 from peer.accounts.names import MOST_CHARACTERS, claim, folded
 from peer.accounts.proofs import MARKING
-from peer.accounts.records import ROOT_USER, AccessKey, Link, Proof, Reference, Tenant, User
+from peer.accounts.records import ROOT_USER, AccessKey, Group, Link, Policy, Proof, Reference, Tenant, User
 from peer.accounts.service import Accounts
+from peer.accounts.shelf import row_of
 from peer.accounts.tables import Table
 from peer.backup.catalog.accounts import ENCRYPTION, Kind, creation_of, kind_of, rebound
 from peer.backup.catalog.states import Reading, State, from_json, typed, understanding
@@ -105,6 +106,12 @@ class AccountsRestore:
         stands = await table.change(column, lambda now: record if now is None or replaces else now)
         if isinstance(record, Target) and stands is not None and stands.created_us != record.created_us:
             return Outcome("left", f"this cluster has its own webhook target {record.name!r}, which stays")
+        if isinstance(record, Policy | Group) and stands is not None and stands[:3] != record[:3]:
+            what = f"{type(record).__name__.lower()} {record.name!r}"
+            return Outcome(
+                "left",
+                f"this cluster has another {what}, which stays, and also binds restored users and keys",
+            )
         notes = await self._index(stands) if isinstance(stands, User | Tenant) and not replaces else []
         return Outcome("there" if stands == before else "restored", "; ".join(notes))
 
@@ -171,6 +178,8 @@ def _column_of(record: Any, other: bytes) -> bytes:
         return record.id
     if isinstance(record, AccessKey | Link):
         return record[0] + record[1]
+    if isinstance(record, Policy | Group):
+        return row_of(record.tenant, record.name)
     if isinstance(record, Target):
         return record.name.encode()
     return record.key if isinstance(record, Proof) else other

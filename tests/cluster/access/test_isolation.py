@@ -119,6 +119,12 @@ TABLE: dict[str, tuple[Try, ...]] = {
     "GET /v1/usage": (Try(OWN, narrowed=200), Try(OWN, "?all=true")),
     "GET /v1/uploads": (Try(OWN, narrowed=200), Try(OWN, "?bucket=<bucket>", narrowed=200)),
     "GET /v1/targets": (Try(OWN, narrowed=200),),
+    "GET /v1/policies": (Try(OWN), Try(OWN, "?tenant=<tenant>")),
+    "GET /v1/groups": (Try(OPERATORS, "?tenant=<tenant>"),),
+    "PUT /v1/policies/{policy}": (Try(OPERATORS, "?tenant=<tenant>", {"policy": "{}"}, "/v1/policies/p"),),
+    "DELETE /v1/policies/{policy}": (Try(OPERATORS, "?tenant=<tenant>", path="/v1/policies/p"),),
+    "PUT /v1/groups/{group}": (Try(OPERATORS, "?tenant=<tenant>", {}, "/v1/groups/g"),),
+    "DELETE /v1/groups/{group}": (Try(OPERATORS, "?tenant=<tenant>", path="/v1/groups/g"),),
     "GET /v1/keys": (Try(OWN), Try(OWN, "?user=<user>"), Try(OWN, "?all=true")),
     "POST /v1/keys": (Try(OWN, body={"user": "<user>"}),),
     "GET /v1/keys/{key}": (Try(OWN, path="/v1/keys/<access>"),),
@@ -253,6 +259,7 @@ class Scene:
         paths += [
             "/v1/buckets",
             "/v1/keys",
+            "/v1/policies",
             "/v1/shares",
             "/v1/auth/me",
             f"/v1/buckets/{bucket}/objects?metadata=true",
@@ -298,6 +305,9 @@ def scene(cluster: ClusterWorld) -> Iterator[Scene]:
     access = scene.owner.key.partition(":")[0]
     target = {"name": f"hooks-{mark}", "url": "http://127.0.0.1:9/", "local": True, "tenant": ann}
     scene.made("POST", "/v1/targets", target, Sender(":".join(cluster.credentials)))
+    rule = {"Sid": "hidden", "Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}
+    policy = {"policy": json.dumps({"Statement": [rule]})}
+    scene.made("PUT", f"/v1/policies/p?tenant={ann}", policy, Sender(":".join(cluster.credentials)))
     scene.real = {
         "bucket": f"box-{mark}", "email": email, "user": ann, "tenant": ann, "upload": upload, "access": access,
         "link": share["id"], "session": sessions[0]["id"], "share": "A" * 32, "new": f"new-{mark}",
@@ -400,7 +410,7 @@ def _may(who: str, one: Try, name: str) -> bool:
     if one.kind == OPEN and who != "a stranger":
         return True  # open routes ignore credentials
     if who == "a colleague":  # has access to the tenant's buckets like A
-        return one.kind == CONTENTS or name == "POST /v1/shares"
+        return one.kind == CONTENTS or name in ("POST /v1/shares", "GET /v1/policies")
     if who == "a viewer":  # has access to the views of the cluster
         return name in VIEWS
     if who == "an operator":  # manages accounts and buckets, without access to objects

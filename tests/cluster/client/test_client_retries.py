@@ -28,7 +28,7 @@ from tests.support.webhook_world import Hook
 
 READS = """access_keys audit backups bucket bucket_setting buckets cluster epochs events faults get health history lifecycle
 list list_page log lookup members node nodes notifications ready ring same_bytes shares stat tags targets
-tenant tenants uploads usage user users versions views workers"""
+groups policies tenant tenants uploads usage user users versions views workers"""
 NO_REQUESTS = "close from_profile on_trouble send"
 UNKNOWN = object()
 """The result of a write that has raised UnknownOutcome."""
@@ -300,6 +300,23 @@ def test_accounts_that_were_disabled_meanwhile_stay_disabled(s: Stage) -> None:
     mine, theirs = {"state": "active", "max_objects": 5}, {"state": "disabled", "max_objects": 0}
     _setting(s, "change_user", lambda: s.other.user(s.name), s.name, mine=mine, theirs=theirs)
     _setting(s, "change_tenant", lambda: s.other.tenant(s.name), s.name, mine=mine, theirs=theirs)
+
+
+@writes("set_policy", "delete_policy", "set_group", "delete_group")
+def test_policies_and_groups_are_not_set_or_deleted_again(s: Stage) -> None:
+    allow, deny = (
+        {"text": f'{{"Statement": {{"Effect": "{effect}", "Action": "s3:*", "Resource": "*"}}}}'}
+        for effect in ("Allow", "Deny")
+    )
+    for what, read, mine, theirs in (
+        ("policy", s.other.policies, allow, deny),
+        ("group", s.other.groups, {"policies": ["readwrite", "backup"]}, {"policies": []}),
+    ):
+        _setting(s, f"set_{what}", read, s.name, mine=mine, theirs=theirs)
+        again = partial(getattr(s.other, f"set_{what}"), s.name, **theirs)
+        assert s.lose(f"delete_{what}", s.name, then=again) is UNKNOWN
+        assert s.name in [one.name for one in read()]
+        assert s.lose(f"delete_{what}", s.name) is None
 
 
 # names that can be used again

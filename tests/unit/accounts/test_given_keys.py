@@ -32,8 +32,8 @@ def test_a_given_key_works_changes_and_never_comes_back_once_it_is_revoked(name:
         assert (await here.keys.give(first, plan=True)).is_new and await there.credentials.of_key(
             name
         ) is None
-        assert (await here.keys.give(first))[1:] == (True, [])
-        assert (await there.keys.give(first))[1:] == (False, [])
+        assert (await here.keys.give(first))[1:3] == (True, [])
+        assert (await there.keys.give(first))[1:3] == (False, [])
         who = await there.credentials.check(f"Bearer {name}:{SECRET}")
         assert (who.name, who.access_key, who.grants) == ("ann", name, (Grant("logs", "", True, False),))
 
