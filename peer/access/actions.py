@@ -146,8 +146,9 @@ class Action(Enum):
         self.on_bucket = rule.about is not About.CLUSTER
         self.has_rules = rule.about in (About.POLICY, About.BUCKET)
         self.changes_bucket = rule.needs is Needs.NO_GRANTS
+        self._plain = f"s3:{rule.called or self._name_}"
+        self._of_version = f"s3:{rule.of_version}" if rule.of_version else self._plain
 
     def in_policies(self, version: str | None) -> str:
         """The action's name in policies, for a request that names this version."""
-        of_version = "" if version is None else self.rule.of_version
-        return f"s3:{of_version or self.rule.called or self.name}"
+        return self._plain if version is None else self._of_version

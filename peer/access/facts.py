@@ -12,7 +12,7 @@ from typing import ClassVar, Final, NamedTuple, Protocol
 from urllib.parse import quote
 
 from peer.access.actions import Action
-from peer.access.policy import COPY_SOURCE, OBJECT_TAG, REQUEST_TAG, Fact
+from peer.access.policy import COPY_SOURCE, OBJECT_TAG, REQUEST_TAG, USERNAME, Fact
 from peer.access.rules import SAME
 from peer.accounts.principal import Principal
 from peer.objects.heads import Head
@@ -22,7 +22,7 @@ ENCRYPTION_KEY: Final = "s3:x-amz-server-side-encryption"
 CLASS_KEY: Final = "s3:x-amz-storage-class"
 DIRECTIVE_KEY: Final = "s3:x-amz-metadata-directive"
 PAYLOAD_KEY: Final = "s3:x-amz-content-sha256"
-SETS_ACL: Final = (Action.PutObject, Action.PutObjectAcl, Action.PutBucketAcl)
+SETS_ACL: Final = (Action.PutObject, Action.PutObjectAcl, Action.PutBucketAcl, Action.CreateBucket)
 
 
 class Facts(Protocol):
@@ -76,6 +76,10 @@ class Ask(NamedTuple):
     does: Does
 
 
+def no_facts(_: str) -> None:
+    """The view for policies without conditions."""
+
+
 def views(ask: Ask, keys: frozenset[str], now_s: float, *, encrypted: bool) -> Iterator[Fact]:
     """Yield a request's values for condition keys, once for each way to write it in S3's headers (ACCESS-4). `keys`: those
     that the policy asks for. `encrypted`: whether the bucket is."""
@@ -116,6 +120,8 @@ class _View(NamedTuple):
             return does.delimiter.decode("utf-8", "replace")
         if key == "s3:max-keys" and does.limit is not None:
             return str(does.limit)
+        if key == USERNAME:
+            return ask.principal.name
         if key == "s3:versionid":
             return ask.version
         if key in ("aws:currenttime", "aws:epochtime"):

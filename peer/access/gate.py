@@ -3,24 +3,29 @@
 `Gate.permit` allows a request if all of these hold:
 
 1. The sender's role and the grants of its access key allow the action (`Gate.check`, by the table in `actions`).
-2. No statement of the bucket's policy denies it (`Judge.verdict`).
-3. The bucket belongs to the sender's tenant; or, at the S3 port, its policy or an ACL allows the request.
+2. The policies of its user, access key and temporary key allow it (`layers`).
+3. No statement of the bucket's policy denies it (`Judge.verdict`).
+4. The bucket belongs to the sender's tenant; or, at the S3 port, its policy or an ACL allows the request.
 
 GATE-1  Only the gate makes a Permit, and a request finds only the buckets for which it has one.
 GATE-2  A request acts by the bucket's present rights (RIGHTS-2). Cached rights may be outdated, so they are never the
     reason for a refusal.
-GATE-3  Nobody is locked out: the root key, and keys of the bucket's tenant without grants, can always replace its policy.
+GATE-3  Nobody is locked out: the root key, and keys of the bucket's tenant without grants or policies, can always replace
+    its policy. Temporary keys do not count.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager
+import asyncio
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
 
 from peer.access.actions import About, Action, Needs
+from peer.access.explanation import Explanation, supposed
 from peer.access.facts import PLAIN, Ask, Does, Facts
 from peer.access.judge import NO_SIGNATURE, Judge, Verdict, is_owner, is_rescue
+from peer.access.layers import OF_STORE, Cited, Refusal, layers_of
 from peer.access.rules import POLICY
 from peer.accounts.principal import READ, STRANGER, WRITE, Principal
 from peer.errors import Denied, NotFound
@@ -37,7 +42,29 @@ _ALLOWED = Verdict.ALLOWED  # members of an Enum are slow to read
 
 
 class Forbidden(Denied):
-    """The rules of a bucket refuse a request, or it needs credentials and has none."""
+    """The rules of a bucket or the sender's policies refuse a request, or it needs credentials and has none."""
+
+
+class Limited(Forbidden):
+    """The sender's own policies refuse a request."""
+
+    denied_by: Cited | None = None
+
+
+def limited(ask: Ask, refusal: Refusal) -> Limited:
+    """The error that names the policy and the statement, except to the guest of a link."""
+    sender = ask.principal
+    if sender.grants is not None and not sender.access_key:
+        return Limited("whoever has made this link may not read this")
+    error = Limited(refusal.sentence(_object_of(ask)))
+    error.denied_by = refusal.denied_by
+    return error
+
+
+def _object_of(ask: Ask) -> str:
+    if name := (ask.key or ask.does.prefix or b"")[:80].decode("utf-8", "replace"):
+        return f" for {'' if ask.key else 'the prefix '}{name!r} in bucket {ask.bucket[:80]!r}"
+    return f" for bucket {ask.bucket[:80]!r}" if ask.bucket else ""
 
 
 def forbidden(action: Action, bucket: str, key: bytes, version: str | None, does: Does = PLAIN) -> Forbidden:
@@ -81,24 +108,86 @@ class Gate:
         )  # twice as fast as Ask()
         if principal.grants is not None or not action.has_rules:
             self._check(ask)
+        if principal.limits and (refusal := self._refusal(ask)) is not None:
+            raise limited(ask, refusal)
         if not action.has_rules:
             any_tenant = principal.operator and action is not Action.CreateBucket
             return self._open(Permit(self, ask, None if any_tenant else principal.caller.tenant))
         # The owners of an object notice an outdated record. A change of the bucket itself never reaches them.
         permit = None if action.changes_bucket else self._of_owner(ask) or await self._judged(ask)
         if (permit := permit or await self._judged(ask, fresh=True)) is None:  # GATE-2
-            raise forbidden(action, bucket, key, version, does)
+            raise await self.refused(*ask)
         return permit
 
     async def offer(
         self, principal: Principal, action: Action, bucket: str, key: bytes, version: str | None, facts: Facts,
         does: Does = PLAIN,
     ) -> Permit | None:  # fmt: skip
-        """As `permit`, for one of many keys: None if the bucket's rules refuse. These are not read anew, so `look` at
-        them with `fresh` first."""
+        """As `permit`, for one of many keys: None if a policy or the bucket's rules refuse. These are not read anew, so
+        `look` at them with `fresh` first."""
         ask = Ask(principal, action, bucket, key, version, facts, does)
         self._check(ask)
+        if principal.limits and self._refusal(ask) is not None:
+            return None
         return self._of_owner(ask) or await self._judged(ask)
+
+    async def refused(
+        self, principal: Principal, action: Action, bucket: str, key: bytes, version: str | None, facts: Facts,
+        does: Does = PLAIN,
+    ) -> Forbidden:  # fmt: skip
+        """The error for a request that got no permit. It names the sender's policy if that refuses, else the bucket's."""
+        ask = Ask(principal, action, bucket, key, version, facts, does)
+        if principal.limits:
+            refusal = self._refusal(ask) or await (await self._judge(bucket)).refusal(ask)
+            if refusal is not None:
+                return limited(ask, refusal)
+        return forbidden(action, bucket, key, version, does)
+
+    async def explain(
+        self, principal: Principal, name: str, bucket: str, key: bytes, asking: Facts | None = None
+    ) -> Explanation:
+        """Whether `permit` would allow a plain S3 request for the action `name`, and by what. Conditions see the address
+        and TLS of `asking`. Opens nothing."""
+        ask = supposed(principal, name, bucket, key, asking)
+        what = f"{ask.action.in_policies(ask.version)}{_object_of(ask)}"
+        try:
+            if ask.action.has_rules:
+                await self._fresh_if_there(bucket)
+            with apart():  # and in a task of its own, which acts for the other sender
+                permit = await asyncio.ensure_future(self.permit(*ask))
+        except Limited as error:
+            return Explanation(False, str(error), (error.denied_by,) if error.denied_by else ())
+        except Forbidden:
+            judge = await self._judge(bucket)
+            await judge.verdict(ask)
+            if principal.caller.tenant != (await self.look(bucket, fresh=False))[0].tenant:
+                return Explanation(
+                    False, f"the bucket is another tenant's, and its rules do not allow {what}"
+                )
+            return Explanation(False, f"statement {judge.statement} of the bucket's policy denies {what}")
+        except (Denied, NotFound) as error:
+            return Explanation(False, str(error))
+        return await self._allowed(permit, what)
+
+    async def _fresh_if_there(self, bucket: str) -> None:
+        with suppress(NotFound):
+            await self.look(bucket, fresh=True)
+
+    async def _allowed(self, permit: Permit, what: str) -> Explanation:
+        ask, cited = permit.ask, list[Cited]()
+        if ask.principal.limits and permit.bucket is not None:
+            await permit._judge().refusal(ask, cited)
+        elif ask.principal.limits and layers_of(ask.principal).refusal(ask, self._now_s(), allowing=cited):
+            return Explanation(True, "the list has only the buckets that the key's policies let it list")
+        by = [str(one) for one in cited] + ["the grants of the access key"] * (
+            ask.principal.grants is not None
+        )
+        if not permit.own:
+            by.append("the rules of the bucket, which is another tenant's")
+        if not by:
+            whose = "the bucket is its tenant's" if permit.bucket else "it acts for its tenant"
+            return Explanation(True, f"{what} is allowed: the key has no policy or grants, and {whose}")
+        return Explanation(True, f"{what} is allowed by {' and by '.join(by)}", tuple(cited))
 
     async def look(self, bucket: str, *, fresh: bool) -> tuple[Bucket, Mapping[str, str]]:
         """Return a bucket of any tenant with its rights, for what precedes a permit, such as CORS. Opens nothing."""
@@ -156,12 +245,35 @@ class Gate:
         key = (ask.does.prefix or b"") if action.rule.needs is Needs.READ_PREFIX else ask.key
         self.check(principal, action, ask.bucket, key)
 
+    def _refusal(self, ask: Ask) -> Refusal | None:
+        """Why the sender's policies refuse, as far as that is known without the bucket. `Judge` decides the rest."""
+        layers, action = layers_of(ask.principal), ask.action
+        now_s = self._now_s() if layers.keys else 0.0
+        if action.has_rules:
+            return layers.refusal(ask, now_s, undecided=OF_STORE)
+        if action is Action.CreateBucket:
+            return layers.refusal(ask, now_s)
+        if action is Action.DescribeBucket and not layers.knows(ask, ask.bucket, now_s):
+            return layers.refusal(ask._replace(action=Action.ListBucket), now_s)
+        if action is Action.ListAllMyBuckets and (refusal := layers.refusal(ask, now_s)) is not None:
+            # Without an Allow the list is filtered (`Permit.shows`).
+            return refusal if refusal.denied_by or (ask.facts.is_s3 and not layers.finds_any()) else None
+        return None
+
+    def _now_s(self) -> float:
+        return self._replica.env.wall_us() / 1e6
+
     # --- the bucket's rules
+
+    async def _judge(self, bucket: str) -> Judge:
+        return Judge(self._objects, self._replica, *await self.look(bucket, fresh=False))
 
     def _of_owner(self, ask: Ask) -> Permit | None:
         """The permit for most requests, without waiting: the bucket is cached, is the sender's, and has no policy."""
         known = self._objects.rights.known(ask.bucket)
         if known is None or known[0].tenant != ask.principal.caller.tenant or POLICY in known[1]:
+            return None
+        if ask.principal.limits and layers_of(ask.principal).asks_store:
             return None
         permit = Permit(self, ask, known[0].tenant, known[0], known[1])
         return self._open(permit) if not JUDGED.get() or permit.follows() else None
@@ -208,14 +320,14 @@ class Sight:
             return False
         if bucket not in self._judges:
             self._judges[bucket] = await self._judge(bucket)
-        if (judge := self._judges[bucket]) is None:
-            return True
         does = Does(prefix=key[: key.rfind(b"/") + 1], delimiter=b"/")
         ask = Ask(self._principal, Action.ListBucket, bucket, b"", None, self._facts, does)
+        if (judge := self._judges[bucket]) is None:
+            return not self._principal.limits or self._gate._refusal(ask) is None
         return await judge.verdict(ask) is not Verdict.REFUSED
 
     async def _judge(self, name: str) -> Judge | None:
-        """None if no policy hides anything, also if the sender's tenant no longer has the bucket."""
+        """None if the bucket has no policy, or the sender's tenant no longer has the bucket."""
         try:
             bucket, rights = await self._gate.look(name, fresh=True)
         except NotFound:
@@ -257,8 +369,8 @@ class Permit(Judged):
 
     @property
     def allows_all(self) -> bool:
-        """Whether the bucket's rules refuse the sender nothing. Grants may."""
-        return POLICY not in self.rights and self.own
+        """Whether no policy and no rule of the bucket refuses the sender anything. Grants may."""
+        return POLICY not in self.rights and self.own and not self.ask.principal.limits
 
     async def allows(self, action: Action, key: bytes | None = None, head: Head | None = None) -> bool:
         """Whether the sender may also take this action: on the same key and version, or on the current version of `key`.
@@ -271,6 +383,21 @@ class Permit(Judged):
         except Denied:
             return False
         return self.allows_all or await self._judge().verdict(ask) is not Verdict.REFUSED
+
+    def need_also(self, *actions: Action) -> None:
+        """Raise Denied unless the sender's policies allow these actions, too: the settings of a bucket that it creates."""
+        for action in actions if self.ask.principal.limits else ():
+            ask = self.ask._replace(action=action)
+            if (refusal := layers_of(ask.principal).refusal(ask, self._gate._now_s())) is not None:
+                raise limited(ask, refusal)
+
+    def need_to_open(self, opened: Iterable[tuple[str, str]]) -> None:
+        """Raise Denied unless the sender may itself take each action, on all keys that match its pattern (LAYERS-2)."""
+        sender, bucket = self.ask.principal, self.ask.bucket
+        for action, keys in opened if sender.limits else ():
+            if (refusal := layers_of(sender).withheld(action, bucket, keys)) is not None:
+                why = refusal.sentence(f" there{'' if refusal.denied_by else ' without conditions'}")
+                raise Limited(f"you cannot allow others more in bucket {bucket!r} than you may do: {why}")
 
     async def hides_missing(self) -> bool:
         """Whether the sender must not learn that the key is missing (ACCESS-1)."""
@@ -287,13 +414,29 @@ class Permit(Judged):
         return {NO_SIGNATURE: True} if self.ask.principal is STRANGER else {}
 
     def shows(self, bucket: str, key: bytes | None = None) -> bool:
-        """Whether the sender's grants let a list show this bucket, or this key in it."""
+        """Whether a list may show this bucket; or, in a listing that has a permit of its own, this key."""
         principal = self.ask.principal
-        return principal.knows(bucket) if key is None else principal.may(READ, bucket, key)
+        if key is not None:
+            return principal.may(READ, bucket, key)
+        return principal.knows(bucket) and (
+            not principal.limits or layers_of(principal).knows(self.ask, bucket, self._gate._now_s())
+        )
+
+    @property
+    def shows_totals(self) -> bool:
+        """Whether the sender may know of all buckets of its tenant, and so learn what they hold together."""
+        principal, ask = self.ask.principal, self.ask._replace(action=Action.ListAllMyBuckets, bucket="")
+        return principal.grants is None and (
+            not principal.limits or layers_of(principal).refusal(ask, self._gate._now_s()) is None
+        )
 
     def shows_policy(self, bucket: Bucket) -> bool:
         """Whether the sender may read the policy of a bucket that a list shows. Operators may not, in other tenants."""
         principal = self.ask.principal
+        if principal.limits:
+            ask = self.ask._replace(action=Action.GetBucketPolicy, bucket=bucket.name)
+            if layers_of(principal).refusal(ask, self._gate._now_s()) is not None:
+                return False
         return principal.caller.tenant == bucket.tenant and principal.may(READ, bucket.name)
 
     def of_tenant(self, tenant: bytes) -> AbstractContextManager[None]:

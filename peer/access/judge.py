@@ -1,4 +1,4 @@
-"""What a bucket's policy and ACLs say about one request. `gate` has checked the grants of the access key before.
+"""What the sender's policies, and a bucket's policy and ACLs, say about one request. `gate` has checked the grants before.
 
 ACCESS-1  A request that is not allowed is refused whether its key exists or not. Only senders that may list the key learn
     that it is missing.
@@ -14,7 +14,8 @@ from typing import Final
 
 from peer.access.actions import OBJECT, About, Action
 from peer.access.facts import ACL_KEY, CLASS_KEY, ENCRYPTION_KEY, Ask, Does, views
-from peer.access.policy import ALLOW, DENY, REQUEST_TAG, RequestedAction
+from peer.access.layers import Cited, Layers, Refusal, layers_of
+from peer.access.policy import ALLOW, DENY, REQUEST_TAG, Policy, RequestedAction
 from peer.access.rules import CANNED, RESTRICT, SIGNED_ONLY, acl_of, blocks, obeys_acls, owner_of, policy_in
 from peer.accounts.principal import ROOT, STRANGER
 from peer.errors import NotFound
@@ -59,12 +60,16 @@ class Judge:
         self._bucket = bucket
         self._rights = rights
         self._policy = policy_in(rights, bucket.name)
+        self.statement = 0
+        """The number of the statement of the bucket's policy that has decided last; 0 if none has."""
 
     async def verdict(self, ask: Ask) -> Verdict:
         """A Deny of the action, or of one that is part of it, refuses. Otherwise the owner is allowed, and others need
         an Allow or an ACL for each."""
-        own = is_owner(ask, self._bucket)
-        if own and ask.action.rule.about is About.POLICY:
+        own, sender = is_owner(ask, self._bucket), ask.principal
+        if sender.limits and await self.refusal(ask) is not None:
+            return Verdict.REFUSED
+        if own and ask.action.rule.about is About.POLICY and not (sender.limits or sender.temporary):
             return Verdict.ALLOWED  # GATE-3
         if not own and not (ask.facts.is_s3 and self._is_open()):
             return Verdict.REFUSED
@@ -80,6 +85,13 @@ class Judge:
             return Verdict.REFUSED
         return Verdict.OWN_OBJECTS if ask.action in left else Verdict.ALLOWED
 
+    async def refusal(self, ask: Ask, allowing: list[Cited] | None = None) -> Refusal | None:
+        """Why the sender's own policies refuse the request; None if they allow it."""
+        layers = layers_of(ask.principal)
+        ask, undecided = await self._completed(ask, layers)
+        now_s, encrypted = self._replica.env.wall_us() / 1e6, bool(self._bucket.key_number)
+        return layers.refusal(ask, now_s, encrypted=encrypted, undecided=undecided, allowing=allowing)
+
     async def may_list(self, ask: Ask) -> bool:
         """Whether the sender may list the key that it asks for, and so learn that it is missing (ACCESS-1)."""
         listing = ask._replace(action=Action.ListBucket, key=b"", version=None, does=Does(prefix=ask.key))
@@ -93,21 +105,29 @@ class Judge:
 
     async def _said(self, ask: Ask, action: Action) -> str | None:
         """What the policy says about `action` within this request: ALLOW, DENY, or None if no statement applies."""
-        policy, does = self._policy, ask.does
-        if policy is None:
+        if (policy := self._policy) is None:
             return None
+        ask, undecided = await self._completed(ask, policy)
+        resource = f"{ask.bucket}/{ask.key.decode('utf-8', 'replace')}" if ask.key else ask.bucket
+        name, sender = action.in_policies(ask.version), self._ids(ask)
+        now_s, encrypted = self._replica.env.wall_us() / 1e6, bool(self._bucket.key_number)
+        for view in views(ask, policy.keys, now_s, encrypted=encrypted):
+            self.statement = policy.deciding(RequestedAction(name, resource, sender, view, undecided))
+            if not self.statement:
+                return None
+            if policy.statements[self.statement - 1].effect == ALLOW:
+                return ALLOW
+        return DENY
+
+    async def _completed(self, ask: Ask, policy: Policy | Layers) -> tuple[Ask, tuple[str, ...]]:
+        """The request with what the conditions need of its object or upload, and the keys that stay undecided."""
+        does = ask.does
         undecided: tuple[str, ...] = (REQUEST_TAG,) if does.tags_later else ()
         if policy.asks_for_headers and ask.action is Action.PutObject and does.upload:
             does, undecided = _of_upload(ask, await self._upload(ask))
         if policy.asks_for_tags and ask.key:
             does = does._replace(head=await self._head(ask))
-        resource = f"{ask.bucket}/{ask.key.decode('utf-8', 'replace')}" if ask.key else ask.bucket
-        name, sender = action.in_policies(ask.version), self._ids(ask)
-        now_s, encrypted = self._replica.env.wall_us() / 1e6, bool(self._bucket.key_number)
-        for view in views(ask._replace(does=does), policy.keys, now_s, encrypted=encrypted):
-            if (effect := policy.judge(RequestedAction(name, resource, sender, view, undecided))) != DENY:
-                return effect
-        return DENY
+        return ask if does is ask.does else ask._replace(does=does), undecided
 
     def _ids(self, ask: Ask) -> frozenset[str]:
         """The ids by which a policy may name the sender: that of its tenant, and that of its user."""

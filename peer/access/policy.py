@@ -120,9 +120,12 @@ class Pattern:
             for part in parts
         ]
         self._last = len(parts[-1])
+        self._is_prefix = len(parts) == 2 and not parts[1]
 
     def matches(self, text: str) -> bool:
         """Whether the whole text matches the pattern."""
+        if self._is_prefix:
+            return self._parts[0].match(text) is not None
         first, *rest = self._parts
         if not rest:
             return first.fullmatch(text) is not None
@@ -299,10 +302,27 @@ class Statement:
         named = EVERYBODY in self.who or not self.who.isdisjoint(asked.sender)
         return (
             named != self.others
-            and any(one.matches(asked.action) for one in self.actions) != self.other_actions
-            and any(one.matches(asked.resource) for one in self.resources) != self.other_resources
-            and all(
-                self.effect == ALLOW if one.key.startswith(asked.undecided) else one.holds(asked.facts)
+            and self.names(asked.action)
+            and self.reaches(asked.resource, asked.facts, asked.undecided)
+        )
+
+    def names(self, action: str) -> bool:
+        """Whether it is about this action."""
+        return any(one.matches(action) for one in self.actions) != self.other_actions
+
+    def is_on(self, resource: str) -> bool:
+        """Whether it is about this resource."""
+        for one in self.resources:
+            if one.matches(resource):
+                return not self.other_resources
+        return self.other_resources
+
+    def reaches(self, resource: str, facts: Fact, undecided: tuple[str, ...]) -> bool:
+        """Whether its resources and all its conditions match. The arguments are those of RequestedAction."""
+        return self.is_on(resource) and (
+            not self.conditions
+            or all(
+                self.effect == ALLOW if one.key.startswith(undecided) else one.holds(facts)
                 for one in self.conditions
             )
         )
@@ -313,7 +333,7 @@ class Statement:
         named = {one.text: set(filter(one.matches, ACTIONS)) for one in self.actions}
         if self.other_actions:
             named = {"NotAction": set(ACTIONS).difference(*named.values())}
-        on_bucket = any(one.matches(bucket) for one in self.resources) != self.other_resources
+        on_bucket = self.is_on(bucket)
         on_objects = self._reaches_objects()
         unmet = [
             one.key for one in self.conditions if one.key in OF_LISTINGS and not one.holds(lambda _: None)
@@ -369,8 +389,18 @@ class Policy:
 
     def judge(self, asked: RequestedAction) -> str | None:
         """Return DENY if a statement denies the action, else ALLOW if one allows it, else None."""
-        effects = {one.effect for one in self.statements if one.covers(asked)}
-        return DENY if DENY in effects else ALLOW if effects else None
+        number = self.deciding(asked)
+        return self.statements[number - 1].effect if number else None
+
+    def deciding(self, asked: RequestedAction) -> int:
+        """The number, from 1, of the first statement that denies the action, else of the first that allows it, else 0."""
+        first = 0
+        for number, one in enumerate(self.statements, 1):
+            if one.covers(asked):
+                if one.effect == DENY:
+                    return number
+                first = first or number
+        return first
 
 
 def names_in(text: str) -> set[str]:

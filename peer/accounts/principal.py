@@ -54,6 +54,11 @@ class Principal:
         if self.operator and (self.limits or self.temporary):
             object.__setattr__(self, "operator", False)  # an operator could lift its own limits
 
+    @property
+    def narrowed(self) -> bool:
+        """Whether its key may do less than its user, or for a shorter time, by other means than grants."""
+        return self.temporary or any(layer.of != "user" for layer in self.limits)
+
     def may(self, action: str, bucket: str, key: bytes | None = None) -> bool:
         """Whether READ or WRITE is allowed for a key; with None as `key`, for the bucket itself and everything in it. A
         prefix as `key` asks for all keys that begin with it. Only the grants are checked, not the bucket's tenant or
@@ -107,6 +112,12 @@ class Principal:
             raise Denied("the root key belongs to no user; sign in as a user", code="NotAUser")
         if self.grants is not None:
             raise Denied(f"access key {self.access_key} may only do what its grants allow; sign in instead")
+
+    def need_account(self) -> None:
+        """As `need_user`, for the user's password, factors and sessions. Under a policy only a session reaches these."""
+        self.need_user()
+        if (self.limits or self.temporary) and not self.session:
+            raise Denied(f"access key {self.access_key} may only do what its policies allow; sign in instead")
 
 
 def _covers(grant: Grant, action: str, bucket: str, key: bytes | None) -> bool:

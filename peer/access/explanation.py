@@ -1,0 +1,70 @@
+"""Says whether a request would be allowed, and by what. The answer is `Gate.permit`'s; this only puts it into words."""
+
+from __future__ import annotations
+
+from difflib import get_close_matches
+from typing import ClassVar, Final, NamedTuple
+
+from peer.access.actions import Action
+from peer.access.facts import PLAIN, Ask, Does, Facts
+from peer.access.layers import Cited
+from peer.access.policy import ON_OBJECTS
+from peer.accounts.principal import Principal
+from peer.errors import Invalid
+
+_NOT_OF_S3: Final = (
+    *(Action.Anybody, Action.Authenticated, Action.ViewCluster, Action.Operate),
+    *(Action.DescribeBucket, Action.ManageBucket),
+)
+_NAMED: Final = {
+    action.in_policies(version): (action, version)
+    for version in ("null", None)
+    for action in Action
+    if action not in _NOT_OF_S3 and not action.rule.called
+}
+_LISTINGS: Final = (Action.ListBucket, Action.ListBucketVersions, Action.ListBucketMultipartUploads)
+
+
+class Explanation(NamedTuple):
+    """The answer of `Gate.explain`."""
+
+    allowed: bool
+    reason: str
+    statements: tuple[Cited, ...] = ()
+    """The statement that denies the request, or one of each layer that allows it."""
+
+
+class Supposed:
+    """The facts of a request to the S3 port that has no headers, and comes over the connection of whoever asks."""
+
+    is_s3: ClassVar[bool] = True
+
+    def __init__(self, asking: Facts | None) -> None:
+        self._asking = asking
+
+    def fact(self, key: str) -> str | None:
+        of_connection = key in ("aws:sourceip", "aws:securetransport")
+        return self._asking.fact(key) if self._asking is not None and of_connection else None
+
+    def audit(self, kind: str, about: str = "") -> None:
+        """Nothing has happened."""
+
+
+def supposed(principal: Principal, name: str, bucket: str, key: bytes, asking: Facts | None) -> Ask:
+    """The request that takes the action `name`, with or without `s3:`. The key of a listing is its prefix."""
+    names = {one.lower(): one for one in _NAMED}
+    wanted = "s3:" + name.lower().removeprefix("s3:")
+    if wanted not in names:
+        nearest = names[next(iter(get_close_matches(wanted[:80], names, 1)), "s3:getobject")]
+        raise Invalid(f"no request takes the action {name[:80]!r}; try {nearest}", code="InvalidArgument")
+    (action, version), does = _NAMED[names[wanted]], PLAIN
+    if action is Action.ListAllMyBuckets:
+        bucket, key = "", b""
+    elif not bucket:
+        raise Invalid(f"{names[wanted]} needs a bucket", code="InvalidArgument")
+    elif action in _LISTINGS:
+        does, key = Does(prefix=key, delimiter=b"/"), b""
+    elif bool(key) != (wanted in ON_OBJECTS):
+        needs = "a bucket without a key" if key else "a key besides the bucket"
+        raise Invalid(f"{names[wanted]} needs {needs}", code="InvalidArgument")
+    return Ask(principal, action, bucket, key, version, Supposed(asking), does)

@@ -1,0 +1,259 @@
+"""What the policies of a sender (`Principal.limits`) say about a request.
+
+LAYERS-1  A request needs an Allow in every layer and a Deny in none, besides all else that the gate asks for. So a further
+    layer never widens a right. A policy that is missing or cannot be read denies everything.
+LAYERS-2  A sender opens nothing to others, by an ACL or a bucket's policy, that its own policies withhold from it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from peer.access.actions import Action
+from peer.access.facts import ACL_KEY, Ask, no_facts, views
+from peer.access.identity import Numbered, read
+from peer.access.policy import (
+    ALLOW,
+    DENY,
+    OBJECT_TAG,
+    ON_OBJECTS,
+    REQUEST_TAG,
+    Fact,
+    Pattern,
+    PolicyError,
+    Statement,
+)
+from peer.access.rules import CANNED
+from peer.accounts.principal import Layer, Named, Principal
+
+OF_STORE: Final = (OBJECT_TAG, REQUEST_TAG, "s3:x-amz-")
+"""How the condition keys begin whose values may depend on the bucket, an object or an upload."""
+LIST_ALL: Final = "s3:ListAllMyBuckets"
+FINDING: Final = ("s3:ListBucket", "s3:GetBucketLocation")
+"""Without LIST_ALL, S3's list of buckets has those on which the sender may take one of these actions, as in MinIO."""
+_ALL: Final = (Pattern("*"),)
+_UNREADABLE: Final = (Numbered(0, "", Statement(DENY, frozenset(), True, _ALL, False, _ALL, False, ())),)
+_OWNERS: Final = {"user": "the user", "key": "the access key", "session": "the temporary key"}
+
+
+class Cited(NamedTuple):
+    """A statement of a policy in a layer. Number 0 stands for a policy that is missing or cannot be read."""
+
+    of: str
+    policy: Named
+    number: int
+    sid: str
+    statement: Statement
+
+    def __str__(self) -> str:
+        policy = f"policy {self.policy.name!r}" if self.policy.name else "the policy"
+        policy += f" of {self.policy.via or _OWNERS[self.of]}"
+        if not self.number:
+            return f"{policy}, which is missing or unreadable,"
+        return f"statement {self.number}{f' ({self.sid[:80]})' if self.sid else ''} of {policy}"
+
+
+class Refusal(NamedTuple):
+    """Why a sender's policies refuse an action: a statement denies it, or none of `layer` allows it."""
+
+    action: str
+    layer: Layer
+    denied_by: Cited | None
+
+    def sentence(self, what: str) -> str:
+        """`what`: the object of the action, with a space and a preposition before it."""
+        if self.denied_by is not None:
+            return f"{self.denied_by} denies {self.action}{what}"
+        names = [f"{one.name} of {one.via}" if one.via else one.name for one in self.layer.policies]
+        has = ", ".join(filter(None, names[:10])) if names else "it has none"
+        return f"no policy of {_OWNERS[self.layer.of]}{f' ({has})' if has else ''} allows {self.action}{what}"
+
+
+class _Bearing(NamedTuple):
+    """The statements of one layer that name one action."""
+
+    layer: Layer
+    denying: tuple[Cited, ...]
+    allowing: tuple[Cited, ...]
+
+
+class Layers:
+    """The parsed policies of one sender. Get them from `layers_of`."""
+
+    def __init__(self, limits: tuple[Layer, ...], name: str) -> None:
+        self._layers = [(layer, tuple(_cited(layer, name))) for layer in limits]
+        self._by_action: dict[str, tuple[_Bearing, ...]] = {}
+        self.keys = frozenset(
+            condition.key
+            for _, cited in self._layers
+            for one in cited
+            for condition in one.statement.conditions
+        )
+        self.asks_for_tags = any(key.startswith(OBJECT_TAG) for key in self.keys)
+        self.asks_for_headers = any(key.startswith((REQUEST_TAG, "s3:x-amz-")) for key in self.keys)
+        self.asks_store = self.asks_for_tags or self.asks_for_headers
+        """Whether a condition has a key of OF_STORE."""
+
+    def refusal(
+        self, ask: Ask, now_s: float, *, encrypted: bool = False, undecided: tuple[str, ...] = (),
+        allowing: list[Cited] | None = None,
+    ) -> Refusal | None:  # fmt: skip
+        """None if the layers allow the request (LAYERS-1). `undecided`: as in `RequestedAction`. The statements that allow
+        it are added to `allowing`."""
+        resource = f"{ask.bucket}/{ask.key.decode('utf-8', 'replace')}" if ask.key else ask.bucket
+        action, first = ask.action.in_policies(ask.version), None
+        for view in views(ask, self.keys, now_s, encrypted=encrypted) if self.keys else (no_facts,):
+            found = self._refusal(action, resource, view, undecided, allowing)
+            if found is None and (ask.does.also or ask.does.tags or ask.action is Action.PutObjectAcl):
+                found = self._of_parts(ask, resource, view, undecided)
+            if found is None:
+                return None
+            first = first or found
+        return first
+
+    def _of_parts(self, ask: Ask, resource: str, view: Fact, undecided: tuple[str, ...]) -> Refusal | None:
+        for part, needs_allow in _parts(ask):
+            found = self._refusal(part.in_policies(ask.version), resource, view, undecided, None, needs_allow)
+            if found is not None:
+                return found
+        return None
+
+    def _refusal(
+        self, action: str, resource: str, view: Fact, undecided: tuple[str, ...], allowing: list[Cited] | None,
+        needs_allow: bool = True,
+    ) -> Refusal | None:  # fmt: skip
+        lacking = None
+        for layer, denying, allows in self._by_action.get(action) or self._bearing(action):
+            for one in denying:
+                if one.statement.reaches(resource, view, undecided):
+                    return Refusal(action, layer, one)
+            for one in allows:
+                if one.statement.reaches(resource, view, undecided):
+                    if allowing is not None:
+                        allowing.append(one)
+                    break
+            else:
+                lacking = lacking or Refusal(action, layer, None)
+        return lacking if needs_allow else None
+
+    def _bearing(self, action: str) -> tuple[_Bearing, ...]:
+        if action not in self._by_action:
+            self._by_action[action] = tuple(
+                _Bearing(layer, _naming(cited, action, DENY), _naming(cited, action, ALLOW))
+                for layer, cited in self._layers
+            )
+        return self._by_action[action]
+
+    # --- names of buckets
+
+    def finds_any(self) -> bool:
+        """Whether every layer has a statement that lets S3's list of buckets show one."""
+        bearings = zip(*map(self._bearing, (LIST_ALL, *FINDING)), strict=True)
+        return all(any(one.allowing for one in of_layer) for of_layer in bearings)
+
+    def knows(self, ask: Ask, bucket: str, now_s: float) -> bool:
+        """Whether the sender may learn that a bucket exists: every layer allows LIST_ALL, or something in the bucket under
+        some condition, and does not deny all of FINDING there."""
+        view = next(views(ask, frozenset(), now_s, encrypted=False))
+        for at, (_, cited) in enumerate(self._layers):
+            lists, finding = self._bearing(LIST_ALL)[at], [self._bearing(one)[at] for one in FINDING]
+            if _any_reaches(lists.allowing, "", view) and not _any_reaches(lists.denying, "", view):
+                continue
+            if ask.facts.is_s3:
+                allowed = any(each.statement.is_on(bucket) for one in finding for each in one.allowing)
+            else:
+                allowed = any(
+                    one.statement.effect == ALLOW and _touches(one.statement, bucket) for one in cited
+                )
+            if not allowed or all(_any_reaches(one.denying, bucket, view) for one in finding):
+                return False
+        return True
+
+    # --- what a sender may open to others (LAYERS-2)
+
+    def withheld(self, action: str, bucket: str, keys: str) -> Refusal | None:
+        """None if the sender may take an action on the bucket, or on all keys that match a pattern, under all conditions.
+        It errs towards refusing."""
+        on_objects = action.lower() in ON_OBJECTS
+        for layer, denying, allowing in self._bearing(action):
+            for one in denying:
+                if _touches(one.statement, bucket):
+                    return Refusal(action, layer, one)
+            sure = [one.statement for one in allowing if not one.statement.conditions]
+            if not any(_spans(one, bucket, keys) if on_objects else one.is_on(bucket) for one in sure):
+                return Refusal(action, layer, None)
+        return None
+
+
+def layers_of(principal: Principal) -> Layers:
+    """The parsed policies of a sender that has limits."""
+    return _layers(principal.limits, principal.name)
+
+
+_layers = lru_cache(1000)(Layers)
+
+
+@lru_cache(1000)
+def _statements(text: str, name: str) -> tuple[Numbered, ...]:
+    try:
+        return read(text, name)
+    except PolicyError:
+        return _UNREADABLE
+
+
+def _cited(layer: Layer, name: str) -> Iterator[Cited]:
+    for policy in layer.policies:
+        has_variables = "$" in policy.text or "\\u" in policy.text  # if not, all senders share one parse
+        for one in _statements(policy.text, name if has_variables else ""):
+            yield Cited(layer.of, policy, *one)
+
+
+def _parts(ask: Ask) -> Iterator[tuple[Action, bool]]:
+    """The further actions that a request takes, and whether each needs an Allow. The tags of a new object and a private
+    ACL only obey a Deny."""
+    for part in ask.does.also:
+        if part is Action.PutObjectAcl:
+            yield part, bool(CANNED.get(ask.facts.fact(ACL_KEY) or "private"))
+        else:
+            yield part, part is not Action.PutObjectTagging
+    if ask.action is Action.PutObject and ask.does.tags:
+        yield Action.PutObjectTagging, False
+    if ask.action is Action.PutObjectAcl:
+        yield Action.GetObject, True  # LAYERS-2
+
+
+def _naming(cited: Iterable[Cited], action: str, effect: str) -> tuple[Cited, ...]:
+    return tuple(one for one in cited if one.statement.effect == effect and one.statement.names(action))
+
+
+def _any_reaches(cited: Iterable[Cited], resource: str, view: Fact) -> bool:
+    return any(one.statement.reaches(resource, view, ()) for one in cited)
+
+
+def _touches(statement: Statement, bucket: str) -> bool:
+    """Whether the statement's resources include the bucket or keys in it."""
+    if statement.other_resources:
+        return statement.is_on(bucket) or not any(
+            _includes(one, f"{bucket}/*") for one in statement.resources
+        )
+    return any(Pattern(one.text.partition("/")[0]).matches(bucket) for one in statement.resources)
+
+
+def _spans(statement: Statement, bucket: str, keys: str) -> bool:
+    """Whether the statement's resources surely include all keys of the bucket that match a pattern."""
+    if statement.other_resources:
+        return not any(_may_meet(one, bucket) for one in statement.resources)
+    return any(_includes(one, f"{bucket}/{keys}") for one in statement.resources)
+
+
+def _may_meet(pattern: Pattern, bucket: str) -> bool:
+    """Whether a pattern may match a key of the bucket. A `*` also spans the slash after the bucket's name."""
+    name, star, _ = pattern.text.partition("/")[0].partition("*")
+    return Pattern(name + star).matches(bucket)
+
+
+def _includes(pattern: Pattern, other: str) -> bool:
+    """Whether a pattern surely matches all that the pattern `other` does. Only its own `*` can match one of `other`."""
+    return pattern.text == other or ("?" not in pattern.text and pattern.matches(other.replace("*", "\0")))
