@@ -78,6 +78,18 @@ def forbidden(action: Action, bucket: str, key: bytes, version: str | None, does
     )
 
 
+def need_to_open(bucket: str, opened: Iterable[tuple[str, str]]) -> None:
+    """Raise Denied unless the sender of the running request may itself take each action in the bucket, on all keys that
+    match its pattern (LAYERS-2)."""
+    permit = (JUDGED.get() or {}).get(bucket)
+    if isinstance(permit, Permit) and permit.ask.principal.limits:
+        layers = layers_of(permit.ask.principal)
+        for action, keys in opened:
+            if (refusal := layers.withheld(action, bucket, keys)) is not None:
+                why = refusal.sentence(" there" if refusal.denied_by else " on all of it, without conditions")
+                raise Limited(f"you cannot allow others more in bucket {bucket!r} than you may do: {why}")
+
+
 @contextmanager
 def apart() -> Iterator[None]:
     """Within a `with` block, the request has only the permits that it gets there. For work on several keys at once, each
@@ -177,8 +189,9 @@ class Gate:
         ask, cited = permit.ask, list[Cited]()
         if ask.principal.limits and permit.bucket is not None:
             await permit._judge().refusal(ask, cited)
-        elif ask.principal.limits and layers_of(ask.principal).refusal(ask, self._now_s(), allowing=cited):
-            return Explanation(True, "the list has only the buckets that the key's policies let it list")
+        elif refusal := layers_of(ask.principal).refusal(ask, self._now_s(), allowing=cited):
+            only = ", so a list has only the buckets that the key may list"
+            return Explanation(False, refusal.sentence(only), tuple(filter(None, [refusal.denied_by])))
         by = [str(one) for one in cited] + ["the grants of the access key"] * (
             ask.principal.grants is not None
         )
@@ -255,10 +268,7 @@ class Gate:
             return layers.refusal(ask, now_s)
         if action is Action.DescribeBucket and not layers.knows(ask, ask.bucket, now_s):
             return layers.refusal(ask._replace(action=Action.ListBucket), now_s)
-        if action is Action.ListAllMyBuckets and (refusal := layers.refusal(ask, now_s)) is not None:
-            # Without an Allow the list is filtered (`Permit.shows`).
-            return refusal if refusal.denied_by or (ask.facts.is_s3 and not layers.finds_any()) else None
-        return None
+        return None  # a list of buckets is filtered instead (`Permit.shows`)
 
     def _now_s(self) -> float:
         return self._replica.env.wall_us() / 1e6
@@ -327,12 +337,14 @@ class Sight:
         return await judge.verdict(ask) is not Verdict.REFUSED
 
     async def _judge(self, name: str) -> Judge | None:
-        """None if the bucket has no policy, or the sender's tenant no longer has the bucket."""
+        """None if no policy hides anything, or if the sender's tenant no longer has the bucket."""
         try:
             bucket, rights = await self._gate.look(name, fresh=True)
         except NotFound:
             return None
-        hides = POLICY in rights and bucket.tenant == self._principal.caller.tenant
+        hides = (
+            POLICY in rights or self._principal.limits
+        ) and bucket.tenant == self._principal.caller.tenant
         return Judge(self._gate._objects, self._gate._replica, bucket, rights) if hides else None
 
 
@@ -385,19 +397,11 @@ class Permit(Judged):
         return self.allows_all or await self._judge().verdict(ask) is not Verdict.REFUSED
 
     def need_also(self, *actions: Action) -> None:
-        """Raise Denied unless the sender's policies allow these actions, too: the settings of a bucket that it creates."""
+        """Raise Denied unless the sender's policies allow these actions too, such as the settings of a new bucket."""
         for action in actions if self.ask.principal.limits else ():
             ask = self.ask._replace(action=action)
             if (refusal := layers_of(ask.principal).refusal(ask, self._gate._now_s())) is not None:
                 raise limited(ask, refusal)
-
-    def need_to_open(self, opened: Iterable[tuple[str, str]]) -> None:
-        """Raise Denied unless the sender may itself take each action, on all keys that match its pattern (LAYERS-2)."""
-        sender, bucket = self.ask.principal, self.ask.bucket
-        for action, keys in opened if sender.limits else ():
-            if (refusal := layers_of(sender).withheld(action, bucket, keys)) is not None:
-                why = refusal.sentence(f" there{'' if refusal.denied_by else ' without conditions'}")
-                raise Limited(f"you cannot allow others more in bucket {bucket!r} than you may do: {why}")
 
     async def hides_missing(self) -> bool:
         """Whether the sender must not learn that the key is missing (ACCESS-1)."""

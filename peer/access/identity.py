@@ -160,7 +160,7 @@ def _values(one: dict[str, Any], field: str) -> list[str]:
     """The values of a field or of its negation."""
     if (field in one) == (f"Not{field}" in one):
         raise malformed(f"a statement needs either {field} or Not{field}")
-    told = one.get(field, one.get(f"Not{field}"))
+    told: Any = one.get(field, one.get(f"Not{field}"))
     listed = told if isinstance(told, list) else [told]
     if not listed or not all(isinstance(text, str) and text for text in listed):
         raise malformed("must be a text, or a list of one or more texts")

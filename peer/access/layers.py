@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from peer.access.actions import Action
-from peer.access.facts import ACL_KEY, Ask, no_facts, views
+from peer.access.actions import About, Action
+from peer.access.facts import ACL_KEY, Ask, Does, no_facts, views
 from peer.access.identity import Numbered, read
 from peer.access.policy import (
     ALLOW,
@@ -22,10 +22,11 @@ from peer.access.policy import (
     REQUEST_TAG,
     Fact,
     Pattern,
+    Policy,
     PolicyError,
     Statement,
 )
-from peer.access.rules import CANNED
+from peer.access.rules import CANNED, SAME
 from peer.accounts.principal import Layer, Named, Principal
 
 OF_STORE: Final = (OBJECT_TAG, REQUEST_TAG, "s3:x-amz-")
@@ -77,6 +78,9 @@ class _Bearing(NamedTuple):
     layer: Layer
     denying: tuple[Cited, ...]
     allowing: tuple[Cited, ...]
+
+    def allows(self, resource: str, view: Fact) -> bool:
+        return _any_reaches(self.allowing, resource, view) and not _any_reaches(self.denying, resource, view)
 
 
 class Layers:
@@ -148,26 +152,22 @@ class Layers:
 
     # --- names of buckets
 
-    def finds_any(self) -> bool:
-        """Whether every layer has a statement that lets S3's list of buckets show one."""
-        bearings = zip(*map(self._bearing, (LIST_ALL, *FINDING)), strict=True)
-        return all(any(one.allowing for one in of_layer) for of_layer in bearings)
-
     def knows(self, ask: Ask, bucket: str, now_s: float) -> bool:
-        """Whether the sender may learn that a bucket exists: every layer allows LIST_ALL, or something in the bucket under
-        some condition, and does not deny all of FINDING there."""
+        """Whether the sender may learn that a bucket exists: each layer allows LIST_ALL, or one of FINDING in the bucket.
+        At the API any Allow in the bucket will do, so that people find their folders, unless all of FINDING are denied."""
+        ask = ask._replace(does=Does(prefix=b"", delimiter=b"/"))
         view = next(views(ask, frozenset(), now_s, encrypted=False))
         for at, (_, cited) in enumerate(self._layers):
-            lists, finding = self._bearing(LIST_ALL)[at], [self._bearing(one)[at] for one in FINDING]
-            if _any_reaches(lists.allowing, "", view) and not _any_reaches(lists.denying, "", view):
+            finding = [self._bearing(one)[at] for one in FINDING]
+            if self._bearing(LIST_ALL)[at].allows("", view) or any(
+                one.allows(bucket, view) for one in finding
+            ):
                 continue
-            if ask.facts.is_s3:
-                allowed = any(each.statement.is_on(bucket) for one in finding for each in one.allowing)
-            else:
-                allowed = any(
-                    one.statement.effect == ALLOW and _touches(one.statement, bucket) for one in cited
-                )
-            if not allowed or all(_any_reaches(one.denying, bucket, view) for one in finding):
+            if (
+                ask.facts.is_s3
+                or all(_any_reaches(one.denying, bucket, view) for one in finding)
+                or not any(one.statement.effect == ALLOW and _touches(one.statement, bucket) for one in cited)
+            ):
                 return False
         return True
 
@@ -192,6 +192,25 @@ def layers_of(principal: Principal) -> Layers:
     return _layers(principal.limits, principal.name)
 
 
+def opened_by(policy: Policy, bucket: str) -> Iterator[tuple[str, str]]:
+    """Yield each action that a bucket's policy may allow to somebody, with a pattern of the keys."""
+    actions = [one for one in Action if one.rule.about is About.BUCKET]
+    names = dict.fromkeys(one.in_policies(version) for one in actions for version in (None, "null"))
+    for statement in (one for one in policy.statements if one.effect == ALLOW):
+        parts = [one.text.partition("/") for one in statement.resources]
+        keys = {"*" if "*" in name else key for name, slash, key in parts if slash or "*" in name}
+        for action in filter(statement.names, names):
+            if action.lower() in ON_OBJECTS:
+                yield from ((action, one) for one in (["*"] if statement.other_resources else sorted(keys)))
+            elif statement.is_on(bucket):
+                yield action, ""
+
+
+def opened_by_acl(acl: str) -> Iterator[tuple[str, str]]:
+    """As `opened_by`, for a bucket's canned ACL."""
+    return ((one.in_policies(None), "*") for one in Action if one.rule.acl in CANNED.get(acl, ()))
+
+
 _layers = lru_cache(1000)(Layers)
 
 
@@ -211,12 +230,10 @@ def _cited(layer: Layer, name: str) -> Iterator[Cited]:
 
 
 def _parts(ask: Ask) -> Iterator[tuple[Action, bool]]:
-    """The further actions that a request takes, and whether each needs an Allow. The tags of a new object and a private
-    ACL only obey a Deny."""
+    """The further actions that a request takes, and whether each needs an Allow. The tags of a new object only obey a
+    Deny. A private ACL, which many clients send with every put, is no action."""
     for part in ask.does.also:
-        if part is Action.PutObjectAcl:
-            yield part, bool(CANNED.get(ask.facts.fact(ACL_KEY) or "private"))
-        else:
+        if part is not Action.PutObjectAcl or ask.facts.fact(ACL_KEY) not in ("private", *SAME):
             yield part, part is not Action.PutObjectTagging
     if ask.action is Action.PutObject and ask.does.tags:
         yield Action.PutObjectTagging, False

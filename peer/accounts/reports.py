@@ -48,13 +48,14 @@ class Reports:
         self._users = users
         self._buckets = buckets
 
-    async def for_sender(self, principal: Principal, after: str, limit: int) -> Report:
-        """Report the usage of up to `limit` buckets of the sender's tenant that follow the name `after`; on the first
-        page also that of the tenant and the user. An access key with grants gets neither tenant nor user, and only the
-        buckets that it may know. Raises Unavailable."""
+    async def for_sender(
+        self, principal: Principal, after: str, limit: int, knows: Callable[[str], bool], *, totals: bool
+    ) -> Report:
+        """Report the usage of up to `limit` buckets of the sender's tenant that follow the name `after`; only those
+        whose names `knows` accepts. With `totals`, the first page also has that of the tenant and the user."""
         caller = principal.caller
-        page = await self._page(after, limit, principal.knows)
-        if after or principal.grants is not None:
+        page = await self._page(after, limit, knows)
+        if after or not totals:
             return page
         total, complete = NOTHING, page.complete
         async for held, whole in self._walk():

@@ -159,7 +159,7 @@ class SignIn:
         """End the session of the request, or with `everywhere` all sessions of its user. With an access key and without
         `everywhere`, nothing ends. It is no error if the session has ended already: the client may repeat a request
         whose answer was lost. Raises Denied for the root key, and for an access key with grants."""
-        principal.need_user()
+        principal.need_account()
         user = await self._users.get(principal.caller.user)
         if everywhere:
             await self._users.sign_out_everywhere(user.id)
@@ -188,7 +188,7 @@ class SignIn:
         """Return the user who sends a request, if the password is right. It protects what a stolen session must not be
         able to do. Wrong passwords are limited for each network, with a count apart from that of sign-ins. Raises
         Denied, also for the root key and for an access key with grants; Invalid, Unavailable."""
-        principal.need_user()
+        principal.need_account()
         _short("", password)
         user = await self._users.get(principal.caller.user)
         return await self._prove(user.id, user, password, origin, "the password is wrong")

@@ -325,7 +325,7 @@ async def begin_factor(call: Call, body: FactorToBegin) -> FactorBegun:
 async def confirm_factor(call: Call, body: FactorToConfirm) -> FactorConfirmed:
     """Switch a second factor on, with a code that shows that it works. A new app replaces the former one."""
     call.audit("factor.confirm", body.kind)
-    call.principal.need_user()
+    call.principal.need_account()
     user = await call.context.accounts.users.get(call.principal.caller.user)
     return FactorConfirmed(await call.context.accounts.factors.confirm(user, body.kind, body.code))
 
@@ -349,7 +349,7 @@ async def me(call: Call) -> Me:
     principal, accounts = call.principal, call.context.accounts
     tenant = await accounts.tenants.get(principal.caller.tenant)
     user = None
-    if principal.caller.user and principal.grants is None:
+    if principal.caller.user and principal.grants is None and not principal.narrowed:
         user = await accounts.users.get(principal.caller.user)
     return Me(
         name=principal.name,
@@ -372,7 +372,7 @@ async def list_sessions(call: Call) -> Sessions:
     accounts, principal = call.context.accounts, call.principal
     found: list[records.Session] = []
     if principal.caller.user:
-        principal.need_user()
+        principal.need_account()
         user = await accounts.users.get(principal.caller.user)
         known = await accounts.sessions.of(user.id)
         found = [one for one in known if not accounts.sessions.is_void(one, user)]
@@ -384,14 +384,14 @@ async def list_sessions(call: Call) -> Sessions:
 async def end_other_sessions(call: Call) -> None:
     """End all own sessions but the one that this request came with."""
     call.audit("session.end", "all others")
-    call.principal.need_user()
+    call.principal.need_account()
     await call.context.accounts.sessions.end_others(call.principal.caller.user, call.principal.session)
 
 
 @route("DELETE /v1/auth/sessions/{session}", "change_account", Action.Authenticated, audit="session.end")
 async def end_session(call: Call, session: Annotated[str, about("Its id.")]) -> None:
     """End one of the own sessions."""
-    call.principal.need_user()
+    call.principal.need_account()
     try:
         id = bytes.fromhex(session)
     except ValueError:

@@ -7,7 +7,6 @@ from typing import Annotated, Final
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from peer.access.actions import Action
-from peer.access.gate import forbidden
 from peer.api.context import Call
 from peer.api.declare import OPERATION, route
 from peer.api.errors import error_fields, member_names
@@ -76,8 +75,8 @@ class DeletionResults(Struct):
 async def delete_objects(call: Call, bucket: str, body: UnwantedObjects) -> DeletionResults:
     """Delete up to 1,000 objects.
 
-    There is a result for each, in the order of the request. The status is 200 also if some could not be deleted, or the
-    bucket's policy denies it. An object that does not exist counts as deleted. While no majority answers, the rest is not
+    There is a result for each, in the order of the request. The status is 200 also if some could not be deleted, or a
+    policy denies it. An object that does not exist counts as deleted. While no majority answers, the rest is not
     tried. A malformed entry, or one outside the grants of the access key, refuses the whole request."""
     operation = operation_of(call.request.headers)
     unwanted = [_deletion(one, body) for one in body.objects]
@@ -100,7 +99,9 @@ async def delete_objects(call: Call, bucket: str, body: UnwantedObjects) -> Dele
         )
     names, results = member_names(call.context.replica), []
     for at, one in enumerate(unwanted):
-        result = done[at] if at in done else forbidden(action, bucket, one.key, one.version)
+        result = (
+            done[at] if at in done else await gate.refused(sender, action, bucket, one.key, one.version, call)
+        )
         if isinstance(result, AtollError):
             results.append(
                 DeletionResult(one.key.decode(), error=DeletionError(**error_fields(result, names)))

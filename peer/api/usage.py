@@ -67,7 +67,9 @@ async def get_usage(
         call.context.gate.check(call.principal, Action.Operate)
         report = await reports.for_operators(after, limit)
     else:
-        report = await reports.for_sender(call.principal, after, limit)
+        report = await reports.for_sender(
+            call.principal, after, limit, call.permit.shows, totals=call.permit.shows_totals
+        )
     names = {tenant: (await reports.tenant(tenant)).name for tenant in {one for one, _ in report.buckets}}
     return Usage(
         tenants=[Used(*_figures(line)) for line in report.tenants],

@@ -15,6 +15,8 @@ from msgspec.structs import astuple
 
 from peer.access import rules as rights
 from peer.access.actions import Action
+from peer.access.gate import need_to_open
+from peer.access.layers import opened_by_acl
 from peer.accounts.records import UNLIMITED, Limits
 from peer.base.shapes import Count, about
 from peer.bucketsettings import cors, policies, rules
@@ -226,9 +228,15 @@ TAGGING: Final = Setting[BucketTags](
 
 # --- only on the S3 port: ACL and object ownership
 
+
+async def _acl(wanted: str, change: Change) -> str:
+    need_to_open(change.bucket.name, opened_by_acl(wanted))
+    return wanted
+
+
 ACL: Final = Setting[str](
     name="acl", type=None, level=3, place=InRights(heads.ACL),
-    check=_as_it_is, load=lambda acl: acl or "private",  # `peer.s3.acls` checks it like that of an object
+    check=_acl, load=lambda acl: acl or "private",  # `peer.s3.acls` checks it like that of an object
     get=Action.GetBucketAcl, put=Action.PutBucketAcl,
 )  # fmt: skip
 

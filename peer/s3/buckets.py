@@ -6,6 +6,9 @@ import re
 
 from aiohttp import web
 
+from peer.access.actions import Action
+from peer.access.gate import need_to_open
+from peer.access.layers import opened_by_acl
 from peer.access.rules import ENFORCED, OWNERSHIP
 from peer.bucketsettings.table import LOCK, TAGGING, TAGS_MOST, VERSIONING, BucketTags, Retention, Versioning
 from peer.objects.buckets import LIST_MOST
@@ -27,7 +30,7 @@ _REGION = re.compile(r"[A-Za-z0-9-]{1,64}")
 
 
 async def list_buckets(call: S3Call) -> web.StreamResponse:
-    """ListBuckets: the buckets of the sender's tenant that the grants of its access key let it know of. The list is
+    """ListBuckets: the buckets of the sender's tenant that its grants and policies let it know of. The list is
     empty for a `bucket-region` other than REGION."""
     most = call.number("max-buckets", 0, 1, MAX_BUCKETS)
     prefix = call.query.get("prefix", "")
@@ -37,6 +40,8 @@ async def list_buckets(call: S3Call) -> web.StreamResponse:
     if call.query.get("bucket-region", REGION) == REGION:
         found = await _buckets(call, after, prefix, most + 1 if most else 0)
     more = found[most - 1].name if most and len(found) > most else None
+    if not found and not after:
+        call.permit.need_also(Action.ListAllMyBuckets)
     listed = [
         element(
             "Bucket",
@@ -103,6 +108,15 @@ async def create(call: S3Call) -> web.StreamResponse:
         need(call.context.replica.epoch, LOCK.level)
     if tags:
         need(call.context.replica.epoch, TAGGING.level)
+    settings = {
+        Action.PutBucketAcl: acl,
+        Action.PutBucketOwnershipControls: ownership,
+        Action.PutBucketObjectLockConfiguration: with_locks,
+        Action.PutBucketVersioning: with_locks,
+        Action.PutBucketTagging: tags,
+    }
+    call.permit.need_also(*(action for action, value in settings.items() if value))
+    need_to_open(call.bucket, opened_by_acl(acl or "private"))
     tenants, buckets = call.context.accounts.tenants, call.objects.buckets
     _, created = await tenants.create_bucket(buckets, call.bucket, operation=operation_id(call))
     if not created:

@@ -46,7 +46,12 @@ async def delete_objects(call: S3Call) -> web.StreamResponse:
     ]
     first = next(filter(None, permits), None)
     done = iter(await first.deletions.run(call.bucket, wanted, operation_id(call)) if first else ())
-    results = [next(done) if permit else S3Error("AccessDenied") for permit in permits]
+    results = [
+        next(done)
+        if permit
+        else await gate.refused(who, Action.DeleteObject, call.bucket, one.key, one.version, call)
+        for one, permit in zip(unwanted, permits, strict=True)
+    ]
     for result in results:
         if isinstance(result, Unavailable):
             raise result

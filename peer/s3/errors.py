@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from peer.access.gate import Forbidden
+from peer.access.gate import Forbidden, Limited
 from peer.access.policy import PolicyError
 from peer.errors import AtollError, Conflict, NotFound, Refused, Unavailable
 from peer.http.errors import error_headers
@@ -187,6 +187,8 @@ def translated(error: AtollError) -> S3Error:
     """
     if isinstance(error, S3Error):
         return error
+    if isinstance(error, Limited):
+        return S3Error(error.code, str(error))
     if isinstance(error, Forbidden):
         return S3Error(error.code)  # strangers learn nothing about the bucket's rules
     if isinstance(error, PolicyError):
