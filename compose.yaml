@@ -40,7 +40,7 @@ x-environment: &environment
   # For commands in the container: docker compose exec peer-1 atoll ...
   ATOLL_ENDPOINT: https://127.0.0.1:7401
   ATOLL_CA_FILE: /var/lib/atoll/ca.pem
-  ATOLL_CREDENTIALS_FILE: /secrets/root.json
+  ATOLL_CREDENTIALS_FILE: /var/lib/atoll/root.json
 
 services:
   peer-1:

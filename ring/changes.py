@@ -274,6 +274,18 @@ def upgraded(base: Epoch, level: int) -> Epoch:
     return replace(base, number=base.number + 1, format_level=level)
 
 
+def rekeyed(base: Epoch, known: Epoch, access_key: str, secret_key: str) -> Epoch:
+    """Give the ring this root key in place of that of `known`; with "" as `access_key`, none. Return `base` if it has
+    it. Otherwise refused if `base` is joint, or has another key than `known`."""
+    has = base.root_access_key, base.root_secret_key
+    if has == (access_key, secret_key) or not (base.root_access_key or access_key):
+        return base
+    if has != (known.root_access_key, known.root_secret_key):
+        raise ChangeRefused("RootKeyChanged", "the root key was changed meanwhile; see `atoll audit`")
+    _final(base)
+    return replace(base, number=base.number + 1, root_access_key=access_key, root_secret_key=secret_key)
+
+
 def rebalanced(base: Epoch) -> Epoch:
     """Bring the table and the seats one step nearer to balance. Some changes take several steps (RING-5). Return `base`
     if no owner or holder would change. Unlike the other changes, this does not refuse a joint `base`."""

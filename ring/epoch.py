@@ -73,6 +73,7 @@ class Epoch:
     table: Table = field(repr=False)
     previous: Table | None = field(repr=False)
     root_access_key: str
+    """Empty if the root key is switched off."""
     root_secret_key: str = field(repr=False)
     previous_members: tuple[Member, ...] = ()
     wanted_replicas: int = 0

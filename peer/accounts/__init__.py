@@ -14,6 +14,7 @@ shelf         what policies and groups have in common
 applied       what the cluster has applied of the files of `atoll apply`
 sessions      what a user has after signing in
 removal       deletes tenants, and users with their own tenants
+machine       the pass by which a peer's machine acts as the root key
 tokens        the keys of sessions and links by their tokens
 links         share links, for people without an account
 first         the first operator of a new cluster

@@ -12,6 +12,7 @@ from collections import OrderedDict
 from typing import NamedTuple
 
 from peer.accounts.keys import AccessKeys
+from peer.accounts.machine import MACHINE
 from peer.accounts.passes import PREFIX, VIEWS, Passes
 from peer.accounts.policies import Policies, Sources, are_current
 from peer.accounts.principal import ROOT, Layer, Principal
@@ -37,6 +38,7 @@ from peer.base.caches import remember
 from peer.errors import Denied
 from peer.objects.callers import NOBODY, Caller
 from peer.replication.replica import Replica
+from peer.state.root import ROOT_OFF
 from ring.epoch import Epoch
 
 HOLDERS_KEPT = 10_000
@@ -93,7 +95,9 @@ class Credentials:
         epoch = self._replica.epoch
         if self._epoch is not epoch:
             self._epoch, self._root = epoch, f"{epoch.root_access_key}:{epoch.root_secret_key}".encode()
-        return header is not None and hmac.compare_digest(_credentials_in(header), self._root)
+        if header is None or not epoch.root_access_key:
+            return False
+        return hmac.compare_digest(_credentials_in(header), self._root)
 
     async def check(self, header: str | None) -> Principal:
         """Return the sender of a request with this Authorization header. Raises Denied (401) for missing credentials,
@@ -111,6 +115,8 @@ class Credentials:
         access_key, colon, secret = words.partition(":")
         if not colon:
             return await (self.of_pass if words.startswith(PREFIX) else self.of_token)(words)
+        if access_key == MACHINE and self._passes.is_of_machine(secret):
+            return ROOT
         holder = await self.of_key(access_key)
         if holder is None or not hmac.compare_digest(holder.secret.encode(), secret.encode()):
             raise _wrong(access_key)
@@ -123,7 +129,7 @@ class Credentials:
         used, or if the caches cannot tell: the caller then asks `of_key`. The root key is always known. Records that
         are about to age out are read again in the background. Raises Unavailable before this peer has joined."""
         epoch = self._replica.epoch
-        if access_key == epoch.root_access_key:
+        if access_key and access_key == epoch.root_access_key:
             return Holder(ROOT, epoch.root_secret_key)
         kept = self._holders.get(access_key)
         key = None if kept is None else self._keys.fresh.known(kept.key.user + kept.key.number)
@@ -237,6 +243,8 @@ class Credentials:
         key. It is limited to `grants` and by the policies of the user and the link, and is never an operator or viewer.
         None if the user or its tenant is gone or not ACTIVE. Raises Unavailable."""
         if user == ROOT_USER:
+            if not self._replica.epoch.root_access_key:
+                return None
             return Principal(ROOT.caller, ROOT.name, False, grants)
         found, tenant = await self._user(user)
         if found is None or tenant is None:
@@ -298,10 +306,13 @@ def _wrong(access_key: str = "") -> Denied:
             f"access key {access_key} is not valid: it was revoked, has expired, its user is disabled, it is of"
             " another cluster, or the secret is wrong; use another key"
         )
+    elif access_key == ROOT_OFF:
+        why = "the root key is switched off; sign in, or run `atoll recover root --data DIR` on a peer's machine"
     elif access_key:
         why = (
             "this cluster does not accept this access key and secret; they may be revoked, or those of another"
-            " cluster. The root key is in DIR/root.json of the founding peer"
+            " cluster. The root key is in DIR/root.json of the founding peer, unless it is switched off;"
+            " `atoll recover root --data DIR` on a peer's machine makes a new one"
         )
     else:
         why = "these credentials are not valid here; sign in again"

@@ -264,6 +264,12 @@ class AccessKeys:
                 f"a user has at most {MOST} access keys; revoke one", code="TooManyKeys", status=409
             )
 
+    async def check_unused(self, access_key: str) -> None:
+        """Raise Conflict if a user has this key, or had it."""
+        await self._check_id(access_key)
+        if await self._tables.given.get(access_key.encode()) is not None:
+            raise _taken(access_key, "was given to a user; choose another one")
+
     async def _check_id(self, access_key: str) -> None:
         if access_key == self._replica.epoch.root_access_key:
             raise _taken(access_key, "is the root key; choose another one")

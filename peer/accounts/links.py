@@ -172,6 +172,15 @@ class Links:
         await self._table.delete(row)
         self.fresh.forget(row)
 
+    async def revoke_all(self, user: bytes) -> int:
+        """Delete the links of `user`, and return how many there were."""
+        rows = [user + link.id for link in await self._table.all(user, 100_000)]
+        for at in range(0, len(rows), READS_AT_ONCE):
+            await asyncio.gather(*map(self._table.delete, rows[at : at + READS_AT_ONCE]))
+        for row in rows:
+            self.fresh.forget(row)
+        return len(rows)
+
     async def find(self, user: bytes, named: str) -> Link:
         """A link of `user`, by its id or token. Raises NotFound."""
         row = row_of_token(named, SECRET_BYTES) or _row_of_id(user, named)

@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 
 import msgpack
 
+from peer.accounts.machine import is_machine_secret
 from peer.accounts.principal import Principal
 from peer.accounts.sealing import Sealer
 from peer.base.times import SECOND_US
@@ -63,6 +64,10 @@ class Passes:
         made = Pass(principal.caller.user, principal.session, self._env.wall_us() + life_s * SECOND_US, path)
         sealed = self._sealer.seal(bytes(msgpack.packb(tuple(made))), ABOUT)
         return PREFIX + base64.urlsafe_b64encode(sealed).decode().rstrip("=")
+
+    def is_of_machine(self, secret: str) -> bool:
+        """Whether this is the secret of a valid pass of a machine (`machine`)."""
+        return is_machine_secret(self._sealer, secret, self._env.wall_us() // SECOND_US)
 
     def open(self, text: str, *, renews: bool = False) -> Pass:
         """Return the content of a pass. With `renews`, accept it until RENEWED_S after its end. Raises Denied (401) if

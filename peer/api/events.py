@@ -8,6 +8,7 @@ from typing import Annotated
 from aiohttp import web
 
 from peer.access.actions import Action
+from peer.accounts.principal import ROOT
 from peer.api.context import VIEW, Call
 from peer.api.declare import Answer, route
 from peer.base.shapes import about
@@ -36,6 +37,8 @@ class _Listener:
         self._principal = call.principal
         self._view = call.request.headers.get(VIEW)
         self._check: asyncio.Task[bool] | None = None
+        self._replica = call.context.replica
+        self._root = self._replica.epoch.root_secret_key
 
     async def may_go_on(self) -> bool:
         """Whether the listener still has the rights with which the stream began; False after any change of them.
@@ -44,6 +47,8 @@ class _Listener:
         views (PASS-3). A listener with a pass waits at most CHECK_S for the read, and is then judged by the pass, too.
         The read goes on, and a later call returns its result.
         """
+        if self._principal is ROOT and self._replica.epoch.root_secret_key != self._root:
+            return False
         if self._check is None:
             self._check = asyncio.ensure_future(self._credentials.has_same_rights(self._principal))
         await asyncio.wait((self._check,), timeout=None if self._view is None else CHECK_S)

@@ -175,6 +175,18 @@ class ClusterOperations:
         return answer
 
     @Operation
+    def set_root_key(self, access_key: str, secret_key: str) -> Call[int | None]:
+        """Replace the root key by this one. For operators. Returns how many share links of the former key have ended; None
+        if some may be left. After UnknownOutcome, either key may be the valid one."""
+        body = {"access_key": access_key, "secret_key": secret_key}
+        return send("PUT", "/v1/root-key", "replace the root key", body, _links_ended, Repeat.NEVER)
+
+    @Operation
+    def switch_root_key_off(self) -> Call[int | None]:
+        """Have no root key. Returns as `set_root_key`. Raises Conflict unless an operator can get in."""
+        return send("DELETE", "/v1/root-key", "switch the root key off", None, _links_ended, Repeat.NEVER)
+
+    @Operation
     def upgrade_ring(self, *, plan: bool = False) -> Call[dict[str, Any]]:
         """Raise the ring's format level to the highest that the answering peer reads, if it is lower. After that no
         peer can go back to a version that cannot read it. With `plan` nothing changes.
@@ -267,3 +279,8 @@ def _change_ring(
     path = f"/v1/cluster/{path}" + ("?plan=true" if plan else "")
     repeat = Repeat.FREELY if plan else repeat
     return send("POST", path, what, body, dict[str, Any], repeat, silence_s=wire.RING_SILENCE_S)
+
+
+def _links_ended(answer: dict[str, Any]) -> int | None:
+    ended: int | None = answer["links_ended"]
+    return ended

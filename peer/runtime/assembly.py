@@ -117,7 +117,7 @@ class Assembly:
         self.key = cluster_key(config, directory)
         self._unsafe = preflight.unsafe_switches()
         self.env = LoopEnv(loop)
-        self.changes = Changes()
+        self.changes = Changes(directory)
         self.vitals = Vitals(directory.rows_path, directory.segments_path, self.changes)
         synchronous = "OFF" if "no_row_sync" in self._unsafe else "FULL"
         self.rows = SqliteRows(

@@ -9,11 +9,13 @@ from peer.membership.addressbook import AddressBook
 from peer.membership.service import MemberView
 from peer.rpc.peers import Peers
 from peer.runtime.cluster_file import joined_at
+from peer.runtime.identity_files import follow_root_key
 from peer.status.about import about
 from peer.status.events import Events
 from peer.status.reporter import Reporter
 from peer.status.sources import Sources
 from peer.status.vitals import DEGRADED
+from peer.storage.datadir import DataDir
 from ring.epoch import Epoch
 
 
@@ -24,7 +26,8 @@ class Changes:
     report changes to it. So this object is made before them, and `connect` completes it before the peer runs.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, directory: DataDir) -> None:
+        self._directory = directory
         self.on_any: Callable[[], None] = lambda: None
         """Called after each change of the ring, of a member, or of this peer's flags."""
 
@@ -46,6 +49,7 @@ class Changes:
         longer lists are dropped from `Running.forgetful`."""
         if epoch.has_fragments:
             erasure.load()
+        follow_root_key(self._directory, epoch)
         self._book.ring(joined_at(epoch, self._replica.me))
         self._running.forgetful.intersection_update(member.id for member in epoch.everybody)
         self._healing.ring_changed(epoch)

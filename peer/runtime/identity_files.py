@@ -3,14 +3,18 @@ and on the disks of a machine, DIR/root.json."""
 
 from __future__ import annotations
 
+import logging
 import os
 
 from peer.base.system import exists
 from peer.errors import StartupError
 from peer.runtime import advertise
 from peer.runtime.settings import PEER_FILE, PeerConfig
+from peer.state.root import ROOT_OFF
 from peer.storage.datadir import CLUSTER_FILE, KEY_FILE, ROOT_FILE, DataDir, read_cluster_key
 from ring.epoch import Epoch
+
+log = logging.getLogger(__name__)
 
 
 def cluster_key(config: PeerConfig, directory: DataDir) -> bytes:
@@ -55,21 +59,35 @@ def cluster_key(config: PeerConfig, directory: DataDir) -> bytes:
 def write_files(directory: DataDir, config: PeerConfig, me: str, epoch: Epoch) -> None:
     """Write the member id `me` and the options for a restart to DIR/peer.json. With `--found`, if DIR/root.json is
     missing, also write the root key there, and print it with its secret to standard output."""
-    if directory.read_json(ROOT_FILE) is None and config.found:
+    if directory.read_json(ROOT_FILE) is None and config.found and epoch.root_access_key:
         write_root_key(directory, epoch)
         print(
             f"founded cluster {epoch.cluster_id}\n  access key  {epoch.root_access_key}\n"
             f"  secret key  {epoch.root_secret_key}\n  kept in     {directory.path / ROOT_FILE}",
             flush=True,
         )
+    follow_root_key(directory, epoch)
     write_options(directory, config, me)
 
 
 def write_root_key(directory: DataDir, epoch: Epoch) -> None:
     """Write DIR/root.json."""
-    directory.write_json(
-        ROOT_FILE, {"access_key": epoch.root_access_key, "secret_key": epoch.root_secret_key}
-    )
+    directory.write_json(ROOT_FILE, _root_file(epoch))
+
+
+def follow_root_key(directory: DataDir, epoch: Epoch) -> None:
+    """Keep DIR/root.json, if there is one, at the epoch's key. A failure is only logged."""
+    try:
+        if directory.read_json(ROOT_FILE) not in (None, _root_file(epoch)):
+            write_root_key(directory, epoch)
+    except (OSError, StartupError) as error:
+        log.warning("%s may not have the present root key: %s", directory.path / ROOT_FILE, error)
+
+
+def _root_file(epoch: Epoch) -> dict[str, str]:
+    if not epoch.root_access_key:  # commands that need no key, such as health checks, still read the file
+        return {"access_key": ROOT_OFF, "secret_key": ROOT_OFF}
+    return {"access_key": epoch.root_access_key, "secret_key": epoch.root_secret_key}
 
 
 def write_options(directory: DataDir, config: PeerConfig, me: str) -> None:

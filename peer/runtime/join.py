@@ -254,14 +254,14 @@ class LeftOut(AtollError):
 
 async def check_membership(
     epoch: Epoch, me: str, peers: Peers, places: Sequence[tuple[str, int]], chance: random.Random = CHANCE
-) -> None:
+) -> Epoch:
     """Ask other members, at `places`, whether a restarted peer is still a member. Up to ASKED_MOST, chosen at random,
     are asked at the same time, for SEED_CALL_S at most. No call is cancelled, because a link that is cancelled while it
     opens may stay open for a while.
 
     Raises LeftOut if the newest epoch, among the answers and its own `epoch`, is final and lacks the peer. Raises
     StartupError if no member answers and some refuse this peer because they are in another ring. Silence does not
-    prevent a start: a peer that was removed learns it later.
+    prevent a start: a peer that was removed learns it later. Returns the newest epoch.
     """
     others = chance.sample(places, min(len(places), ASKED_MOST))
     newest, answered, refused = epoch, 0, ""
@@ -283,6 +283,7 @@ async def check_membership(
         own = epoch.member(me)
         asked = own is not None and own.state == LEAVING
         raise LeftOut(newest, newest.generation > epoch.generation, asked)
+    return newest
 
 
 async def admit(

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from contextlib import suppress
 from functools import partial
 
 from peer import __version__
 from peer.accounts.first import make_first
 from peer.base.addresses import address_text
 from peer.base.machine import Shared
-from peer.errors import AtollError, StartupError
+from peer.errors import AtollError, Full, ReadOnly, StartupError
 from peer.membership.service import Membership, Transport
 from peer.objects.callers import as_system
 from peer.replication import meta
@@ -98,10 +99,12 @@ class Peer:
         )
         await try_chunks(self._directory.segments_path)
         await parts.listener.start(config.host, config.peer_port)
-        if before is not None:
-            await self._check_membership(before)
+        newest = None if before is None else await self._check_membership(before)
         await self._enter_ring()
         await self._replica.begin()
+        if newest is not None and newest.root_secret_key != self._replica.epoch.root_secret_key:
+            with suppress(Full, ReadOnly):  # a full disk still serves reads
+                await self._replica.epochs.install(newest)  # before the ports open to the former key (ROOT-1)
         if not marked:
             await parts.census.keep_newest()
         if config.found and not is_initialised(config.data) and parts.keys.masters.fingerprints:
@@ -131,13 +134,13 @@ class Peer:
         search = Search(self.me, ring.cluster_id, parts.peers, parts.exchange)
         await search.refuse(here, was_at or joined, parts.book.latest())
 
-    async def _check_membership(self, before: Epoch) -> None:
+    async def _check_membership(self, before: Epoch) -> Epoch:
         """Ask other members whether this peer was removed from the ring while it was away, and raise LeftOut if so.
         `before` is the epoch that it knew last. If it was removed after an operator asked it to leave, store the new
         epoch and raise Removed instead, so that it does not come back by itself. Raises StartupError if only peers of
-        another ring respond."""
+        another ring respond. Returns the newest epoch that it has heard of."""
         try:
-            await join.check_membership(before, self.me, self._parts.peers, self._parts.book.latest())
+            return await join.check_membership(before, self.me, self._parts.peers, self._parts.book.latest())
         except join.LeftOut as error:
             if not error.asked:
                 raise

@@ -167,8 +167,19 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         (
             *("tools", "tui", "peer.client", "peer.errors", "peer.base.remedies", "peer.runtime.settings"),
             "peer.runtime.examine",
+            "peer.state.root",
             *FOR_CLIENTS,
         ),
+    ),
+    "tools.cli.local_peer": (
+        *(
+            "peer.client",
+            "peer.errors",
+            "peer.base.addresses",
+            "peer.runtime.settings",
+            "peer.storage.datadir",
+        ),
+        *("peer.accounts.machine", "peer.accounts.sealing"),
     ),
     "tools.cli.serve_command": (
         *("tools", "peer.client", "peer.errors", "peer.base.addresses"),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -12,17 +13,18 @@ from typing import Any
 import click
 
 from peer.client.sync import Client
-from peer.errors import AtollError
+from peer.errors import AtollError, Invalid
 from peer.runtime import examine
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
 from peer.runtime.settings import PeerConfig, is_wildcard
+from peer.state.root import ROOT_OFF
 from tools.cli import checkup
 from tools.cli.common_options import Settings, connects, current, lists
 from tools.cli.exits import DEGRADED, DOWN, remedy, sentence
 from tools.cli.output import Records, clean, count_text, write
 from tools.cli.peer_command import Choice, need_key, peer_options
 from tools.cli.rules import needs
-from tools.cli.session import client_of, note, resolve
+from tools.cli.session import client_of, keys_in, note, resolve
 from tools.dev.owner import owner_of
 
 SHOWN = frozenset({"data", "host", "port", "join"})
@@ -116,14 +118,17 @@ def _of_peer(config: PeerConfig, settings: Settings) -> Settings:
     return replace(
         settings,
         endpoint=endpoint,
-        credentials_file=settings.credentials_file or _there(root),
+        credentials_file=settings.credentials_file or _with_key(root),
         ca_file=settings.ca_file or (str(ca_file) if config.tls and ca_file.exists() else None),
     )
 
 
-def _there(path: Path) -> Path | None:
-    """`path` if it exists, otherwise None."""
-    return path if path.exists() else None
+def _with_key(root: Path) -> Path | None:
+    """`root` if it exists, unless the root key is off; otherwise None."""
+    with suppress(Invalid):
+        if keys_in(root)[0] == ROOT_OFF:
+            return None
+    return root if root.exists() else None
 
 
 def _cluster(settings: Settings) -> Iterator[Finding]:

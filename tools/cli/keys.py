@@ -14,6 +14,7 @@ from peer.errors import Denied
 from tools.cli.candidates import objects, users
 from tools.cli.common_options import LIFETIME, connects, current, lists
 from tools.cli.output import Column, Row, clean, emit, emit_one, time_text
+from tools.cli.root_key import key_root
 from tools.cli.rules import Case, excludes, needs
 from tools.cli.session import connect, note, read_secret, split_target
 
@@ -149,6 +150,9 @@ def revoke(keys: tuple[str, ...]) -> None:
         for one in keys:
             client.revoke_access_key(one)
             note(clean(f"access key {one} revoked"))
+
+
+key.add_command(key_root)
 
 
 @contextmanager

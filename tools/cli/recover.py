@@ -1,5 +1,5 @@
-"""`atoll recover`: for a cluster that has lost a majority of its peers for good. Both commands read the disks of stopped
-peers."""
+"""`atoll recover`: for a cluster that has lost a majority of its peers for good. `export` and `epoch` read the
+disks of stopped peers; `root` is in `root_key`."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from tools.cli.common_options import lists
 from tools.cli.exits import NOT_FOUND, PARTLY, UnsafeRefusal
 from tools.cli.localtree import LocalTree, Unmappable, parts_of
 from tools.cli.output import clean, emit_one, size_text
+from tools.cli.root_key import recover_root
 from tools.cli.session import note
 
 LIST = "objects.jsonl"
@@ -28,7 +29,10 @@ _DATA = click.Path(path_type=Path, file_okay=False, exists=True)
 
 @click.group()
 def recover() -> None:
-    """Read the disks of stopped peers, or go on without a lost majority."""
+    """Read the disks of stopped peers, go on without a lost majority, or get back in."""
+
+
+recover.add_command(recover_root)
 
 
 @recover.command("export")

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import os
 import re
-import ssl
 from functools import partial
 from importlib import import_module
 from pathlib import Path
@@ -14,8 +12,6 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from peer.base.addresses import address_text
-from peer.client.sync import Client
 from peer.errors import Invalid
 from peer.machine.settings import MachineConfig, parse_code
 from peer.runtime import settings
@@ -23,6 +19,7 @@ from tools.cli import braces
 from tools.cli.apply import apply_at_start, wishes
 from tools.cli.common_options import Folder, current
 from tools.cli.config_file import defaults_for, read_config
+from tools.cli.local_peer import local_client
 from tools.cli.peer_command import Given, Sectioned, peer_options
 from tools.cli.rules import excludes
 
@@ -175,25 +172,9 @@ def _listed_in(file: Path) -> tuple[Path, ...]:
 
 
 def _apply(file: Path | None, buckets: str, peer: settings.PeerConfig) -> None:
-    """Apply the file as it is now, with the root key, through this machine's own port."""
+    """Apply the file as it is now, with the rights of the root key, through this machine's own port."""
     wished = wishes(file, buckets)
     if wished is None:
         return
-    root = json.loads((peer.data / "root.json").read_bytes())
-    host = peer.host if not settings.is_wildcard(peer.host) else "::1" if ":" in peer.host else "127.0.0.1"
-    url = f"{'https' if peer.serves_tls else 'http'}://{address_text(host, peer.api_port)}"
-    with Client(
-        url, access_key=root["access_key"], secret_key=root["secret_key"], pin=True, tls=_own(peer)
-    ) as client:
+    with local_client(peer) as client:
         apply_at_start(wished, client)
-
-
-def _own(peer: settings.PeerConfig) -> ssl.SSLContext | None:
-    """Trusts the certificate of this machine, whichever names it has."""
-    if not peer.serves_tls:
-        return None
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    context.load_verify_locations(peer.tls_cert or peer.data / "ca.pem")
-    return context

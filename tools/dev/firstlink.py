@@ -25,7 +25,7 @@ def make_link(layout: Layout, wait_s: float = 0.0) -> SignInLink:
     from peer.client import Client
 
     alive = next((place for place in layout.places if is_awake(place)), layout.places[0])
-    access, secret = layout.credentials()
+    access, secret = layout.operator()
     end_s = time.monotonic() + wait_s
     with Client(
         alive.api_url,

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, BinaryIO
 
 from peer.base.textfile import read_text
 from peer.errors import Invalid
+from peer.state.root import ROOT_OFF
 from tools.dev.owner import owner_of, signal_owner
 
 if TYPE_CHECKING:
@@ -140,6 +141,15 @@ class Layout:
     def credentials(self) -> tuple[str, str]:
         """Root access key and secret. Raises DevError if they do not exist yet, or cannot be read."""
         return root_credentials(self.credentials_file)
+
+    def operator(self) -> tuple[str, str]:
+        """As `credentials`; while the root key is off, a pass of this machine."""
+        keys = self.credentials()
+        if keys[0] != ROOT_OFF:
+            return keys
+        from tools.cli.local_peer import machine_pass
+
+        return machine_pass(self.places[0].directory)
 
     def place(self, name: str) -> Place:
         """The Place of the peer with this name or number, as in "peer-2" or "2". Raises DevError if there is none."""

@@ -138,7 +138,7 @@ async def _live(layout: Layout) -> None:
         """The root keys; None while a new cluster forms, and until the founder has written them and, with TLS, the
         authority's certificate."""
         there = layout.credentials_file.exists() and (layout.ca_file is None or layout.ca_file.exists())
-        return layout.credentials() if there and not forming else None
+        return layout.operator() if there and not forming else None
 
     source = Live([place.api_url for place in layout.places], credentials, tls=layout.trust)
     app = TopApp(source, title="atoll dev", unicode=can_unicode(), panel=panel_lines(layout, []))
@@ -190,7 +190,7 @@ async def _say_mails(layout: Layout, view: PlainView) -> None:
     from peer.client import AsyncClient
 
     try:
-        access, secret = layout.credentials()
+        access, secret = layout.operator()
         urls = [place.api_url for place in layout.places]
         async with (
             AsyncClient(urls, access_key=access, secret_key=secret, tls=layout.trust()) as client,

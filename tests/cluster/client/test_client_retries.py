@@ -477,6 +477,20 @@ def test_what_cannot_be_undone_is_sent_again_and_the_switch_for_encryption_is_no
 
 
 @pytest.mark.full
+@writes("set_root_key", "switch_root_key_off")
+def test_a_change_of_the_root_key_is_not_sent_again(c: Stage, own: tuple[ClusterWorld, Relay]) -> None:
+    world = own[0]
+    c.other.create_user(c.name, password="a long password", role="operator")
+    with Client(world.api_url(), patience_s=PATIENCE_S) as operator:
+        operator.sign_in(c.name, "a long password")
+        for method, *keys in (("set_root_key", "another", "another-secret"), ("switch_root_key_off",)):
+            try:
+                assert c.lose(method, *keys) is UNKNOWN
+            finally:
+                operator.set_root_key(*world.credentials)
+
+
+@pytest.mark.full
 @writes("command_workers", "change_node", "set_replicas", "set_code", "abort_change")
 def test_changes_of_the_cluster_are_not_made_again(c: Stage) -> None:
     def scrubs() -> set[str]:

@@ -10,9 +10,18 @@ from pathlib import Path
 import pytest
 
 from peer.replication.agreement.levels import READS, needs
+from ring.code import CODES_LEVEL
 from tests.support.cluster_steps import is_refused
 from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import BEFORE_CODES, BEFORE_SERVE, RELEASED, earlier_code, replace_code, runs
+from tests.support.earlier import (
+    BEFORE_CODES,
+    BEFORE_IDENTITY,
+    BEFORE_SERVE,
+    RELEASED,
+    earlier_code,
+    replace_code,
+    runs,
+)
 from tests.support.waiting import wait_until
 
 
@@ -28,8 +37,9 @@ def database_format(world: ClusterWorld, peer: int) -> int:
         (RELEASED, 1),
         pytest.param(BEFORE_SERVE, 3, marks=pytest.mark.full),
         pytest.param(BEFORE_CODES, 4, marks=pytest.mark.full),
+        pytest.param(BEFORE_IDENTITY, 5, marks=pytest.mark.full),
     ],
-    ids=["0.2.0", "0.8.0", "0.9.0"],
+    ids=["0.2.0", "0.8.0", "0.9.0", "0.11.0"],
 )
 def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(
     tmp_path: Path, commit: str, level: int
@@ -64,8 +74,11 @@ def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(
         planned = json.loads(world.atoll("ring", "upgrade", "--plan", "-o", "json").stdout)
         assert (planned["applied"], planned["copies"]) == (False, 0)
         assert [database_format(world, peer) for peer in range(3)] == [needs(level).database] * 3
-        uncoded = world.atoll("ring", "set-code", "2+1", "--yes")
-        assert uncoded.returncode == 6 and "run `atoll ring upgrade` first" in uncoded.stderr
+        if level < CODES_LEVEL:
+            uncoded = world.atoll("ring", "set-code", "2+1", "--yes")
+            assert uncoded.returncode == 6 and "run `atoll ring upgrade` first" in uncoded.stderr
+        early = world.atoll("key", "root", "--replace", "--yes")
+        assert early.returncode != 0 and "`atoll ring upgrade`" in early.stderr and not early.stdout
         assert world.atoll("ring", "upgrade", "--yes").returncode == 0
         for peer in range(3):
             wait_until(lambda peer=peer: database_format(world, peer) == newest, "its database is upgraded")  # type: ignore[misc]

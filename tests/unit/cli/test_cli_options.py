@@ -48,6 +48,7 @@ LINES = {
     "completion": "bash", "sim registers": " | --story", "sim objects": " | --story", "sim versions": " | --story",
     "sim backup": " | --story",
     "sim founding": " | --story", "login": "ann", "logout": "--profile in", "audit": " | --since 30d",
+    "key root": "--replace | --off", "recover root": "--data tree",
     "backup restore": "--from /disk | box --from /disk",
     "backup add": "box | box box", "backup status": " | box --wait",
     "profile add": "new --endpoint http://new.invalid", "bucket setting": "box tagging",

@@ -29,6 +29,8 @@ const DID = /** @type {Record<string, string>} */ ({
   "key.create": "made the access key",
   "key.change": "changed the access key",
   "key.revoke": "revoked the access key",
+  "root.replace": "replaced the root key by",
+  "root.off": "switched off the key",
   "share.create": "shared",
   "share.change": "changed the link",
   "share.move": "changed a link by moving or deleting",

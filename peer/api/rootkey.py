@@ -1,0 +1,123 @@
+"""/v1/root-key: replaces the root key, or switches it off.
+
+ROOT-1  The key is part of the epoch, so a peer refuses the former one as soon as it has the new epoch. A peer that lacks
+    it still accepts that key, but cannot change the key on its behalf: a change holds only for the key that the peer knew
+    when it checked the sender.
+"""
+
+from __future__ import annotations
+
+import secrets
+from typing import Annotated, Final
+
+from msgspec import Struct
+
+from peer.access.actions import Action
+from peer.accounts.keys import ID, SECRET_LEAST, SECRET_MOST
+from peer.accounts.records import ACTIVE, OPERATOR, ROOT_USER, SSO, User
+from peer.accounts.service import Accounts
+from peer.accounts.tables import IDENTITY_LEVEL
+from peer.api.admin import noted
+from peer.api.context import Call
+from peer.api.declare import route
+from peer.base.shapes import about
+from peer.errors import AtollError, Conflict, Invalid
+from peer.objects.levels import need
+from ring.changes import rekeyed
+from ring.epoch import Epoch
+
+_BUSY: Final = "ChangeUnderWay: the ring is being changed. RootKeyChanged: somebody else was first."
+
+
+class RootKey(Struct):
+    access_key: Annotated[str, about(pattern=f"^{ID.pattern}$")]
+    secret_key: Annotated[str, about("Printable ASCII.", minLength=SECRET_LEAST, maxLength=SECRET_MOST)]
+
+
+class RootKeyChanged(Struct):
+    links_ended: int | None
+    """The share links of the former key that were revoked; null if some may be left: send the request again."""
+
+
+@route(
+    "PUT /v1/root-key", "change_cluster", Action.Operate, what="the root key",
+    errors=[(409, f"KeyTaken: a user has or had this access key. {_BUSY}")],
+)  # fmt: skip
+async def set_root_key(call: Call, body: RootKey) -> RootKeyChanged:
+    """Replace the root key, or switch it on with a new one. Its share links and temporary keys end.
+
+    The sender chooses the key, so that a lost answer does not lose it.
+    """
+    call.audit("root.replace", body.access_key[:128])
+    with noted(call, "root_key"):
+        known, secret = await _known(call), body.secret_key
+        if not ID.fullmatch(body.access_key):
+            raise Invalid("an access key has 3 to 128 letters, digits and ._+@~-", code="InvalidArgument")
+        if not (SECRET_LEAST <= len(secret) <= SECRET_MOST and all("!" <= one <= "~" for one in secret)):
+            raise Invalid(
+                f"a secret has {SECRET_LEAST} to {SECRET_MOST} printable ASCII characters, and no blanks",
+                code="InvalidArgument",
+            )
+        if body.access_key != known.root_access_key:
+            await call.context.accounts.keys.check_unused(body.access_key)
+        return await _change(call, known, body.access_key, secret)
+
+
+@route(
+    "DELETE /v1/root-key", "change_cluster", Action.Operate,
+    errors=[(409, f"NoOperator: nobody else could operate the cluster. {_BUSY}")],
+)  # fmt: skip
+async def switch_root_key_off(call: Call) -> RootKeyChanged:
+    """Switch the root key off. Its share links and temporary keys end.
+
+    It needs an active operator without policies, who can sign in or has an unlimited key that does not expire.
+    """
+    call.audit("root.off", "root")
+    with noted(call, "root_key"):
+        known = await _known(call)
+        if known.root_access_key and not (
+            call.principal.session or await _has_operator(call.context.accounts)
+        ):
+            raise Conflict(
+                "the root key stays on: there is no active operator without policies who has a password, single sign-on"
+                " or an unlimited key that does not expire; make one with `atoll user create NAME --role operator`",
+                code="NoOperator", status=409,
+            )  # fmt: skip
+        # The unknown secret keeps anything that is derived from it unguessable.
+        secret = secrets.token_hex(20) if known.root_access_key else known.root_secret_key
+        return await _change(call, known, "", secret)
+
+
+async def _known(call: Call) -> Epoch:
+    """The epoch under which the sender's credentials hold. They are checked again: the body may have come slowly."""
+    known = call.context.replica.epoch
+    need(known, IDENTITY_LEVEL)
+    await call.context.accounts.credentials.check(call.request.headers.get("Authorization"))
+    return known
+
+
+async def _change(call: Call, known: Epoch, access_key: str, secret_key: str) -> RootKeyChanged:
+    await call.context.replica.change_ring(lambda base: rekeyed(base, known, access_key, secret_key))
+    links = call.context.accounts.links
+    try:
+        return RootKeyChanged(await links.revoke_all(ROOT_USER))
+    except AtollError:
+        return RootKeyChanged(None)
+
+
+async def _has_operator(accounts: Accounts) -> bool:
+    async for user in accounts.tables.users.each():
+        if user.role == OPERATOR and user.state == ACTIVE and await _gets_in(accounts, user):
+            return True
+    return False
+
+
+async def _gets_in(accounts: Accounts, user: User) -> bool:
+    tenant = await accounts.tenants.get(user.tenant)
+    if user.is_limited or tenant is None or tenant.state != ACTIVE:
+        return False
+    if user.password or SSO in (user.more or {}):
+        return True
+    lasting = [key.id for key in await accounts.keys.of(user.id) if not key.until_us]
+    holders = [await accounts.credentials.of_key(one) for one in lasting]
+    return any(one is not None and one.principal.operator for one in holders)

@@ -1,0 +1,192 @@
+"""The root key is replaced, switched off, and made anew on a peer's machine."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+
+from peer.client import Client
+from peer.errors import AtollError, Denied
+from tests.support.cluster_world import PATIENCE_S, ClusterWorld
+from tests.support.machine_world import ACCESS, SECRET, MachineWorld
+from tests.support.waiting import wait_until
+from tools.dev.layout import peer_environment
+
+PASSWORD = "a long password"
+Keys = tuple[str, str]
+
+
+def atoll(home: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+    """Run a command that has only the profiles in `home`."""
+    return subprocess.run(
+        [sys.executable, "-m", "tools.cli", *arguments], env=peer_environment() | {"ATOLL_CONFIG_HOME": str(home)},
+        stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=120, check=False,
+    )  # fmt: skip
+
+
+def keys_in(text: str) -> Keys:
+    found = json.loads(text)
+    return found["access_key"], found["secret_key"]
+
+
+def client_with(url: str, keys: Keys) -> Client:
+    return Client(url, access_key=keys[0], secret_key=keys[1], pin=True, patience_s=PATIENCE_S)
+
+
+def status(world: ClusterWorld, keys: Keys, peer: int = 0) -> int:
+    return world.call(
+        "GET", "/v1/cluster/ring", headers={"Authorization": f"Bearer {':'.join(keys)}"}, peer=peer
+    ).status
+
+
+def test_the_root_key_is_replaced_switched_off_and_recovered(tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path / "peers", 1, replicas=1) as world, world.client() as root:
+        old, url, data = world.credentials, world.api_url(), world.place(0).directory
+        root.create_bucket("box")
+        root.put("box", "a", b"a")
+        link = urlsplit(root.share("box", "a").url).path
+        assert world.call("GET", link, authorised=False).status == 200
+        root.create_user("ann", role="operator")
+        root.give_access_key("taken", "a-long-secret", user="ann", lifetime_s=3600)
+        for keys in (
+            ("taken", "a-long-secret"),
+            ("a:b", "a-long-secret"),
+            ("", "a-long-secret"),
+            ("new", "short"),
+        ):
+            with pytest.raises(AtollError) as refused:
+                root.set_root_key(*keys)
+            assert refused.value.status in (400, 409)
+        assert world.call("DELETE", "/v1/root-key").code == "NoOperator", "ann has only a key that expires"
+        assert status(world, old) == 200
+
+        atoll(
+            tmp_path, "profile", "add", "p", "--endpoint", url, "--credentials-file", str(data / "root.json")
+        )
+        stream = world.connection(0, 60.0)
+        stream.request("GET", "/v1/events", headers={"Authorization": world.authorization})
+        events = stream.getresponse()
+        assert events.status == 200
+        replaced = atoll(tmp_path, "key", "root", "--replace", "--yes", "-o", "json", "--profile", "p")
+        assert replaced.returncode == 0 and "1 share link " in replaced.stderr, replaced.stderr
+        new = keys_in(replaced.stdout)
+        assert (status(world, old), status(world, new)) == (403, 200)
+        assert keys_in((data / "root.json").read_text()) == new
+        assert world.call("GET", link, authorised=False).status == 404
+        wait_until(lambda: not events.read1(), "the stream of the former key ends")
+        stream.close()
+
+        with client_with(url, new) as second:
+            second.create_user("bob", password=PASSWORD, role="operator")
+            second.create_user("eve", password=PASSWORD)
+        with Client(url) as eve:
+            eve.sign_in("eve", PASSWORD)
+            for attempt in (eve.switch_root_key_off, lambda: eve.set_root_key("mine", "a-long-secret")):
+                with pytest.raises(Denied):
+                    attempt()
+            eve.create_bucket("hers")
+        off = atoll(tmp_path, "key", "root", "--off", "--yes", "--profile", "p")
+        assert off.returncode == 0, off.stderr
+        for keys in (old, new, ("", ""), ("(machine)", "1.00"), keys_in((data / "root.json").read_text())):
+            assert status(world, keys) == 403
+
+        with Client(url) as bob:
+            signed = {
+                "Authorization": f"Bearer {bob.sign_in('bob', PASSWORD)}",
+                "Content-Type": "application/json",
+            }
+            for change in ({"role": "user"}, {"state": "disabled"}, {"policies": ["readonly"]}):
+                assert (
+                    world.call("PATCH", "/v1/users/bob", json.dumps(change).encode(), signed).code
+                    == "OwnAccount"
+                )
+            assert world.call("DELETE", "/v1/users/bob", None, signed).code == "OwnAccount"
+            deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::hers"}
+            policy = json.dumps(
+                {"policy": json.dumps({"Version": "2012-10-17", "Statement": [deny]})}
+            ).encode()
+            assert world.call("PUT", "/v1/buckets/hers/policy?tenant=eve", policy, signed).status == 200
+            assert world.call("DELETE", "/v1/buckets/hers/policy?tenant=eve", None, signed).status == 204
+
+        recovered = atoll(tmp_path, "recover", "root", "--data", str(data), "--yes", "-o", "json")
+        assert recovered.returncode == 0, recovered.stderr
+        third = keys_in(recovered.stdout)
+        assert (status(world, new), status(world, third)) == (403, 200)
+        headers = {"Authorization": f"Bearer {':'.join(third)}"}
+        wait_until(lambda: b"root.off" in world.call("GET", "/v1/audit", None, headers).body, "it is audited")
+        assert new[1].encode() not in world.call("GET", "/v1/audit", None, headers).body
+
+
+@pytest.mark.full
+def test_a_peer_that_was_away_never_accepts_the_former_key(tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path / "peers") as world, world.client(0, pin=True) as root:
+        old, new = world.credentials, ("another", "another-secret")
+        wait_until(lambda: world.json_of("/v1/cluster")["verdict"] == "healthy", "healthy", 60.0)
+        world.kill(2)
+        root.set_root_key(*new)
+        assert (status(world, old, 1), status(world, new, 1)) == (403, 200)
+        world.start(2)
+        answers = []
+
+        def answered() -> bool:
+            try:
+                answers.append(status(world, old, 2))
+            except OSError:
+                return False
+            return True
+
+        wait_until(answered, "it answers", 60.0)
+        assert answers == [403]
+
+        world.kill(1)
+        world.kill(2)
+        data = str(world.place(0).directory)
+        meanwhile = atoll(tmp_path, "recover", "root", "--data", data, "--yes", "-o", "json")
+        assert meanwhile.returncode == 7, meanwhile.stderr
+        assert status(world, keys_in(meanwhile.stdout)) == 200
+
+
+@pytest.mark.full
+def test_a_machine_starts_applies_and_recovers_while_the_root_key_is_off(tmp_path: Path) -> None:
+    """Goal: the variables of the founding neither bring their key back nor stop a start, also of a new disk."""
+    (tmp_path / "apply.toml").write_text("[buckets.later]\n")
+    with MachineWorld(tmp_path, disks=2) as world:
+        machine = world.machines[0]
+        with world.client() as root:
+            root.create_user("bob", password=PASSWORD, role="operator")
+            root.switch_root_key_off()
+        assert machine.stop() == 0
+        machine.disks.append(machine.new_disk(9))
+        machine.start("--apply", str(tmp_path / "apply.toml")).wait_ready()
+        assert machine.call("GET", "/v1/buckets").status == 403
+        file = machine.disks[0] / "root.json"
+        assert SECRET not in file.read_text()
+        assert (
+            atoll(
+                tmp_path, "health", "--ready", "--endpoint", machine.url, "--credentials-file", str(file)
+            ).returncode
+            == 0
+        )
+        with Client(machine.url, patience_s=PATIENCE_S) as bob:
+            bob.sign_in("bob", PASSWORD)
+            assert [one.name for one in bob.buckets()] == ["later"]
+        shown = []
+
+        def recovers() -> bool:
+            shown.append(
+                atoll(tmp_path, "recover", "root", "--data", str(machine.disks[1]), "--yes", "-o", "json")
+            )
+            assert shown[-1].returncode in (0, 7), shown[-1].stderr
+            return shown[-1].returncode == 0
+
+        wait_until(recovers, "the ring takes a key", 60.0)
+        keys = keys_in(shown[-1].stdout)
+        assert keys != (ACCESS, SECRET)
+        wait_until(lambda: keys_in(file.read_text()) == keys, "root.json follows")
+        with client_with(machine.url, keys) as root:
+            assert root.nodes()

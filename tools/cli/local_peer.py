@@ -1,0 +1,42 @@
+"""Reaches the peer of a data directory from its own machine, with the pass of that machine (`peer.accounts.machine`)."""
+
+from __future__ import annotations
+
+import ssl
+import time
+from pathlib import Path
+
+from peer.accounts.machine import MACHINE, machine_secret
+from peer.accounts.sealing import Sealer
+from peer.base.addresses import address_text
+from peer.client.sync import Client
+from peer.errors import Invalid
+from peer.runtime import settings
+from peer.storage.datadir import KEY_FILE, read_cluster_key
+
+
+def machine_pass(data: Path) -> tuple[str, str]:
+    """A new pass, as access key and secret."""
+    key = read_cluster_key(data / KEY_FILE)
+    if key is None:
+        raise Invalid(f"{data / KEY_FILE} is missing; give the data directory of a running peer")
+    return MACHINE, machine_secret(Sealer(key), int(time.time()))
+
+
+def local_client(peer: settings.PeerConfig) -> Client:
+    """A client that acts as the root key, through this machine's own port."""
+    access_key, secret_key = machine_pass(peer.data)
+    host = peer.host if not settings.is_wildcard(peer.host) else "::1" if ":" in peer.host else "127.0.0.1"
+    url = f"{'https' if peer.serves_tls else 'http'}://{address_text(host, peer.api_port)}"
+    return Client(url, access_key=access_key, secret_key=secret_key, pin=True, tls=_own(peer))
+
+
+def _own(peer: settings.PeerConfig) -> ssl.SSLContext | None:
+    """Trusts the certificate of this machine, whichever names it has."""
+    if not peer.serves_tls:
+        return None
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    context.load_verify_locations(peer.tls_cert or peer.data / "ca.pem")
+    return context

@@ -1,0 +1,152 @@
+"""`atoll key root` and `atoll recover root`: another root key, or none."""
+
+from __future__ import annotations
+
+import secrets
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+import click
+
+from peer.client.profile import Profile, read_profiles
+from peer.client.sync import Client
+from peer.errors import AtollError, Conflict, Denied, Invalid, Unavailable
+from tools.cli import profiles
+from tools.cli.common_options import confirms, connects, current, lists
+from tools.cli.exits import PARTLY
+from tools.cli.output import count_text, emit_one
+from tools.cli.rules import excludes
+from tools.cli.session import client_of, confirm, note, resolve
+
+Keys = tuple[str, str]
+_ENDS = "Programs that use it are refused from then on, and its share links end. Go on?"
+
+
+@click.command("root")
+@excludes("--replace", "--off")
+@click.option("--replace", "replaces", is_flag=True, help="Make a new root key, and show it.")
+@click.option("--off", is_flag=True, help="Have no root key. It needs an operator who can get in.")
+@confirms
+@lists
+@connects
+def key_root(replaces: bool, off: bool) -> int:
+    """Replace the root key, or switch it off. For operators.
+
+    Its temporary keys, presigned URLs and share links end with it. If the profile has the former key, it gets the new one.
+    `atoll recover root` gets you back in.
+    """
+    if not (replaces or off):
+        raise click.UsageError("give --replace or --off")
+    settings = current()
+    found = resolve(settings)
+    with client_of(found, settings) as client:
+        if off:
+            confirm(f"The root key will be switched off. {_ENDS}")
+            return _switch_off(client)
+        confirm(f"The root key will be replaced. {_ENDS}")
+        is_root, keys = _is_root(client), _new_keys()
+        try:
+            ended = client.set_root_key(*keys)
+        except Unavailable as problem:
+            ended = _confirmed(
+                replace(found, access_key=keys[0], secret_key=keys[1], token=None), keys, problem
+            )
+    _show(keys)
+    if is_root:
+        _update_profile(found, keys)
+    return _report(ended)
+
+
+@click.command("root")
+@click.option(
+    "--data", type=click.Path(path_type=Path, file_okay=False, exists=True), required=True,
+    help="The directory of a running peer, or one disk of `atoll serve`.",
+)  # fmt: skip
+@confirms
+@lists
+def recover_root(data: Path) -> int:
+    """Get back in: make a new root key, and show it. Run it on the machine of a running peer, as the owner of its files.
+
+    It needs no credentials, and also works if the root key is off, lost, or was replaced by somebody else. If the cluster
+    cannot take a new key now, it shows one for commands that lasts an hour, and ends with exit code 7.
+    """
+    from peer.runtime import settings
+    from tools.cli.local_peer import local_client, machine_pass
+
+    if not settings.is_initialised(data):
+        raise Invalid(f"{data} is not the directory of a peer; give that of a running one")
+    keys = _new_keys()
+    with local_client(
+        settings.PeerConfig(data=data, **settings.merged({}, settings.remembered(data)))
+    ) as client:
+        client.members()  # a peer that is stopped shows here, before anything is asked
+        confirm(f"A new root key will replace the former one, if there is any. {_ENDS}")
+        try:
+            ended = client.set_root_key(*keys)
+        except AtollError as problem:
+            if not isinstance(problem, Conflict | Unavailable) and problem.code != "NotImplemented":
+                raise
+            _show(machine_pass(data))
+            note(
+                f"no new root key: {problem}\nthe key shown serves `atoll` for an hour; run this again later"
+            )
+            return PARTLY
+    _show(keys)
+    return _report(ended)
+
+
+def _new_keys() -> Keys:
+    return "AK" + secrets.token_hex(9).upper(), secrets.token_hex(20)
+
+
+def _is_root(client: Client) -> bool:
+    try:
+        client.access_keys()
+    except Invalid as problem:
+        return problem.code == "NotAUser"
+    return False
+
+
+def _switch_off(client: Client) -> int:
+    try:
+        ended = client.switch_root_key_off()
+    except Unavailable:
+        note("the root key may be off nevertheless; run this again, as an operator")
+        raise
+    note("the root key is off; `atoll recover root --data DIR` on a peer's machine makes a new one")
+    return _report(ended)
+
+
+def _confirmed(new: Profile, keys: Keys, problem: Unavailable) -> int | None:
+    """Repeat a request of unknown outcome with the new key. If that fails, show the key, and raise `problem`."""
+    with suppress(Denied, Unavailable), client_of(new, current()) as client:
+        return client.set_root_key(*keys)
+    _show(keys)
+    note(
+        "this key may still take effect: keep it and the former one, and run this again with the one that works"
+    )
+    raise problem
+
+
+def _show(keys: Keys) -> None:
+    record = {"access_key": keys[0], "secret_key": keys[1]}
+    emit_one(record, ":".join(keys), [("access key", keys[0]), ("secret key", keys[1])])
+
+
+def _update_profile(used: Profile, keys: Keys) -> None:
+    stored = read_profiles().usable.get(used.name) if used.name else None
+    if stored is not None and (stored.access_key, stored.secret_key) == (used.access_key, used.secret_key):
+        profiles.write_profile(stored.name, stored.endpoints, *keys, ca_file=stored.ca_file)
+        if stored.token is not None:
+            profiles.set_token(stored.name, stored.token)
+        note(f"the profile {stored.name} has the new key")
+
+
+def _report(ended: int | None) -> int:
+    if ended is None:
+        note("share links of the former key may be left; run this again when `atoll status` is healthy")
+        return PARTLY
+    if ended:
+        note(f"{count_text(ended, 'share link')} of the former key ended")
+    return 0
