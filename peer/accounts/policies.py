@@ -54,6 +54,9 @@ def narrowing(maker: Principal, tenant: bytes, policies: tuple[str, ...] = (), t
     if maker.temporary:
         raise Denied("a temporary key makes no keys and links, which could outlast it; use another key")
     layers = inherited(maker)
+    missing = any(not one.text for layer in maker.limits if layer.of != "user" for one in layer.policies)
+    if missing or (layers and maker.caller.tenant != tenant):  # else the names could gain a meaning (LAYER-2)
+        raise Denied("a policy of your access key is missing, or is another tenant's; sign in instead")
     size = len(text.encode()) + sum(len(one.encode()) for layer in layers for one in layer.texts)
     if len(layers) > LAYERS_MOST or size > KEPT_BYTES:
         raise Invalid(

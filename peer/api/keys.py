@@ -10,7 +10,7 @@ from peer.access.actions import Action
 from peer.access.identity import check_policy
 from peer.accounts import records
 from peer.accounts.keys import GRANTS_MOST, ID, SECRET_LEAST, SECRET_MOST, Given
-from peer.accounts.policies import narrowing, need_within
+from peer.accounts.policies import is_within, narrowing, need_within
 from peer.accounts.tables import read_records
 from peer.api.arguments import time_us
 from peer.api.context import Call
@@ -125,11 +125,14 @@ async def list_keys(
     after: After = "",
     limit: Limit = PAGE_MOST,
 ) -> AccessKeys:
-    """Your access keys. Operators may ask for those of others."""
+    """Your access keys. Operators may ask for those of others.
+
+    A key with policies only finds keys that have those, too."""
     accounts = call.context.accounts
     if not all_:
         owner = await _owner(call, user or "")
-        return AccessKeys([_entry(key, owner.name) for key in await accounts.keys.of(owner.id)], None)
+        keys = [key for key in await accounts.keys.of(owner.id) if is_within(key, call.principal)]
+        return AccessKeys([_entry(key, owner.name) for key in keys], None)
     if user is not None:
         raise Invalid("give all or user, not both", code="InvalidArgument")
     call.context.gate.check(call.principal, Action.Operate)
@@ -225,7 +228,6 @@ async def get_key(call: Call, access_key: Named) -> AccessKey:
 async def revoke_key(call: Call, access_key: Named) -> None:
     """Revoke an access key. Within 5 s no peer accepts it."""
     key, _ = await _find(call, access_key)
-    need_within(key, call.principal)
     await call.context.accounts.keys.revoke(key.id)
 
 
@@ -244,7 +246,7 @@ async def _owner(call: Call, name: str) -> records.User:
 
 async def _find(call: Call, access_key: str) -> tuple[records.AccessKey, str]:
     """Return a key and its user's name. Only operators find the keys of others. Raises NotFound, and Denied for a
-    sender that is limited by grants."""
+    sender that is limited by grants, or by policies that the key lacks."""
     accounts, principal = call.context.accounts, call.principal
     if not principal.operator:
         principal.need_user()
@@ -254,6 +256,7 @@ async def _find(call: Call, access_key: str) -> tuple[records.AccessKey, str]:
             f"there is no access key {access_key[:80]!r}; `atoll key list` shows yours",
             code="NoSuchAccessKey",
         )
+    need_within(key, principal)
     return key, (await accounts.users.get(key.user)).name
 
 

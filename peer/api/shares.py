@@ -193,16 +193,23 @@ async def list_shares(
     call: Call, *,
     bucket: Annotated[str, about("All users' links into this bucket. A new one may take 30 s to appear.")] | None = None,
 ) -> Shares:  # fmt: skip
-    """Your share links, the newest first. Those that expired are listed for a month."""
+    """Your share links, the newest first. Those that expired are listed for a month.
+
+    Without `bucket`, an access key with policies only finds links that have those, too."""
     user, links = _user(call), call.context.accounts.links
     if bucket is None:
-        found = await _settled(call, await links.of(user))
+        found = await _settled(call, [one for one in await links.of(user) if is_within(one, call.principal)])
     else:
         known = await _bucket(call, bucket)
         found = await _settled(call, await links.into(known, user, fresh=False))
         found = [one for one in found if one.link.bucket_id == known.id and _is_shown(one, known)]
         sight = Sight(call.context.gate, call.principal, call)
-        found = [one for one in found if one.link.user == user or await sight.has(bucket, one.link.key)]
+        found = [
+            one
+            for one in found
+            if (one.link.user == user and is_within(one.link, call.principal))
+            or await sight.has(bucket, one.link.key)
+        ]
     found.sort(key=lambda one: one.link.created_us, reverse=True)
     return Shares([_share(call, one.link, _other(call, one)) for one in found])
 

@@ -1,0 +1,235 @@
+"""Policies and groups as records, and the layers that senders get from them, on virtual time."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from peer.accounts import shelf
+from peer.accounts.builtin import BUILT_IN
+from peer.accounts.fresh import TRUSTED_S
+from peer.accounts.keys import Given
+from peer.accounts.links import LinkTarget
+from peer.accounts.policies import LAYERS_MOST, OWN, narrowing
+from peer.accounts.principal import ROOT, Layer, Named, Principal
+from peer.accounts.records import OPERATOR, AccessKey, Group, Kept, Narrowing, Policy, User, decode, encode
+from peer.accounts.removal import delete_tenant
+from peer.accounts.service import Accounts
+from peer.accounts.sweep import PASSES
+from peer.accounts.users import NewUser
+from peer.errors import Denied, Invalid
+from peer.objects.buckets import Buckets
+from peer.objects.callers import OPERATORS
+from tests.support import catalog_world
+from tests.support.accounts_world import accounts_of
+from tests.support.replication_world import Peer, World, error_of, simulate
+from tests.unit.accounts.test_accounts_sweep import Cluster
+
+
+async def team(accounts: Accounts) -> SimpleNamespace:
+    """A tenant whose operator has the policy `a`, the policy `b` by a group, and a key with `c` and a text."""
+    tenant = await accounts.tenants.create("team")
+    for name in "abc":
+        await accounts.policies.set(tenant.id, name, name.upper())
+    await accounts.groups.set(tenant.id, "staff", ("b", "readonly"))
+    ann = await accounts.users.create(
+        NewUser("ann", role=OPERATOR, tenant=tenant.id, policies=("a",), groups=("staff",))
+    )
+    issued = await accounts.keys.create(ann.id, narrowing=narrowing(ROOT, tenant.id, ("c",), "TEXT"))
+    return SimpleNamespace(tenant=tenant, id=tenant.id, ann=ann, key=issued.key.id)
+
+
+async def sender(accounts: Accounts, key: str) -> Principal:
+    holder = await accounts.credentials.of_key(key)
+    assert holder is not None
+    return holder.principal
+
+
+USERS = Layer(
+    "user",
+    (Named("a", "A"), Named("b", "B", "group staff"), Named("readonly", BUILT_IN["readonly"], "group staff")),
+)
+KEYS = Layer("key", (Named("c", "C"), Named(OWN, "TEXT")))
+
+
+def test_keys_sessions_and_links_have_their_layers_and_follow_every_change() -> None:
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        here, there = accounts_of(a), accounts_of(b)
+        it = await team(here)
+        who = await sender(there, it.key)
+        assert who.limits == (USERS, KEYS) and not who.operator
+        person = await there.credentials.of_token((await here.sessions.begin(it.ann)).token)
+        assert person.limits == (USERS,) and not person.operator
+        bucket, _ = await Buckets(a.replica).create("box", 1)
+        link = await here.links.create(it.ann.id, LinkTarget(bucket, b"k"), narrowing=narrowing(who, it.id))
+        guest = await there.credentials.without_session(it.ann.id, (), link)
+        assert guest is not None and guest.limits == (USERS, KEYS)
+
+        for _ in range(40):
+            await a.env.sleep(0.5)
+            assert there.credentials.known(it.key) is not None, "in steady use it waits for no message"
+        for change in (
+            lambda: here.policies.set(it.id, "a", "A2"),
+            lambda: here.policies.set(it.id, "b", "B2"),
+            lambda: here.groups.set(it.id, "staff", ()),
+            lambda: here.users.change(it.ann.id, lambda now: now.limited([], [], True)),
+        ):
+            who = await sender(there, it.key)
+            assert await sender(here, it.key) == who
+            await change()
+            assert await sender(here, it.key) != who, "at once where it was made"
+            await a.env.sleep(TRUSTED_S)
+            assert not await there.credentials.has_same_rights(who)
+            assert not await there.credentials.has_same_rights(person)
+        assert (await sender(there, it.key)).limits == (Layer("user", ()), KEYS)
+
+    simulate(scenario)
+
+
+def test_what_is_in_use_stays_and_a_name_that_is_missing_has_no_text() -> None:
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        here = accounts_of(a)
+        it = await team(here)
+        for name, where in (("a", "user 'ann'"), ("b", "group 'staff'"), ("c", f"access key {it.key}")):
+            error = await error_of(here.policies.delete(it.id, name))
+            assert error.code == "PolicyInUse" and where in str(error)
+        assert "user 'ann'" in str(await error_of(here.groups.delete(it.id, "staff")))
+        await here.policies.set(OPERATORS, "a", "another tenant's")
+        await here.policies.delete(OPERATORS, "a")
+
+        await here.tables.policies.delete(it.id + b"a")  # as after a race
+        await here.tables.groups.delete(it.id + b"staff")
+        assert (await sender(here, it.key)).limits[0].policies == (
+            Named("a", ""),
+            Named("staff", "", "group staff"),
+        )
+
+    simulate(scenario)
+
+
+def test_a_key_hands_on_its_layers_and_they_gain_no_meaning_in_another_tenant() -> None:
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        here = accounts_of(a)
+        it = await team(here)
+        first = who = await sender(here, it.key)
+        with pytest.raises(Invalid, match="inherits at most"):
+            for number in range(LAYERS_MOST + 1):
+                child = await here.keys.create(it.ann.id, narrowing=narrowing(who, it.id, (), str(number)))
+                maker, who = who, await sender(here, child.key.id)
+                assert who.limits == (*maker.limits, Layer("key", (Named(OWN, str(number)),)))
+        await here.policies.set(it.id, "c", "narrower")
+        assert (await sender(here, who.access_key)).limits[1].policies[0] == Named("c", "narrower")
+
+        await here.policies.set(OPERATORS, "c", "wide")
+        await here.users.set_tenant(it.ann, OPERATORS, lambda now: now.limited([], []))
+        moved = await sender(here, it.key)
+        assert moved.limits == (Layer("key", (Named("c", ""), Named(OWN, "TEXT"))),)
+        for maker in (moved, first, replace(ROOT, temporary=True)):
+            with pytest.raises(Denied):
+                narrowing(maker, OPERATORS)
+
+    simulate(scenario)
+
+
+def test_names_counts_and_the_format_level_are_checked(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        here = accounts_of(a)
+        it = await team(here)
+        for name in ("", " a", "a,b", "a/b", OWN, "a\n", "ü" * 65, "\ud800"):
+            assert (await error_of(here.policies.set(it.id, name, "T"))).status == 400
+        assert (await error_of(here.policies.set(it.id, "ReadOnly", "T"))).code == "BuiltIn"
+        assert (await error_of(here.policies.delete(it.id, "backup"))).code == "BuiltIn"
+        await here.groups.set(it.id, "Bu\u0308ro", ())
+        assert await here.groups.checked(it.id, ["staff", "B\xfcro", "staff"]) == ("B\xfcro", "staff")
+        assert (await error_of(here.policies.checked(None, ["a"]))).code == "NoSuchPolicy"
+        assert (await error_of(here.policies.checked(it.id, list(map(str, range(21)))))).status == 400
+        monkeypatch.setattr(shelf, "MOST", 3)
+        assert (await error_of(here.policies.set(it.id, "d", "T"))).code == "TooMany"
+        await here.policies.set(it.id, "c", "T")
+
+        bob = await here.users.create(NewUser("bob"))
+        a.replica.epochs.current = replace(a.replica.epoch, format_level=5)
+        for write in (
+            here.policies.set(bob.tenant, "a", "T"),
+            here.groups.set(bob.tenant, "g", ()),
+            here.users.create(NewUser("cid", confined=True)),
+            here.users.change(bob.id, lambda now: now.limited(["readonly"])),
+            here.keys.create(bob.id, narrowing=Narrowing(("readonly",))),
+            here.keys.give(Given("loki", bob.id, "a long secret", policy="T"), plan=True),
+        ):
+            assert (await error_of(write)).status == 501
+        assert await here.users.of_login("cid") is None and await here.keys.of(bob.id) == []
+        await here.keys.give(Given("loki", bob.id, "a long secret", policies=(), policy=""))
+
+    simulate(scenario)
+
+
+def test_a_deleted_tenant_leaves_no_policies_and_groups() -> None:
+    async def scenario(world: World, *peers: Peer) -> None:
+        cluster = Cluster(*peers)
+        here = cluster.all[0]
+
+        async def rows() -> list[Any]:
+            return (await here.tables.policies.page()).records + (await here.tables.groups.page()).records
+
+        stays = [await here.policies.set(OPERATORS, "a", "A")]
+        it = await team(here)
+        await here.users.delete(it.ann)
+        await delete_tenant(here, cluster.buckets[0], it.tenant)
+        assert (await error_of(here.policies.set(it.id, "late", "T"))).code == "NoSuchTenant"
+        assert await rows() == stays
+        it = await team(here)
+        await here.tenants.delete(it.tenant)  # the peer died after this
+        await cluster.sweep(PASSES)
+        assert await rows() == stays
+
+    simulate(scenario)
+
+
+def test_a_restored_key_has_the_same_layers() -> None:
+    async def old(it: catalog_world.Cluster) -> Any:
+        made = await team(it.accounts)
+        limits = narrowing(await sender(it.accounts, made.key), made.id)
+        child = await it.accounts.keys.create(made.ann.id, narrowing=limits)
+        await it.accounts.policies.set(OPERATORS, "ours", "OLD")
+        return (made.key, child.key.id), await it.states(), await it.states(plain=True)
+
+    async def new(it: catalog_world.Cluster) -> None:
+        await it.accounts.policies.set(OPERATORS, "ours", "NEW")
+        (left,) = [one for one in await it.restore(states) if one.outcome == "left"]
+        assert "another policy 'ours'" in left.why
+        for key in keys:
+            assert (await sender(it.accounts, key)).limits == (USERS, KEYS)
+
+    async def from_plain(it: catalog_world.Cluster) -> None:
+        await it.restore(plain)
+        assert await it.accounts.policies.limits(await it.accounts.users.find("ann")) == (USERS,)
+
+    keys, states, plain = catalog_world.in_cluster(catalog_world.OLD, old)
+    catalog_world.in_cluster(catalog_world.NEW, new)
+    catalog_world.in_cluster(catalog_world.NEW, from_plain)
+
+
+NARROWED = Narrowing(("a",), "T", (Kept("key", ("b",), ("U",)),), b"t")
+STORED: dict[str, Any] = {
+    "9601c40174a161a15401c0":
+        Policy(b"t", "a", "T", 1),
+    "9601c40174a16791a16101c0":
+        Group(b"t", "g", ("a",), 1),
+    "9e01c40175a3616e6ea0a0a0a475736572c4017401a36e6577009092000083a8706f6c696369657391a161a667726f75707391a1"
+    "67a8636f6e66696e6564c3":
+        User(b"u", "ann", "", "", "", "user", b"t", 1).limited(["a"], ["g"], True),
+    "9901c40175c4016ec400a00100c084a8706f6c696369657391a161a6706f6c696379a154a66c61796572739193a36b657991a162"
+    "91a155a76d61646520696ec40174":
+        AccessKey(b"u", b"n", b"", "", 1, more=NARROWED.into(None)),
+}  # fmt: skip
+"""Rows as format level 6 has them."""
+
+
+def test_rows_of_format_level_6_are_read_and_written_unchanged() -> None:
+    for stored, record in STORED.items():
+        assert decode(type(record), bytes.fromhex(stored)) == record and encode(record).hex() == stored
+    assert decode(AccessKey, bytes.fromhex(list(STORED)[-1])).narrowing == NARROWED
