@@ -45,12 +45,13 @@ class Shelf(Generic[R]):
         self._tenants = tenants
         self.fresh: Fresh[R] = Fresh(env, table.get)
 
-    def check_name(self, name: str) -> str:
+    @classmethod
+    def check_name(cls, name: str) -> str:
         """Return the name with composed accents. Capitals count."""
         name = unicodedata.normalize("NFC", name)
         if not _NAME.fullmatch(name) or len(name.encode()) > NAME_BYTES:
             raise Invalid(
-                f"{name[:80]!r} cannot be the name of a {self.word}: use up to {NAME_BYTES} bytes of letters, digits and"
+                f"{name[:80]!r} cannot be the name of a {cls.word}: use up to {NAME_BYTES} bytes of letters, digits and"
                 " _ + = . @ : - with blanks between them, and begin with a letter or a digit",
                 code="InvalidArgument",
             )

@@ -186,7 +186,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         *("peer.runtime.settings", "peer.machine.settings", "peer.machine.supervisor"),
     ),
     # They check a file by the peers' own rules, before a peer runs.
-    **{f"tools.cli.apply_{name}": ("tools", "peer") for name in ("wishes", "settings", "changes")},
+    **{f"tools.cli.apply_{name}": ("tools", "peer") for name in ("wishes", "settings", "changes", "rights")},
+    "tools.cli.keys": ("tools", "peer.client", "peer.errors", "peer.access.actions"),
     "tools.container": ("tools.container",),  # probes run often, so they import nothing large
     "tools.container.keys": ("tools.cli", "peer.errors", "peer.base.system", "peer.storage"),
     **dict.fromkeys(

@@ -2,6 +2,7 @@
 
 apply_wishes    reads and checks the file, with apply_toml and apply_settings
 apply_changes   compares its entries with a cluster, and makes the changes
+apply_rights    the policies and groups that entries refer to, and the order that leaves nobody unlimited
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import click
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied
 from tools.cli.apply_changes import Change, Comparison
-from tools.cli.apply_wishes import Wish, Wishes, read_wishes
+from tools.cli.apply_wishes import ONE, Wish, Wishes, read_wishes
 from tools.cli.common_options import connects
 from tools.cli.output import clean, count_text, write
 from tools.cli.session import connect, note
@@ -29,10 +30,10 @@ log = logging.getLogger("atoll.apply")
 @click.option("--dry-run", is_flag=True, help="Show the differences, and change nothing.")
 @connects
 def apply(file: Path, dry_run: bool) -> None:
-    """Make the cluster agree with a TOML file of tenants, users, buckets and access keys.
+    """Make the cluster agree with a TOML file of tenants, policies, groups, providers, users, buckets and access keys.
 
     It creates and changes, and never deletes. What the file leaves out stays as it is. Its keys are the options of `atoll
-    tenant`, `user`, `mb`, `bucket` and `key`.
+    tenant`, `policy`, `group`, `provider`, `user`, `mb`, `bucket` and `key`.
 
     \b
       [users.monitoring]
@@ -57,8 +58,7 @@ def apply(file: Path, dry_run: bool) -> None:
 
     with connect() as client:
         comparison = Comparison(wanted, client)
-        plans = [(wish, comparison.plan(wish)) for wish in wanted.entries]
-        for wish, changes in plans:
+        for wish, changes in comparison.plans(wanted.entries):
             if not dry_run and any(change.make for change in changes):
                 comparison.apply(wish, tell)
                 continue
@@ -86,9 +86,7 @@ def apply_at_start(wishes: Wishes, client: Client) -> None:
     if not due:
         log.info("%s was applied before; `atoll apply` would apply it again", wishes.source)
     comparison = Comparison(wishes, client)
-    for wish in due:
-        comparison.plan(wish)
-    for wish in due:
+    for wish, _ in comparison.plans(due):
         comparison.apply(wish, _log)
         _note(client, wishes, [wish], done=True)
 
@@ -105,7 +103,7 @@ def _note(client: Client, wishes: Wishes, entries: Sequence[Wish], **how: bool) 
 
 
 def _line(wish: Wish, change: Change) -> str:
-    return f"{wish.kind.removesuffix('s')} {wish.name}: {change.text}"
+    return f"{ONE[wish.kind]} {wish.name}: {change.text}"
 
 
 def _log(wish: Wish, change: Change) -> None:

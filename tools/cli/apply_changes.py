@@ -8,23 +8,30 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar
+from types import SimpleNamespace
+from typing import Any, Final, NamedTuple
 
+from peer.accounts.builtin import BUILT_IN
+from peer.accounts.fresh import TRUSTED_S
 from peer.accounts.names import folded
 from peer.accounts.records import ACTIVE, DISABLED, FOUNDERS, NEW, OPERATOR
+from peer.accounts.tables import IDENTITY_LEVEL
 from peer.bucketsettings import policies
 from peer.bucketsettings.table import BLOCK, ENCRYPTION, LOCK, NOTIFICATIONS, POLICY, VERSIONING
 from peer.client.model import BucketInfo
-from peer.client.people import TenantInfo, UserInfo
+from peer.client.people import GivenKey, TenantInfo, UserInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Denied, NotFound, Unavailable, UnknownArgument
+from peer.objects.levels import need
+from tools.cli.apply_rights import OF_USERS, Rights, found_by
 from tools.cli.apply_settings import DOCUMENTS
 from tools.cli.apply_toml import about, heading
-from tools.cli.apply_wishes import BUCKETS, KEYS, TENANTS, USERS, Wish, Wishes
+from tools.cli.apply_wishes import BUCKETS, GROUPS, KEYS, POLICIES, TENANTS, USERS, Wish, Wishes
 from tools.cli.aws_forms import Json
 from tools.cli.output import size_text
 
@@ -38,7 +45,6 @@ _WORDS: Final = {
     "grants": "rights",
 }
 _LONG_AGO: Final = datetime.fromtimestamp(0, UTC)
-T = TypeVar("T")
 
 
 class Change(NamedTuple):
@@ -57,10 +63,25 @@ class Comparison:
     def __init__(self, wishes: Wishes, client: Client) -> None:
         self._wishes = wishes
         self._client = client
+        self._rights = Rights(wishes, client)
+        self._waits: Wish | None = None
 
-    def plan(self, wish: Wish) -> list[Change]:
-        """The changes that an entry needs, supposing that the entries before it are applied. Raises what the cluster is
-        known to refuse."""
+    def plans(self, entries: Sequence[Wish]) -> list[tuple[Wish, list[Change]]]:
+        """The entries in the order in which to apply them, each with the changes that it needs once those before it are
+        applied. Raises what the cluster is known to refuse."""
+        if entries and self._wishes.needs_policies:
+            with about(self._wishes.source):
+                need(SimpleNamespace(format_level=self._client.ring().get("format_level", 0)), IDENTITY_LEVEL)
+        early: list[tuple[Wish, list[Change]]] = []
+        late: list[tuple[Wish, list[Change]]] = []
+        for wish in entries:
+            changes = self._plan(wish)
+            lifts = any(change.make for change in changes) and self._rights.lifts(wish)
+            (late if lifts else early).append((wish, changes))
+        self._waits = late[0][0] if early and late else None
+        return early + late
+
+    def _plan(self, wish: Wish) -> list[Change]:
         with about(f"{self._wishes.source}: {wish.place}"):
             return self._changes(wish)
 
@@ -73,6 +94,8 @@ class Comparison:
                     change.make()
                 tell(wish, change)
 
+        if wish is self._waits:
+            time.sleep(TRUSTED_S)  # RIGHTS-1
         with about(f"{self._wishes.source}: {wish.place}"):
             for pause_s in PAUSES_S:
                 try:
@@ -84,9 +107,10 @@ class Comparison:
             attempt()
 
     def _changes(self, wish: Wish) -> list[Change]:
-        compare = {TENANTS: self._tenant, USERS: self._user, BUCKETS: self._bucket, KEYS: self._key}[
-            wish.kind
-        ]
+        compare = {
+            TENANTS: self._tenant, POLICIES: self._policy, GROUPS: self._group, USERS: self._user,
+            BUCKETS: self._bucket, KEYS: self._key,
+        }[wish.kind]  # fmt: skip
         try:
             return list(compare(wish))
         except UnknownArgument as error:
@@ -95,24 +119,45 @@ class Comparison:
 
     def _tenant(self, wish: Wish) -> Iterator[Change]:
         client, limits = self._client, _picked(wish, *_LIMITS)
-        found = _found(client.tenant, wish.name)
+        found = found_by(client.tenant, wish.name)
         if found is None:
             yield Change(_creation(limits), partial(client.create_tenant, wish.name, **limits))
             found = TenantInfo(wish.name, ACTIVE, _LONG_AGO, **limits)
         yield from _fields(found, limits | _state(wish), partial(client.change_tenant, wish.name))
 
+    def _policy(self, wish: Wish) -> Iterator[Change]:
+        tenant, text = self._tenant_name(wish.values["tenant"], before_users=True), wish.values["text"]
+        found = self._rights.stored(POLICIES, tenant, wish.name)
+        if found is None or json.loads(found.text.removeprefix("\ufeff")) != json.loads(text):
+            said = _creation({"tenant": tenant}) if found is None else "changed"
+            yield Change(said, partial(self._client.set_policy, wish.name, text, tenant=tenant))
+
+    def _group(self, wish: Wish) -> Iterator[Change]:
+        tenant, wanted = (
+            self._tenant_name(wish.values["tenant"], before_users=True),
+            _picked(wish, "policies"),
+        )
+        self._rights.check(POLICIES, tenant, wanted["policies"])
+        change = partial(self._client.set_group, wish.name, tenant=tenant)
+        if (found := self._rights.stored(GROUPS, tenant, wish.name)) is None:
+            yield Change(_creation({"tenant": tenant} | wanted), partial(change, **wanted))
+        else:
+            yield from _fields(found, wanted, change)
+
     def _user(self, wish: Wish) -> Iterator[Change]:
-        client, wanted = self._client, _picked(wish, "email", "phone", "role", "tenant", *_LIMITS)
+        client, wanted = self._client, _picked(wish, "email", "phone", "role", "tenant", *_LIMITS, *OF_USERS)
         if "tenant" in wanted:
             wanted["tenant"] = self._tenant_name(wanted["tenant"])
         # The tenant first, because a user is written before its own tenant.
-        namesake = _found(client.tenant, wish.name)
-        found = _found(client.user, wish.name)
+        namesake = found_by(client.tenant, wish.name)
+        found = found_by(client.user, wish.name)
         for pause_s in PAUSES_S:
             if found is not None and found.state == NEW:  # another machine may be creating it
                 time.sleep(pause_s)
-                found = _found(client.user, wish.name)
+                found = found_by(client.user, wish.name)
+        moves = self._check_rights(wish, found)
         if found is None:
+            wanted = {name: value for name, value in wanted.items() if value or name not in OF_USERS}
             needs_own = "tenant" not in wanted and wanted.get("role") != OPERATOR
             if needs_own and self._wishes.find(TENANTS, wish.name) is not None:
                 wanted["tenant"] = self._tenant_name(wish.name)
@@ -133,19 +178,42 @@ class Comparison:
                     f"user {found.name} has not confirmed the address {found.email}; `atoll user enable` or"
                     " `atoll user delete` decides whether this account is meant"
                 )
-            yield Change("creation finished", partial(client.change_user, wish.name, state=ACTIVE))
+            limits = _picked(wish, "tenant", *OF_USERS) if wanted.keys() & OF_USERS else {}
+            yield Change("creation finished", partial(client.change_user, wish.name, state=ACTIVE, **limits))
         state = {} if found.state == NEW and wish.values.get("enabled") else _state(wish)
-        yield from _fields(found, wanted | state, partial(client.change_user, wish.name))
+        again = _picked(wish, POLICIES, GROUPS) if moves else {}  # the same names, of another tenant
+        yield from _fields(found, wanted | state, partial(client.change_user, wish.name, **again))
 
-    def _tenant_name(self, name: str) -> str:
-        """The name of a tenant that exists, or that an entry creates."""
-        if (found := _found(self._client.tenant, name)) is not None:
+    def _check_rights(self, wish: Wish, found: UserInfo | None) -> bool:
+        """Check the policies and groups of a user. Return whether the user takes some to another tenant."""
+        if not (wish.values.keys() & OF_USERS or (found and (found.policies or found.groups))):
+            return False
+        tenant = self._rights.tenant_of(wish.name)
+        for kind in (POLICIES, GROUPS):
+            self._rights.check(kind, tenant, wish.values.get(kind, ()))
+        if found is None or folded(found.tenant) == folded(tenant):
+            return False
+        for kind, names in ((POLICIES, set(found.policies) - BUILT_IN.keys()), (GROUPS, found.groups)):
+            if names and kind not in wish.values:
+                raise _refusal(
+                    f"the user's {kind} stay in tenant {found.tenant}; add {kind} = [...] for {tenant}"
+                )
+        keys = [one for one in self._wishes.entries if one.kind == KEYS and one.values.get(POLICIES)]
+        if any(folded(one.values["user"]) == folded(wish.name) for one in keys) and self._rights.lifts(wish):
+            raise _refusal(
+                "move the user with confined = true, and lift that once the keys have their policies"
+            )
+        return True
+
+    def _tenant_name(self, name: str, *, before_users: bool = False) -> str:
+        """The name of a tenant that exists, or that an entry creates. `before_users`: not the entry of a user."""
+        if (found := found_by(self._client.tenant, name)) is not None:
             return found.name
         if (wish := self._wishes.find(TENANTS, name)) is not None:
             return wish.name
-        user = self._wishes.find(USERS, name)
+        user = None if before_users else self._wishes.find(USERS, name)
         if user is not None and "tenant" not in user.values and user.values.get("role") != OPERATOR:
-            known = _found(self._client.user, name)
+            known = found_by(self._client.user, name)
             if known is None or known.state == NEW or folded(known.tenant) == folded(name):
                 return user.name
         raise NotFound(
@@ -156,7 +224,7 @@ class Comparison:
     def _bucket(self, wish: Wish) -> Iterator[Change]:
         client, name, values = self._client, wish.name, wish.values
         tenant = self._tenant_name(values["tenant"]) if "tenant" in values else None
-        found = _found(client.bucket, name)
+        found = found_by(client.bucket, name)
         if found is not None:
             self._check_owner(found, tenant)
         is_new = found is None
@@ -172,7 +240,7 @@ class Comparison:
         yield from _fields(found, _picked(wish, *_LIMITS), partial(client.change_bucket, name))
 
         def present(setting: str) -> Json | None:
-            return None if is_new else _found(partial(client.bucket_setting, name, tenant=tenant), setting)
+            return None if is_new else found_by(partial(client.bucket_setting, name, tenant=tenant), setting)
 
         if values.get("public") is False and _is_public_by_short_form(name, present(POLICY.name)):
             yield Change("no longer public", partial(put, POLICY.name, None))
@@ -188,7 +256,7 @@ class Comparison:
 
     def _check_owner(self, found: BucketInfo, tenant: str | None) -> None:
         if tenant is None:
-            ours = _found(partial(self._client.bucket_setting, found.name), VERSIONING.name) is not None
+            ours = found_by(partial(self._client.bucket_setting, found.name), VERSIONING.name) is not None
         else:
             ours = folded(found.tenant) == folded(tenant)
         if not ours:
@@ -233,12 +301,15 @@ class Comparison:
 
     def _key(self, wish: Wish) -> Iterator[Change]:
         values, user = wish.values, wish.values["user"]
+        if values.get("policies") and (self._wishes.find(USERS, user) or found_by(self._client.user, user)):
+            self._rights.check(POLICIES, self._rights.tenant_of(user), values["policies"])
         give = partial(
             self._client.give_access_key, wish.name, str(wish.secret), user=user, label=values.get("label"),
             lifetime_s=values.get("life"), grants=values.get("grants"), unlock=values.get("unlock", False), replace=True,
+            **_picked(wish, "policies", "policy"),
         )  # fmt: skip
         try:
-            planned = give(plan=True)
+            planned = _planned(give)
         except Conflict as error:
             if error.code != "KeyRevoked":
                 raise
@@ -267,7 +338,7 @@ class Comparison:
         if (user := self._wishes.find(USERS, key.values["user"])) is None:
             return
         default = FOUNDERS.name if user.values.get("role") == OPERATOR else user.name
-        known = None if "tenant" in user.values else _found(self._client.user, user.name)
+        known = None if "tenant" in user.values else found_by(self._client.user, user.name)
         tenant = user.values.get("tenant") or (known and known.tenant) or default
         for name in dict.fromkeys(grant.bucket for grant in key.values.get("grants", ()) if grant.bucket):
             bucket = self._wishes.find(BUCKETS, name)
@@ -279,13 +350,15 @@ class Comparison:
                 )
 
 
-def _found(ask: Callable[[str], T], name: str) -> T | None:
+def _planned(give: Callable[..., GivenKey]) -> GivenKey:
+    """What giving a key would change, also if an earlier entry has yet to create one of its policies."""
     try:
-        return ask(name)
+        return give(plan=True)
     except NotFound as error:
-        if error.code == "NoSuchPath":
-            raise UnknownArgument(str(error)) from None
-        return None
+        if error.code != "NoSuchPolicy":
+            raise
+    planned = give(plan=True, policies=None)
+    return replace(planned, changed=(*planned.changed, "policies"))
 
 
 def _picked(wish: Wish, *names: str) -> dict[str, Any]:
@@ -296,16 +369,19 @@ def _state(wish: Wish) -> dict[str, str]:
     return {"state": ACTIVE if wish.values["enabled"] else DISABLED} if "enabled" in wish.values else {}
 
 
-def _fields(
-    found: TenantInfo | UserInfo | BucketInfo, wanted: Mapping[str, Any], change: Callable[..., object]
-) -> Iterator[Change]:
-    if differing := {name: value for name, value in wanted.items() if getattr(found, name) != value}:
+def _fields(found: object, wanted: Mapping[str, Any], change: Callable[..., object]) -> Iterator[Change]:
+    if differing := {name: value for name, value in wanted.items() if not _same(getattr(found, name), value)}:
         text = ", ".join(
             f"{_WORDS.get(name, name)} {_shown(name, getattr(found, name))} -> {_shown(name, value)}"
             for name, value in differing.items()
         )
         # With another role, a user whose tenant is not named may be moved.
         yield Change(text, partial(change, **(wanted if "role" in differing else differing)))
+
+
+def _same(found: Any, wanted: Any) -> bool:
+    """In lists of names, the order does not count."""
+    return set(found) == set(wanted) if isinstance(wanted, list) else bool(found == wanted)
 
 
 def _creation(values: Mapping[str, Any]) -> str:
@@ -315,8 +391,12 @@ def _creation(values: Mapping[str, Any]) -> str:
 
 
 def _shown(name: str, value: Any) -> str:
+    if isinstance(value, bool):
+        return str(value).lower()
     if not value:
         return "none"
+    if isinstance(value, list | tuple):
+        return f"[{', '.join(value)}]"
     return size_text(value) if name == "max_bytes" else str(value)
 
 

@@ -108,14 +108,18 @@ class Table:
         if len(given := [key for key in keys if key in self.values]) > 1:
             raise Invalid(f"{' and '.join(given)} exclude each other; keep one")
 
+    def path(self, key: str) -> Path:
+        """The file that a key names, relative to the TOML file."""
+        if not (path := text_in(self.values[key])).isprintable() or not path:
+            raise Invalid("give the path of a file")
+        return self._folder / os.path.expanduser(path)
+
     def secret(self, word: str) -> str | None:
         """The text in the file `WORD-file`, or in the variable `WORD-env`; None if neither is given."""
         self.either(file := f"{word}-file", variable := f"{word}-env")
         if file in self.values:
             with about(file):
-                if not (path := text_in(self.values[file])).isprintable() or not path:
-                    raise Invalid("give the path of a file")
-                return read_secret(str(self._folder / os.path.expanduser(path)))
+                return read_secret(str(self.path(file)))
         if variable not in self.values:
             return None
         with about(variable):
@@ -128,8 +132,7 @@ class Table:
 
 
 def _stranger(kind: str, name: str, key: str, value: Any, known: list[str]) -> str:
-    if f"{key.removesuffix('-key').removesuffix('_key')}-file" in known:
-        word = key.removesuffix("-key").removesuffix("_key")
+    if f"{(word := key.removesuffix('-key').removesuffix('_key'))}-env" in known:
         return f"a {word} does not belong in this file; name its place with {word}-file or {word}-env"
     if isinstance(value, dict) and not difflib.get_close_matches(key, known, 1, 0.7):
         parts = [name, key]

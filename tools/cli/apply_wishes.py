@@ -11,23 +11,34 @@ from typing import Any, Final, NamedTuple
 
 import click
 
+from peer.access.identity import check_policy
 from peer.accounts import records
 from peer.accounts.applied import ENTRIES_MOST
+from peer.accounts.builtin import BUILT_IN
+from peer.accounts.groups import Groups
 from peer.accounts.keys import check_given, check_key
 from peer.accounts.names import check_email, check_name, check_phone, folded
 from peer.accounts.passwords import check_password
+from peer.accounts.policies import Policies
 from peer.accounts.principal import ROOT
+from peer.accounts.shelf import ATTACHED_MOST
 from peer.api.arguments import decode
 from peer.api.limits import Limits
 from peer.bucketsettings.table import checked_title
 from peer.client.people import Grant
 from peer.errors import Invalid
 from peer.objects.names import check_bucket_name
-from tools.cli import apply_settings, bucket_settings, buckets, keys, tenants, users
-from tools.cli.apply_toml import Table, about, heading, read_toml, suggestion
+from tools.cli import apply_settings, bucket_settings, buckets, keys, policies, tenants, users
+from tools.cli.apply_toml import Table, about, called, heading, read_toml, suggestion
 from tools.cli.config_file import option_keys
+from tools.cli.policy_files import names_in, policy_in, read_policy
 
 TENANTS, USERS, BUCKETS, KEYS = "tenants", "users", "buckets", "keys"
+POLICIES, GROUPS, PROVIDERS = "policies", "groups", "providers"
+ONE: Final = {kind: kind.removesuffix("s") for kind in (TENANTS, USERS, BUCKETS, KEYS, GROUPS, PROVIDERS)} | {
+    POLICIES: "policy"
+}
+"""What one entry of each table is called."""
 MISTAKES_SHOWN: Final = 10
 
 
@@ -39,7 +50,7 @@ class Wish:
     name: str
     values: Mapping[str, Any] = field(default_factory=dict)
     secret: str | None = field(default=None, repr=False)
-    """A key's secret, or a user's password."""
+    """A key's or provider's secret, or a user's password."""
 
     @property
     def place(self) -> str:
@@ -48,7 +59,7 @@ class Wish:
     @property
     def digest(self) -> str:
         """It does not cover a password, which counts only at the user's creation."""
-        return _digest([self.values, self.secret if self.kind == KEYS else None])
+        return _digest([self.values, None if self.kind == USERS else self.secret])
 
 
 class Wishes(NamedTuple):
@@ -65,11 +76,28 @@ class Wishes(NamedTuple):
     def digest(self) -> str:
         return _digest(self.digests)
 
-    def find(self, kind: str, name: str) -> Wish | None:
-        """The entry of this name, regardless of capitals."""
-        return next(
-            (one for one in self.entries if one.kind == kind and folded(one.name) == folded(name)), None
+    @property
+    def needs_policies(self) -> bool:
+        """Whether an entry needs the format level that has policies."""
+        return any(
+            one.kind in (POLICIES, GROUPS, PROVIDERS)
+            or (
+                one.kind != BUCKETS and any(map(one.values.get, ("policies", "policy", "groups", "confined")))
+            )
+            for one in self.entries
         )
+
+    def find(self, kind: str, name: str) -> Wish | None:
+        """The entry of this name."""
+        wanted = _compared(kind, name)
+        return next(
+            (one for one in self.entries if one.kind == kind and _compared(kind, one.name) == wanted), None
+        )
+
+
+def _compared(kind: str, name: str) -> bytes:
+    """Capitals count in the names of keys, policies and groups."""
+    return name.encode() if kind in (KEYS, POLICIES, GROUPS) else folded(name)
 
 
 def _digest(content: object) -> str:
@@ -84,6 +112,53 @@ def _tenant(name: str, table: Table, values: dict[str, Any]) -> Wish:
     if folded(name) == folded(records.FOUNDERS.name) and values.get("enabled") is False:
         raise Invalid("this is the tenant of the root key, which cannot be disabled")
     return Wish(TENANTS, check_name(name), values)
+
+
+def _policy(name: str, table: Table, values: dict[str, Any]) -> Wish:
+    if name.lower() in BUILT_IN:
+        raise Invalid("this policy is built in, and cannot be changed; choose another name")
+    if not (text := _policy_text(table, "text", "file")):
+        raise Invalid('a policy needs file = "NAME.json", or its JSON as text')
+    return Wish(POLICIES, Policies.check_name(name), {"tenant": records.FOUNDERS.name, "text": text} | values)
+
+
+def _policy_text(table: Table, inline: str, file: str) -> str | None:
+    """The policy under the key `inline`, or in the file that the key `file` names; "" for `false`."""
+    table.either(inline, file)
+    if file in table.values:
+        with about(file):
+            document = read_policy(str(table.path(file)))
+    elif (given := table.values.get(inline)) is None or given is False:
+        return None if given is None else ""
+    elif isinstance(given, dict):
+        document = policy_in(json.dumps(given, indent=2, default=str), inline)._replace(lines_before=None)
+    elif isinstance(given, str) and "{" in given:
+        document = policy_in(given, inline)
+    else:
+        named = '; names go into policies = ["NAME"]' if inline == "policy" else ""
+        raise Invalid(
+            f"{inline}: give the JSON of a policy, as a text or a table, not just {called(given)}{named}"
+        )
+    with document.located():
+        check_policy(document.text)
+    return document.text
+
+
+def _group(name: str, table: Table, values: dict[str, Any]) -> Wish:
+    if "policies" not in values:
+        raise Invalid('a group needs policies, as in policies = ["readonly"]')
+    return Wish(GROUPS, Groups.check_name(name), {"tenant": records.FOUNDERS.name} | values)
+
+
+def _names(values: dict[str, Any]) -> dict[str, Any]:
+    """Split the lists of policies and groups. An empty name is refused, as it may come from a template."""
+    for key in values.keys() & {"policies", "groups"}:
+        if not all(names_in([one]) for one in values[key]):
+            raise Invalid(f"{key} has an empty name; for none, write {key} = []")
+        values[key] = sorted(names_in(values[key]))
+        if len(values[key]) > ATTACHED_MOST:
+            raise Invalid(f"{key} can have up to {ATTACHED_MOST} names")
+    return values
 
 
 def _user(name: str, table: Table, values: dict[str, Any]) -> Wish:
@@ -123,6 +198,8 @@ def _key(name: str, table: Table, values: dict[str, Any]) -> Wish:
         values["grants"] = grants
     stored = [records.Grant(one.bucket or "", one.prefix, one.read, one.write) for one in grants]
     check_key(values.get("label", ""), stored or None, None)
+    if (text := _policy_text(table, "policy", "policy-file")) is not None:
+        values["policy"] = text
     return Wish(KEYS, name, values, secret)
 
 
@@ -136,10 +213,15 @@ class Kind(NamedTuple):
 
 _LIMITS: Final = _options(tenants.set_, "quota", "quota-objects")
 _ENABLED: Final = {"enabled": option_keys(tenants.set_)["enable"]}
+_POLICIES: Final = {"policies": option_keys(policies.set_group)["policy"]}
+_GROUPS: Final = {"groups": option_keys(users.create)["group"]}
 KINDS: Final = {
     TENANTS: Kind(_LIMITS | _ENABLED, (), _tenant),
+    POLICIES: Kind(_options(policies.set_policy, "tenant"), ("file", "text"), _policy),
+    GROUPS: Kind(_options(policies.set_group, "tenant") | _POLICIES, (), _group),
     USERS: Kind(
-        _options(users.create, "email", "phone", "role", "tenant") | _LIMITS | _ENABLED,
+        _options(users.create, "email", "phone", "role", "tenant") | _LIMITS | _ENABLED | _POLICIES | _GROUPS
+        | _options(users.set_, "confined"),
         ("password-file", "password-env"), _user,
     ),
     BUCKETS: Kind(
@@ -147,8 +229,8 @@ KINDS: Final = {
         apply_settings.KEYS, _bucket,
     ),
     KEYS: Kind(
-        _options(keys.create, "user", "label", "for", "read-only", "read", "write", "unlock"),
-        ("secret-file", "secret-env"), _key,
+        _options(keys.create, "user", "label", "for", "read-only", "read", "write", "unlock") | _POLICIES,
+        ("secret-file", "secret-env", "policy", "policy-file"), _key,
     ),
 }  # fmt: skip
 
@@ -183,9 +265,9 @@ def _entries(file: Path) -> list[Wish]:
             try:
                 with about(f"{file}: {heading(kind, name)}"):
                     table = Table(kind, name, given, [*options, *others], file.absolute().parent)
-                    wish = read(name, table, table.options(options))
+                    wish = read(name, table, _names(table.options(options)))
                     decode({"bytes": wish.values.get("max_bytes")}, Limits, "quota")
-                    first = found.setdefault((kind, name.encode() if kind == KEYS else folded(name)), wish)
+                    first = found.setdefault((kind, _compared(kind, wish.name)), wish)
                     if first is not wish:
                         raise Invalid(f"this is {first.place} again, as capitals do not count")
             except Invalid as problem:

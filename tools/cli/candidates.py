@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.errors import AtollError
+from peer.errors import AtollError, Denied
 from tools.cli.common_options import of
 
 if TYPE_CHECKING:
@@ -76,6 +76,47 @@ def users(context: click.Context, param: click.Parameter, incomplete: str) -> li
 def tenants(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     """Names of tenants."""
     return _starting(_asked(context, lambda client: [known.name for known in client.tenants()]), incomplete)
+
+
+def policies(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Names of the policies in the tenant that the line is about."""
+
+    def names(client: Client) -> list[str]:
+        return [known.name for known in client.policies(tenant=_tenant(context, client))]
+
+    return _starting(_asked(context, names), incomplete)
+
+
+def groups(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Names of the groups in the tenant that the line is about."""
+
+    def names(client: Client) -> list[str]:
+        return [known.name for known in client.groups(tenant=_tenant(context, client))]
+
+    return _starting(_asked(context, names), incomplete)
+
+
+def _tenant(context: click.Context, client: Client) -> str | None:
+    """The tenant of --tenant, or else of the user that the line names."""
+    given = context.params
+    user = given.get("user")
+    if context.command_path.endswith(
+        "user set"
+    ):  # click leaves arguments unparsed if an option lacks its value
+        user = given.get("name") or next(iter(context.args), None)
+    return given.get("tenant") or (client.user(user).tenant if user else None)
+
+
+def access_keys(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Access keys: those of all users for operators, else one's own."""
+
+    def names(client: Client) -> list[str]:
+        try:
+            return [known.access_key for known in client.access_keys(everybody=True)]
+        except Denied:
+            return [known.access_key for known in client.access_keys()]
+
+    return _starting(_asked(context, names), incomplete)
 
 
 def targets(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:

@@ -5,15 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
 import click
 
 from peer.client.model import parse_time
 from peer.client.people import Grant, KeyInfo
 from peer.errors import Denied
-from tools.cli.candidates import objects, users
+from tools.cli.candidates import access_keys, objects, users
 from tools.cli.common_options import LIFETIME, connects, current, lists
-from tools.cli.output import Column, Row, clean, emit, emit_one, time_text
+from tools.cli.exits import DENIED
+from tools.cli.output import Column, Row, clean, emit, emit_one, time_text, write
+from tools.cli.policies import at_creation, policy_option
+from tools.cli.policy_files import Document, read_policy
 from tools.cli.root_key import key_root
 from tools.cli.rules import Case, excludes, needs
 from tools.cli.session import connect, note, read_secret, split_target
@@ -29,6 +33,8 @@ def key() -> None:
       atoll key create --label backup --for 365d
       atoll key create --read photos --write photos/incoming/
       atoll key create loki --secret-file loki.txt --user monitoring
+      atoll key create --policy backup
+      atoll key check KEY GetObject photos/a.jpg
       atoll key list
       atoll key revoke KEY
     """
@@ -70,6 +76,10 @@ def key() -> None:
     is_flag=True,
     help="With --write: also allow lifting legal holds and bypassing governance there.",
 )
+@policy_option("Allow only what this policy allows; repeat it for several.")
+@click.option(
+    "--policy-file", metavar="FILE", help="The same, with the policy in this JSON file; `-` reads stdin."
+)
 @click.option(
     "--user", metavar="NAME", shell_complete=users, help="The user that it acts for; for operators."
 )
@@ -84,11 +94,13 @@ def create(
     read: tuple[str, ...],
     write: tuple[str, ...],
     unlock: bool,
+    policies: tuple[str, ...],
+    policy_file: str | None,
     user: str | None,
 ) -> None:
     """Create an access key. Its secret is shown only now.
 
-    Without --read, --write and --read-only it may do everything that the user may. `-o json` prints the form that
+    Without --read, --write, --read-only and a policy it may do everything that the user may. `-o json` prints the form that
     --credentials-file reads.
 
     Operators can give a KEY and its secret, so that a program keeps those that it has. --access-key is something else: the
@@ -96,15 +108,23 @@ def create(
     """
     grants = grants_of(read_only, read, write)
     expires = None if life is None else datetime.now(UTC) + timedelta(seconds=life)
-    with connect() as client, _explaining_access_key():
+    if policy_file == secret_file == "-":
+        raise click.UsageError("only one of --policy-file and --secret-file can read stdin")
+    own = Document("", "") if policy_file is None else read_policy(policy_file)
+    rights: dict[str, Any] = {
+        "unlock": unlock,
+        "policies": at_creation("--policy", policies),
+        "policy": own.text or None,
+    }
+    with connect() as client, _explaining_access_key(), own.located():
         if given is None:
             made = client.create_access_key(
-                label=label, expires=expires, grants=grants or None, user=user, unlock=unlock
+                label=label, expires=expires, grants=grants or None, user=user, **rights
             )
         else:
             assert secret_file is not None and user is not None
             made = client.give_access_key(
-                given, read_secret(secret_file), user=user, label=label, lifetime_s=life, grants=grants, unlock=unlock
+                given, read_secret(secret_file), user=user, label=label, lifetime_s=life, grants=grants, **rights
             ).key  # fmt: skip
     lines = [
         ("access key", made.access_key),
@@ -139,7 +159,7 @@ def list_keys(user: str | None, everybody: bool) -> None:
 
 
 @key.command()
-@click.argument("keys", metavar="KEY...", nargs=-1, required=True)
+@click.argument("keys", metavar="KEY...", nargs=-1, required=True, shell_complete=access_keys)
 @connects
 def revoke(keys: tuple[str, ...]) -> None:
     """Revoke access keys. After at most 5 seconds, no peer accepts them.
@@ -153,6 +173,42 @@ def revoke(keys: tuple[str, ...]) -> None:
 
 
 key.add_command(key_root)
+
+
+def _actions(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    from peer.access.actions import Action
+
+    names = {one.in_policies(version) for one in Action if one.has_rules for version in (None, "")}
+    names |= {"s3:CreateBucket", "s3:ListAllMyBuckets"}
+    written = names if ":" in incomplete else {name.removeprefix("s3:") for name in names}
+    return sorted(name for name in written if name.lower().startswith(incomplete.lower()))
+
+
+@key.command()
+@click.argument("checked", metavar="KEY", shell_complete=access_keys)
+@click.argument("action", shell_complete=_actions)
+@click.argument("target", metavar="[BUCKET[/KEY]]", required=False, shell_complete=objects)
+@lists
+@connects
+def check(checked: str, action: str, target: str | None) -> None:
+    """Say whether an access key may do something, and by which statement. Exit code 0: allowed; 4: refused.
+
+    ACTION is written as in a policy, with or without `s3:`. For a listing, what follows the bucket is the prefix.
+
+    \b
+      atoll key check loki PutObject logs/today.txt
+      atoll key check loki s3:ListBucket logs/2026/
+    """
+    bucket, name = ("", "") if target is None else split_target(target.removeprefix("arn:aws:s3:::"))
+    with connect() as client:
+        found = client.check_access_key(checked, action, bucket, name)
+    verdict = "allowed" if found.allowed else "refused"
+    if current().output == "table":
+        write(clean(f"{verdict}: {found.reason}"))
+    else:
+        emit_one(found.to_json(), verdict, [])
+    if not found.allowed:
+        click.get_current_context().exit(DENIED)
 
 
 @contextmanager
@@ -186,9 +242,21 @@ def _expires(row: Row) -> str:
 
 
 def _allowed(info: KeyInfo) -> str:
-    """What a key allows, as text."""
+    """What a key allows, as text. Its user's policies hold as well."""
+    layers = [(one.policies, len(one.texts)) for one in info.layers] + [
+        (info.policies, int(bool(info.policy)))
+    ]
+    limits = [
+        "policy " + " or ".join([*names, *["of its own"] * bool(texts)])
+        for names, texts in layers
+        if names or texts
+    ]
+    return ", within ".join(filter(None, [_granted(info), *limits])) or "everything"
+
+
+def _granted(info: KeyInfo) -> str:
     if info.grants is None:
-        return "everything"
+        return ""
     write = "write, unlock" if info.unlock else "write"
     verbs = {(True, True): f"read, {write}", (True, False): "read", (False, True): write}
     return "; ".join(f"{verbs.get((one.read, one.write), 'nothing')} {_place(one)}" for one in info.grants)

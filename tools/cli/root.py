@@ -36,6 +36,8 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "user": ("tools.cli.users:user", "Users who can sign in."),
     "tenant": ("tools.cli.tenants:tenant", "Tenants, which own buckets."),
     "key": ("tools.cli.keys:key", "Access keys for programs."),
+    "policy": ("tools.cli.policies:policy", "Policies that narrow users and keys."),
+    "group": ("tools.cli.policies:group", "Groups of users with the same policies."),
     "apply": ("tools.cli.apply:apply", "Buckets, users and keys from a file."),
     "target": ("tools.cli.targets:target", "Webhooks that buckets may notify."),
     "ls": ("tools.cli.buckets:ls", "List buckets, or objects."),

@@ -14,7 +14,9 @@ from tools.cli.candidates import tenants, users
 from tools.cli.common_options import confirms, connects, current, lists
 from tools.cli.limits import LIMITS, limits, limits_text
 from tools.cli.output import Column, clean, emit, emit_one, time_text
-from tools.cli.rules import COMMAND, excludes, needs
+from tools.cli.policies import at_creation, group_option, policy_option
+from tools.cli.policy_files import names_in
+from tools.cli.rules import COMMAND, Case, excludes, needs
 from tools.cli.session import confirm, connect, note, read_secret
 
 ROLE = click.Choice(["user", "viewer", "operator"])
@@ -46,23 +48,26 @@ def user() -> None:
 )
 @click.option("--password-file", metavar="FILE", help="File with the password; `-` reads stdin.")
 @click.option("--no-password", is_flag=True, help="Set none; access keys and `atoll user link` still work.")
+@policy_option("Allow only what this policy allows; repeat it for several.")
+@group_option("Make the user a member of this group of the tenant; repeat it for several.")
 @limits
 @confirms
 @lists
 @connects
 def create(
     name: str, email: str | None, phone: str | None, role: str, tenant: str | None, password_file: str | None,
-    no_password: bool, max_bytes: int | None, max_objects: int | None,
+    no_password: bool, policies: tuple[str, ...], groups: tuple[str, ...], max_bytes: int | None, max_objects: int | None,
 ) -> None:  # fmt: skip
     """Create a user. The password is asked for, or read from --password-file or ATOLL_PASSWORD.
 
     Without --tenant, an operator joins the operators' tenant, and any other user gets a new tenant.
     """
+    own, shared = at_creation("--policy", policies), at_creation("--group", groups)
     password = None if no_password else _password(password_file, f"Password of {name}")
     with connect() as client:
         made = client.create_user(
             name, password=password, email=email, phone=phone, role=role, tenant=tenant, max_bytes=max_bytes,
-            max_objects=max_objects,
+            max_objects=max_objects, policies=own, groups=shared,
         )  # fmt: skip
     _show(made)
 
@@ -88,6 +93,8 @@ def list_users(tenant: str | None, search: str | None) -> None:
             "SIGNED IN", lambda row: time_text(parse_time(row["signed_in"])) if row["signed_in"] else "never"
         ),
     ]
+    if any(one.policies or one.groups or one.confined for one in found):
+        columns.append(Column("POLICIES", lambda row: _policies(UserInfo.from_json(row))))
     emit((one.to_json() for one in found), columns, lambda row: str(row["name"]))
 
 
@@ -102,7 +109,10 @@ def show(name: str) -> None:
 
 
 @user.command("set")
-@needs(COMMAND, "--email", "--phone", "--role", "--tenant", *LIMITS, "--reset-factors", "--end-sessions")
+@needs(
+    COMMAND, "--email", "--phone", "--role", "--tenant", "--policy", "--group",
+    Case("--confined/--unconfined", option="--confined"), *LIMITS, "--reset-factors", "--end-sessions",
+)  # fmt: skip
 @click.argument("name", metavar="USER", shell_complete=users)
 @click.option("--email", metavar="ADDRESS", help='Another address; "" for none.')
 @click.option("--phone", metavar="NUMBER", help='Another number; "" for none.')
@@ -113,6 +123,13 @@ def show(name: str) -> None:
     shell_complete=tenants,
     help="Another tenant; the buckets stay in the former one.",
 )
+@policy_option('Replace the user\'s own policies; repeat it for several, "" for none.')
+@group_option('Replace the user\'s groups; repeat it for several, "" for none.')
+@click.option(
+    "--confined/--unconfined",
+    default=None,
+    help="Without policies and groups, allow the user nothing, or everything in the tenant.",
+)
 @click.option("--reset-factors", is_flag=True, help="Remove the second factors of a user who has lost them.")
 @click.option("--end-sessions", is_flag=True, help="Sign the user out everywhere; access keys keep working.")
 @limits
@@ -120,7 +137,8 @@ def show(name: str) -> None:
 @connects
 def set_(
     name: str, email: str | None, phone: str | None, role: str | None, tenant: str | None, reset_factors: bool,
-    end_sessions: bool, max_bytes: int | None, max_objects: int | None,
+    end_sessions: bool, max_bytes: int | None, max_objects: int | None, policies: tuple[str, ...],
+    groups: tuple[str, ...], confined: bool | None,
 ) -> None:  # fmt: skip
     """Change a user.
 
@@ -129,9 +147,14 @@ def set_(
     """
     asked: dict[str, Any] = {
         "email": email, "phone": phone, "role": role, "tenant": tenant, "max_bytes": max_bytes, "max_objects": max_objects,
+        "policies": names_in(policies) if policies else None, "groups": names_in(groups) if groups else None,
+        "confined": confined,
     }  # fmt: skip
     with connect() as client:
-        _show(client.change_user(name, **asked, reset_factors=reset_factors, end_sessions=end_sessions))
+        changed = client.change_user(name, **asked, reset_factors=reset_factors, end_sessions=end_sessions)
+    _show(changed)
+    if changed.warning:
+        note(clean(f"warning: {changed.warning}"))
 
 
 @user.command()
@@ -238,11 +261,19 @@ def _show(info: UserInfo) -> None:
         ("e-mail", info.email or "none"),
         ("phone", info.phone or "none"),
         ("signs in with", " and ".join(_ways(info))),
+        ("policies", _policies(info)),
         ("limits", limits_text(info.max_bytes, info.max_objects)),
         ("created", time_text(info.created)),
         ("signed in", "never" if info.signed_in is None else time_text(info.signed_in)),
     ]
     emit_one(info.to_json(), info.name, lines)
+
+
+def _policies(info: UserInfo) -> str:
+    named = ", ".join([*info.policies, *(f"group {name}" for name in info.groups)])
+    if info.confined:
+        return f"{named} (confined)" if named else "none, and confined: may do nothing"
+    return named or "none: not narrowed"
 
 
 def _ways(info: UserInfo) -> list[str]:

@@ -37,6 +37,7 @@ LINES = {
     "sync": "./tree box | box ./tree | box bucket | ./empty box --delete", "import": "box --from http://source.invalid",
     "share create": "box/a | box/", "share revoke": "1", "key revoke": "k", "apply": "wishes.toml",
     "key create": " | --write box | k --secret-file secret --user box | !k | !k --secret-file secret",
+    "policy set": "box rules.json", "group set": "box --policy p | !box", "key check": "k GetObject box/a",
     "bucket lifecycle": "box | box --set other.json | box --remove",
     "bucket lock": "box | locked | box --mode governance --days 1", "bucket notify": "box | box --to other | box --remove",
     "bucket set": "box --title t | !box", "user set": "box --email a@b.invalid | !box",
@@ -67,6 +68,7 @@ VALUES = {
     "doctor --tls": "auto", "bucket cors --set": "cors.json", "--secrets": "tree", "--prefix": "a",
     "--suffix": "z", "serve --code": "auto", "--secret-file": "more/a",
     "backup add --to": "/disk", "backup add --keep": "7d", "--to-credentials-file": "keys.json",
+    "--policy-file": "rules.json",
     "--at": "2020-03-03", "rewind --to": "2020-03-03",
 }  # fmt: skip
 """By default: a number, another choice, the file "secret", the folder "more" or a word."""

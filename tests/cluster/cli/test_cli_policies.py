@@ -1,0 +1,254 @@
+"""`atoll policy`, `atoll group`, `atoll key check`, and policies in `atoll apply`, with real peers and boto3."""
+
+from __future__ import annotations
+
+import json
+import re
+import secrets
+import shlex
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from botocore.exceptions import ClientError
+
+from peer.client import Client, NotFound
+from tests import ROOT
+from tests.support.cli_runner import Atoll, Ran
+from tests.support.cluster_world import PATIENCE_S, ClusterWorld
+from tests.support.documents import FENCE
+from tests.support.s3_world import boto, code_of
+from tools.cli import apply_changes, candidates, completing, exits, root
+from tools.cli.apply import apply_at_start, wishes
+from tools.cli.common_options import COMPLETE
+
+SECRET = "very-secret-words"
+READING = '{"Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}]}'
+
+
+def example(heading: str, language: str) -> str:
+    """The first block in this language below a heading of the manual."""
+    below = (ROOT / "docs" / "identity.md").read_text().partition(f"### {heading}\n")[2]
+    return str(next(body for written, body in FENCE.findall(below) if written == language))
+
+
+@dataclass
+class Desk:
+    """Runs lines and files with this test's mark on the names of tenants, users, buckets and keys."""
+
+    atoll: Atoll
+    root: Client
+    mark: str
+
+    def marked(self, text: str) -> str:
+        return re.sub(r"\b(team|other|homes|vault|ann|ben|nas|loki)\b(?!\.json)", rf"\1-{self.mark}", text)
+
+    def __call__(self, line: str, stdin: str = "") -> Ran:
+        ran = self.atoll(*shlex.split(self.marked(line), comments=True), stdin=stdin.encode())
+        mark = f"-{self.mark}"
+        return Ran(ran.code, ran.raw.replace(mark.encode(), b""), ran.err.replace(mark, ""))
+
+    def script(self, text: str) -> None:
+        for line in text.strip().splitlines():
+            command, _, file = line.strip().removeprefix("atoll ").partition(" > ")
+            ran = self(command)
+            assert ran.code == 0, (line, ran)
+            if file:
+                Path(file).write_bytes(ran.raw)
+
+    def apply(self, text: str, options: str = "") -> Ran:
+        Path("store.toml").write_text(self.marked(text))
+        return self(f"apply store.toml {options}")
+
+
+@pytest.fixture
+def desk(cluster: ClusterWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Desk]:
+    atoll = Atoll(tmp_path, monkeypatch)
+    atoll.use_real(cluster, 0)  # one peer sees its own changes at once
+    Path("secret").write_text(SECRET)
+    Path("reading.json").write_text(READING)
+    Path("home.json").write_text(example("A home folder for each user", "json"))
+    with cluster.client() as client:
+        yield Desk(atoll, client, secrets.token_hex(4))
+
+
+def key_in(file: str) -> tuple[str, str]:
+    found = json.loads(Path(file).read_text())
+    return found["access_key"], found["secret_key"]
+
+
+def is_refused(call: Callable[..., Any], **arguments: Any) -> bool:
+    with pytest.raises(ClientError) as refused:
+        call(**arguments)
+    return code_of(refused) == (403, "AccessDenied")
+
+
+def test_the_examples_of_the_manual(desk: Desk, cluster: ClusterWorld) -> None:
+    Path("home.json").write_text(desk.marked(Path("home.json").read_text()))
+    desk.script(example("A home folder for each user", "sh"))
+    homes, ann, vault = desk.marked("homes ann vault").split()
+    s3 = boto(cluster, key=key_in("ann.json"))
+    s3.put_object(Bucket=homes, Key=f"{ann}/a.txt", Body=b"mine")
+    assert s3.list_objects_v2(Bucket=homes, Prefix=f"{ann}/")["KeyCount"] == 1
+    assert is_refused(s3.put_object, Bucket=homes, Key="ben/a.txt", Body=b"")
+    assert is_refused(s3.list_objects_v2, Bucket=homes)
+    in_a_file = desk.apply(example("In a file", "toml"))
+    assert (in_a_file.code, in_a_file.out) == (0, "") and "nothing to change" in in_a_file.err
+
+    key = key_in("ann.json")[0]
+    desk.script(example("What is allowed", "sh").replace("KEY", key))
+    allowed = desk(f"key check {key} s3:getobject s3://homes/ann/a.txt")
+    assert allowed.code == 0 and allowed.out.startswith("allowed") and "OwnFiles" in allowed.out
+    refused = desk(f"key check {key} GetObject homes/ben/a.txt -o json")
+    assert (refused.code, refused.json["allowed"]) == (exits.DENIED, False)
+    assert desk(f"key check {key} ListBucket homes").code == exits.DENIED
+    slip = desk(f"key check {key} GetObjekt homes/a")
+    assert slip.code == exits.USAGE and "s3:GetObject" in slip.err
+    assert desk("key check nobody GetObject homes/a").code == exits.NOT_FOUND
+
+    desk.script(example("A key for a backup program", "sh"))
+    s3 = boto(cluster, key=key_in("nas.json"))
+    version = s3.put_object(Bucket=vault, Key="a", Body=b"kept")["VersionId"]
+    s3.delete_object(Bucket=vault, Key="a")
+    assert is_refused(s3.delete_object, Bucket=vault, Key="a", VersionId=version)
+    assert is_refused(s3.put_bucket_versioning, Bucket=vault, VersioningConfiguration={"Status": "Suspended"})
+    assert is_refused(s3.get_object, Bucket=homes, Key=f"{ann}/a.txt")
+    assert s3.get_object(Bucket=vault, Key="a", VersionId=version)["Body"].read() == b"kept"
+
+
+def test_policies_and_groups_are_set_shown_completed_and_deleted(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    desk.script("tenant create team")
+    wrong = desk(
+        "policy set home - --tenant team", Path("home.json").read_text().replace("ListBucket", "Lst")
+    )
+    assert (
+        wrong.code == exits.USAGE
+        and "stdin: set policy home: line 13" in wrong.err
+        and '"Action": "s3:Lst",' in wrong.err
+    )
+    desk.script("""
+        policy set home home.json --tenant team
+        policy show home --tenant team -o json > shown.json
+        policy set copy shown.json --tenant team
+        group set staff --policy home,readonly --tenant team
+        user create ann --tenant team --no-password --group staff --policy copy
+        key create --user ann --policy backup --policy-file reading.json
+    """)
+    assert desk("policy show copy --tenant team").out == Path("home.json").read_text()
+    assert "did you mean home?" in desk("policy show hom --tenant team").err
+    assert {"home", "copy", "backup"} <= set(desk("policy list --tenant team -o name").lines)
+    assert re.search("backup +.built in", desk("policy list --tenant team").out)
+    assert desk("group list --tenant team").lines[1].split() == ["staff", "team", "home,", "readonly", "ann"]
+    assert "copy, group staff" in desk("user list --tenant team").out
+    listed = desk("key list --user ann").out
+    assert "backup" in listed and "its own" in listed and "everything" not in listed
+    for line in ("key create --user ann --policy ''", "user create ben --no-password --group ''"):
+        assert desk(line).code == exits.USAGE
+    assert desk("key create --user ann --policy-file ''").code == exits.USAGE
+
+    monkeypatch.setattr(candidates, "DEADLINE_S", PATIENCE_S)
+    for line, offered in {
+        "user set ann --policy h": "home", "key create --user ann --policy h": "home",
+        "user create ben --tenant team --group ": "staff", "key check k GetObjectRet": "GetObjectRetention",
+    }.items():  # fmt: skip
+        monkeypatch.setenv(completing.LINE, desk.marked(f"atoll {line}"))
+        assert completing.Zsh(root.cli, {}, "atoll", COMPLETE).complete().split("\t")[1].strip() == offered
+
+    for line in ("policy delete home", "group delete staff"):
+        assert desk(f"{line} --tenant team --yes").code == exits.REFUSED
+    assert "may do nothing" in desk("user set ann --policy '' --group '' --confined").out
+    assert "not narrowed" in desk("user set ann --unconfined").out
+    desk.script("group delete staff --tenant team --yes\npolicy delete home copy --tenant team --yes")
+    assert desk("policy show home --tenant team").code == exits.NOT_FOUND
+
+
+def store(*, key: str = "[]", user: str = "[]", groups: str = "[]", a: str = "[]", b: str = "[]") -> str:
+    return f"""
+        keys.loki = {{ user = "ann", secret-file = "secret", policies = {key} }}
+        users.ann = {{ tenant = "team", policies = {user}, groups = {groups} }}
+        groups.a = {{ tenant = "team", policies = {a} }}
+        groups.b = {{ tenant = "team", policies = {b} }}
+        policies.p = {{ tenant = "team", file = "reading.json" }}
+        buckets.vault = {{ tenant = "team", shards = 1 }}
+        tenants.team = {{}}
+    """
+
+
+def test_a_limit_moves_without_a_moment_in_which_none_holds(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: RIGHTS-1. After each request, no mixture of the records that peers may have cached leaves the key unlimited."""
+    ann, team = desk.marked("ann team").split()
+    cached: list[tuple[Any, Any]] = []
+
+    def look() -> None:
+        cached.append((desk.root.access_keys(user=ann)[0], desk.root.user(ann)))
+        assert all(key.policies for key, _ in cached) or all(
+            user.policies or user.groups for _, user in cached
+        )
+
+    def pause(seconds: float) -> None:
+        if seconds == apply_changes.TRUSTED_S:
+            del cached[:-1]
+        else:
+            time.sleep(seconds)
+
+    planned = desk.apply(store(key='["p"]'), "--dry-run")
+    with pytest.raises(NotFound):
+        desk.root.tenant(team)
+    made = desk.apply(store(key='["p"]'))
+    assert made.code == 0 and made.lines == planned.lines and "policy p: created, tenant team" in made.lines
+    monkeypatch.setattr(apply_changes, "time", SimpleNamespace(sleep=pause))
+    monkeypatch.setattr("tools.cli.apply._log", lambda *_: look())
+    for text in (
+        store(user='["p"]'), store(groups='["a"]', a='["p"]'), store(groups='["b"]', b='["p"]'),
+        store(key='["backup"]'), store(user='["readonly", "p"]'), store(key='["readonly", "p"]'),
+    ):  # fmt: skip
+        cached.clear()
+        look()
+        assert desk.apply(text, "--dry-run").out
+        wanted = wishes(Path("store.toml"), "")
+        assert wanted is not None
+        apply_at_start(wanted, desk.root)
+        assert desk.apply(text, "--dry-run").out == ""
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ('users.ann = { tenant = "team", policies = ["nope"] }', "no policy 'nope' in tenant team"),
+        ('users.ann = { tenant = "team", groups = ["nope"] }', "add [groups.nope]"),
+        ('groups.g = { tenant = "team", policies = ["P"] }', "no policy 'P'"),
+        ('users.ann = { policies = ["p"] }', '[policies.p] needs tenant = "ann"'),
+        ('users.ann = {}\nkeys.loki = { user = "ann", secret-file = "secret", policies = ["p"] }', "[keys.loki]"),
+        ('users.ann = {}\ngroups.g = { tenant = "ann", policies = [] }', "add [tenants.ann]"),
+    ],
+    ids=range(6),
+)  # fmt: skip
+def test_an_unknown_name_changes_nothing(desk: Desk, text: str, said: str) -> None:
+    ran = desk.apply(
+        f'tenants.team = {{}}\npolicies.p = {{ tenant = "team", file = "reading.json" }}\n{text}'
+    )
+    assert (ran.code, ran.out) == (exits.NOT_FOUND, "") and said in ran.err
+    with pytest.raises(NotFound):
+        desk.root.tenant(desk.marked("team"))
+
+
+def test_the_text_of_a_policy_follows_the_file(desk: Desk) -> None:
+    text = """
+        tenants.team = {}
+        policies.p = { tenant = "team", file = "reading.json" }
+        users.ann = { tenant = "team", confined = true }
+        keys.loki = { user = "ann", secret-file = "secret", policy-file = "reading.json" }
+    """
+    assert desk.apply(text).code == 0 and desk.root.user(desk.marked("ann")).confined
+    assert desk.apply(text).out == ""
+    Path("reading.json").write_text(READING.replace("Get", "Put"))
+    assert desk.apply(text).lines == ["policy p: changed", "key loki: policy changed"]
+    assert "PutObject" in desk("policy show p --tenant team").out and desk.apply(text).out == ""

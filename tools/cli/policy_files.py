@@ -1,0 +1,138 @@
+"""Reads a policy as people save it, and shows a mistake with its line."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import sys
+import textwrap
+import unicodedata
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+from urllib.parse import unquote
+
+from peer.base.textfile import text_of
+from peer.errors import AtollError, Invalid
+
+FILE_BYTES: Final = 1 << 20
+SHOWN_CHARACTERS: Final = 120
+_WRAPPERS: Final = (
+    *("policyInfo", "policyJSON", "Policy", "policy"),  # mc admin policy info, atoll policy show -o json
+    *("PolicyVersion", "Document", "PolicyDocument"),  # aws iam get-policy-version, get-user-policy
+)
+_CAUSES: Final = {
+    r"^\s*```": "remove the lines with ```",
+    r"^\s*(//|#|/\*)": "JSON has no comments",
+    "^[\u201c\u201d\u201e\u2018\u2019']": 'type plain double quotes, "',
+    "^[\u00a0\u200b\u202f\ufeff]": "there is a no-break or invisible space",
+    r"^,?\s*[\]}]": "look for a comma before a closing bracket",
+}
+"""How the text may go on where it stops being JSON, and the likely cause."""
+
+
+class Document(NamedTuple):
+    """A policy's text, and where it is from."""
+
+    text: str
+    source: str
+    lines_before: int | None = 0
+    """In the source, before the text. None if the source has it encoded, so that the lines do not correspond."""
+
+    @contextmanager
+    def located(self) -> Iterator[None]:
+        """Add the source, and the line itself, to an error that names a line of the text."""
+        try:
+            yield
+        except AtollError as error:
+            if found := re.search(r"\bline (\d+)", str(error)):
+                number = int(found[1])
+                said = str(error).replace(found[0], f"line {number + (self.lines_before or 0)}", 1)
+                source = self.source if self.lines_before is not None else f"the policy inside {self.source}"
+                error.args = (f"{source}: {said}{_quoted(self.text, number)}",)
+            raise
+
+
+def read_policy(name: str) -> Document:
+    """The policy in a file, or in stdin for `-`. Only its JSON is checked."""
+    source = "stdin" if name == "-" else name
+    try:
+        if name == "-":
+            content = sys.stdin.buffer.read(FILE_BYTES + 1)
+        else:
+            with Path(os.path.expanduser(name)).open("rb") as file:
+                content = file.read(FILE_BYTES + 1)
+    except OSError as problem:
+        if name.lstrip().startswith("{"):
+            raise Invalid("give the name of a file with the policy, not its text") from None
+        raise Invalid(f"{source} cannot be read: {problem.strerror}") from None
+    if len(content) > FILE_BYTES:
+        raise Invalid(f"{source} is too large for a policy")
+    with suppress(UnicodeError):  # PowerShell's `>` writes UTF-16
+        content = content.decode(json.detect_encoding(content)).encode()
+    return policy_in(text_of(content, source), source)
+
+
+def policy_in(text: str, source: str) -> Document:
+    """The policy in a JSON text, without what `mc` and `aws` print around it."""
+    if not text.strip():
+        raise Invalid(f"{source} is empty; it should hold a policy")
+    before: int | None = 0
+    found = _parsed(text, source)
+    while "Statement" not in found and (
+        name := next((n for n in _WRAPPERS if _is_inner(found.get(n))), None)
+    ):
+        if isinstance(inner := found[name], str):
+            text, before = inner if inner.lstrip().startswith("{") else unquote(inner), None
+        else:
+            start, end = _span(text, inner)
+            before = None if before is None else before + text.count("\n", 0, start)
+            first, newline, rest = text[start:end].partition("\n")
+            text = first + newline + textwrap.dedent(rest)
+        found = _parsed(text, f"the policy inside {source}")
+    return Document(text.rstrip(), source, before)
+
+
+def names_in(given: Sequence[str]) -> list[str]:
+    """The names of policies or groups in the values of an option, which may have commas. "" names none."""
+    parts = unicodedata.normalize("NFC", ",".join(given)).split(",")
+    return list(dict.fromkeys(filter(None, map(str.strip, parts))))
+
+
+def _is_inner(value: Any) -> bool:
+    return isinstance(value, dict) or (isinstance(value, str) and value.lstrip().startswith(("{", "%7B")))
+
+
+def _span(text: str, inner: dict[str, Any]) -> tuple[int, int]:
+    """Where the JSON of `inner` is in that of the object around it."""
+    for start in (found.end() for found in re.finditer(r'"\s*:\s*(?={)', text)):
+        with suppress(ValueError):
+            value, end = json.JSONDecoder().raw_decode(text, start)
+            if value == inner:
+                return start, end
+    raise AssertionError("it was parsed from this text")
+
+
+def _parsed(text: str, source: str) -> dict[str, Any]:
+    try:
+        found = json.loads(text)
+    except json.JSONDecodeError as problem:
+        rest = text[problem.pos :]
+        cause = next((f"; {why}" for pattern, why in _CAUSES.items() if re.match(pattern, rest)), "")
+        # Another kind of file may hold a secret.
+        line = _quoted(text, problem.lineno) if "Statement" in text else ""
+        raise Invalid(
+            f"{source}: line {problem.lineno}, column {problem.colno}, is not JSON ({problem.msg}){cause}{line}"
+        ) from None
+    except (ValueError, RecursionError):
+        found = None
+    if not isinstance(found, dict):
+        raise Invalid(f'{source} holds no policy, which begins as in {{"Statement": [')
+    return found
+
+
+def _quoted(text: str, number: int) -> str:
+    line = "".join(text.split("\n")[number - 1 : number]).strip()
+    return f"\n    {line}" if 1 < len(line) <= SHOWN_CHARACTERS and "Statement" in text else ""
