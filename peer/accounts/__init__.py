@@ -11,6 +11,7 @@ keys          access keys, for programs
 policies      the policies of tenants, and the layers that they make for a sender
 groups        users who share policies
 shelf         what policies and groups have in common
+providers     the issuers of OpenID Connect, and their rules
 applied       what the cluster has applied of the files of `atoll apply`
 sessions      what a user has after signing in
 removal       deletes tenants, and users with their own tenants

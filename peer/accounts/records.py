@@ -36,6 +36,8 @@ POLICIES, GROUPS, CONFINED = "policies", "groups", "confined"
 """Optional fields of a user; see its properties."""
 SSO: Final = "sso"
 """The optional field of a user who signs in through a provider: [issuer, subject]."""
+UNMAPPED: Final = "unmapped"
+"""The optional field of such a user who is DISABLED only until a rule of the provider matches again."""
 POLICY, LAYERS, MADE_IN = "policy", "layers", "made in"
 """With POLICIES, the optional fields of a key or link that hold its `Narrowing`."""
 KEY_BYTES: Final = 4
@@ -108,6 +110,11 @@ class User(NamedTuple):
     def confined(self) -> bool:
         """Whether the user may do nothing, instead of everything, without policies and groups."""
         return bool(self.more and self.more.get(CONFINED))
+
+    @property
+    def sso(self) -> bool:
+        """Whether the user signs in through a provider, and so has no password."""
+        return SSO in (self.more or {})
 
     @property
     def is_limited(self) -> bool:

@@ -19,6 +19,7 @@ from peer.accounts.passes import Passes
 from peer.accounts.passwords import Hasher
 from peer.accounts.policies import Policies
 from peer.accounts.proofs import Proofs
+from peer.accounts.providers import Providers
 from peer.accounts.quotas import Quotas
 from peer.accounts.registration import OFF, Registration
 from peer.accounts.reports import Reports
@@ -69,6 +70,8 @@ class Accounts:
         self.users = Users(env, self.tables, self.tenants, hasher)
         self.groups = Groups(env, self.tables, self.tenants)
         self.policies = Policies(env, self.tables, self.tenants, self.groups)
+        self.providers = Providers(replica, sealer)
+        self.policies.other_uses.append(self.providers.uses)
         self.keys = AccessKeys(replica, self.tables, sealer)
         self.applied = AppliedFiles(self.tables, sealer)
         self.sessions = Sessions(

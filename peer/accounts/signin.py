@@ -28,7 +28,7 @@ from peer.accounts.records import ACTIVE, NEW, Proof, User
 from peer.accounts.sessions import NewSession, Sessions
 from peer.accounts.tenants import Tenants
 from peer.accounts.throttles import SIGNED_IN_S, Throttles, knows, signed_in_us, with_sign_in
-from peer.accounts.users import Users
+from peer.accounts.users import Users, need_local
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
 
@@ -108,11 +108,13 @@ class SignIn:
         """Return a ticket that begins one session of this user within LINK_S, without the password (`by_link`). It is
         void once all sessions of the user were ended, as by a new password. Raises Denied if the account cannot be
         used; Unavailable."""
+        need_local(user)
         await self._check_usable(user)
         return await self._proofs.begin(user, LINK, LINK_S)
 
     async def invite(self, user: User) -> str:
         """Return a code with which a user chooses a first password within INVITED_S (`reset`)."""
+        need_local(user)
         await self._check_usable(user)
         if user.password:
             raise Conflict(
@@ -143,6 +145,11 @@ class SignIn:
         await self._proofs.use(proof)
         if user.factors:
             raise await self._factors.ask(user, user.factors, origin)
+        return await self._begin(user, origin)
+
+    async def admit(self, user: User, origin: Origin) -> NewSession:
+        """Begin a session of a user whom a provider has vouched for."""
+        await self._check_usable(user)
         return await self._begin(user, origin)
 
     async def _begin(self, user: User, origin: Origin) -> NewSession:
@@ -191,6 +198,7 @@ class SignIn:
         principal.need_account()
         _short("", password)
         user = await self._users.get(principal.caller.user)
+        need_local(user)
         return await self._prove(user.id, user, password, origin, "the password is wrong")
 
     async def ask_reset(self, login: str, origin: Origin) -> None:
@@ -201,7 +209,7 @@ class SignIn:
         user = await self._users.of_login(_short(login, ""))
         who, id = (UNKNOWN, b"") if user is None else (user.name, user.id)
         await self._audit.note("user.reset", who, user=id, network=origin.network)
-        if user is not None and user.email and user.state == ACTIVE:
+        if user is not None and user.email and user.state == ACTIVE and not user.sso:
             self._outbox.begin("a mail for a new password", partial(self._mail_reset, user))
 
     async def _mail_reset(self, user: User) -> None:

@@ -99,6 +99,7 @@ def rules(accounts: Accounts, buckets: Buckets) -> Sequence[Rule[Any]]:
         Rule(table=tables.groups, owner=tenant_of),
         Rule(table=tables.names, owner=named),
         Rule(table=tables.emails, owner=user_of),
+        Rule(table=accounts.providers.subjects, owner=user_of),
         Rule(table=tables.keys, owner=user_of, over=lambda now_us, key: not key.is_given and expired(now_us, key)),
         Rule(table=tables.links, owner=user_of, over=ended(links.KEPT_S)),
         Rule(table=tables.proofs, owner=user_of, over=ended()),

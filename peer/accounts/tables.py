@@ -15,6 +15,8 @@
 | 18 | `files` | Applied |
 | 21 | tenant 8, name | Policy |
 | 22 | tenant 8, name | Group |
+| 23 | name | Provider (`peer.accounts.providers`) |
+| 24 | hash of issuer and subject 32 | Reference to a user |
 
 ACCOUNT-1  The first field of a key decides the row's shard. So a scan of one shard finds all records of a kind that
     belong to a user.

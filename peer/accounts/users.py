@@ -25,11 +25,22 @@ from peer.accounts.fresh import Fresh
 from peer.accounts.names import check_email, check_name, check_phone, claim, folded, release
 from peer.accounts.passwords import Hasher, check_password
 from peer.accounts.principal import ROOT
-from peer.accounts.records import ACTIVE, DISABLED, NEW, NO_USER, OPERATOR, ROLES, USER, Limits, User
+from peer.accounts.records import (
+    ACTIVE,
+    DISABLED,
+    NEW,
+    NO_USER,
+    OPERATOR,
+    ROLES,
+    UNMAPPED,
+    USER,
+    Limits,
+    User,
+)
 from peer.accounts.tables import Page, Tables, read_records
 from peer.accounts.tenants import Tenants
 from peer.base.times import SECOND_US
-from peer.errors import AtollError, Conflict, Invalid, NotFound
+from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
 from peer.objects.callers import ID_BYTES, OPERATORS
 from peer.replication.env import Env
 
@@ -51,6 +62,15 @@ def check_role(role: str) -> str:
             f"the role is {', '.join(ROLES[:-1])} or {ROLES[-1]}, not {role[:80]!r}", code="InvalidArgument"
         )
     return role
+
+
+def need_local(user: User) -> None:
+    """Raise Denied for a user of a provider: any other way in would pass by the provider and its rules."""
+    if user.sso:
+        raise Denied(
+            f"{user.name} signs in through a provider, and has no password, link or second factor here; use the provider's",
+            code="SingleSignOn",
+        )
 
 
 class NewUser(NamedTuple):
@@ -227,6 +247,7 @@ class Users:
     async def set_password(self, user: User, password: str) -> User:
         """Store another password; all sessions end (USER-2). Raises Conflict if the password has changed since `user` was
         read; Invalid, NotFound, Unavailable."""
+        need_local(user)
         hashed = await self.hasher.hash(check_password(password))
 
         def judge(now: User) -> User | AtollError:
@@ -294,7 +315,8 @@ class Users:
                     status=409,
                 )
             ended = state == DISABLED and now.state != DISABLED
-            return now._replace(state=state, generation=now.generation + ended)
+            more = {name: value for name, value in (now.more or {}).items() if name != UNMAPPED}
+            return now._replace(state=state, generation=now.generation + ended, more=more or None)
 
         return await self.change(user, judge)
 

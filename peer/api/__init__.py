@@ -41,6 +41,8 @@ targets       /v1/targets: webhooks that buckets may notify
 encryption    /v1/cluster/encryption
 audit         /v1/audit
 usage         /v1/usage
+sso           /v1/auth/sso: signing in through a provider
+providers     /v1/providers
 auth          /v1/auth: making an account, signing in and out
 console       the console's page, who is signed in, addresses for downloads
 dev           /v1/dev: failures on purpose

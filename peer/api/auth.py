@@ -163,6 +163,8 @@ class Me(Struct):
     """The id of the session that was used."""
     email: str | None
     phone: str | None
+    sso: bool
+    """Whether the user signs in through a provider, and so has no password."""
     factors: Factors
     limited: bool | UnsetType = UNSET
     """Policies limit the sender. Missing if none do, like the next."""
@@ -360,6 +362,7 @@ async def me(call: Call) -> Me:
         session=principal.session.hex() or None,
         email=(user.email or None) if user else None,
         phone=(user.phone or None) if user else None,
+        sso=user is not None and user.sso,
         factors=list(user.factors) if user else [],
         limited=bool(principal.limits) or UNSET,
         layers=layers_of_sender(call) or UNSET,

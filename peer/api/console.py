@@ -7,6 +7,8 @@ accepts the cookie, so pages of other sites cannot use it.
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
 from typing import Annotated, Final
 from urllib.parse import quote
 
@@ -28,7 +30,7 @@ from peer.console.headers import STORED, by_https, for_other_page, page_headers,
 from peer.console.linkpage import TEXT, kind_of
 from peer.console.pages import ASSETS, File, pages
 from peer.console.previews.kinds import Size, type_of
-from peer.errors import Denied, NotFound
+from peer.errors import AtollError, Denied, NotFound
 from peer.http.dispositions import disposition_of
 from peer.http.urls import decode_name, decode_segment
 from peer.objects.names import check_key
@@ -40,6 +42,7 @@ FOREVER: Final = "public, max-age=31536000, immutable"
 SIGNED: Final = "signed"
 """The parameter of an address that holds its signature."""
 SIGNED_MOST: Final = 1000
+BUTTONS_S: Final = 1.0
 
 
 # --- the page
@@ -109,6 +112,13 @@ class ConsoleMember(Struct):
     alive: bool
 
 
+class Button(Struct):
+    """A provider through which people sign in (beginSso)."""
+
+    name: str
+    label: str
+
+
 class Console(Struct):
     """The state of the page."""
 
@@ -121,6 +131,7 @@ class Console(Struct):
     """Domains that the e-mail address of a new account may have; none: all."""
     mails: bool
     """Whether this peer can send mails."""
+    providers: list[Button]
     user: Me | None = None
     pass_: str | None = field(default=None, name="pass")
     """What the page sends as its credentials; null without a valid session."""
@@ -169,6 +180,7 @@ async def enter_console(call: Call, body: Visit) -> web.StreamResponse:
         registration=accounts.registration.mode,
         domains=sorted(accounts.registration.domains),
         mails=accounts.outbox.mails,
+        providers=await _buttons(call),
     )
     if principal is not None and principal.session and not ends:
         call.act_for(principal)
@@ -179,12 +191,25 @@ async def enter_console(call: Call, body: Visit) -> web.StreamResponse:
     if ends or (token and principal is None):
         response.del_cookie(_cookie(call), path="/v1/console")
     elif given is not None and principal is not None and principal.session and not words.startswith(PREFIX):
-        response.set_cookie(
-            _cookie(call), words, path="/v1/console", httponly=True, samesite="Strict",
-            secure=over_tls(call),
-            max_age=int(accounts.sessions.most_s),
-        )  # fmt: skip
+        keep_session(call, response, words)
     return response
+
+
+def keep_session(call: Call, response: web.Response, token: str) -> None:
+    """Put a session's token into the browser's cookie."""
+    response.set_cookie(
+        _cookie(call), token, path="/v1/console", httponly=True, samesite="Strict", secure=over_tls(call),
+        max_age=int(call.context.accounts.sessions.most_s),
+    )  # fmt: skip
+
+
+async def _buttons(call: Call) -> list[Button]:
+    """The page loads without a majority too; then it gets those that were read last."""
+    providers = call.context.accounts.providers
+    with suppress(AtollError, TimeoutError):
+        async with asyncio.timeout(BUTTONS_S):
+            await providers.cached()
+    return [Button(one.name, one.label) for one in providers.last if one.label]
 
 
 def over_tls(call: Call) -> bool:

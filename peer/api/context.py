@@ -129,3 +129,9 @@ def links_url(call: Call) -> str:
     if call.forwarded and not call.context.has_public_url and _HOST.fullmatch(host):
         return f"{call.request.scheme}://{host}"
     return call.context.accounts.public_url
+
+
+def reached_url(call: Call) -> str:
+    """The URL at which the client says that it has reached this peer."""
+    host = call.request.headers.get("Host", "")
+    return f"{call.request.scheme}://{host}" if _HOST.fullmatch(host) else call.context.accounts.public_url

@@ -71,6 +71,8 @@ class User(Struct):
     limits: Limits
     password: bool
     """Whether there is one."""
+    sso: bool
+    """Whether the user signs in through a provider, whose rules set tenant, role and policies each time."""
     factors: Factors
     used: Used | UnsetType = UNSET
     """Only in lists; missing while it cannot be counted."""
@@ -237,7 +239,7 @@ async def change_user(call: Call, name: Named, body: UserChange) -> User:
         user = await accounts.users.change(user.id, change)
     if state == ACTIVE and user.state == NEW:
         user = await accounts.users.activate(user.id)
-    elif state is not None and state != user.state:
+    elif state is not None and (state != user.state or user.sso):
         user = await accounts.users.set_state(user.id, state)
     if body.end_sessions:
         user = await accounts.users.sign_out_everywhere(user.id)
@@ -337,6 +339,7 @@ async def _entries(call: Call, users: Sequence[records.User]) -> list[User]:
             signed_in=iso_time(at_us) if (at_us := signed_in_us(user)) else None,
             limits=Limits(*user.limits),
             password=bool(user.password),
+            sso=user.sso,
             factors=list(user.factors),
             policies=list(user.policies) or UNSET,
             groups=list(user.groups) or UNSET,

@@ -20,6 +20,7 @@ from peer.http.bodies import Transfers
 from peer.http.limits import HttpLimits
 from peer.http.proxies import Proxies
 from peer.objects.store import Objects
+from peer.oidc.service import Oidc
 from peer.replication.replica import Replica
 from peer.tls.certificates import Certificates
 
@@ -36,12 +37,14 @@ class Context:
     limits: HttpLimits = field(default_factory=HttpLimits)
     proxies: Proxies = field(default_factory=Proxies)
     gate: Gate = field(init=False)
+    oidc: Oidc = field(init=False)
     transfers: Transfers = field(init=False)
     certificates: Certificates | None = None
     """The certificates that the port shows to clients; None if it speaks plain HTTP."""
 
     def __post_init__(self) -> None:
         self.gate = Gate(self.objects, self.replica)
+        self.oidc = Oidc(self.replica, self.accounts)
         self.transfers = Transfers(self.objects, self.requests, self.limits)
 
 

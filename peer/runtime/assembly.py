@@ -306,6 +306,7 @@ class Assembly:
             for kind in (
                 accounts.tenants,
                 accounts.users,
+                accounts.providers,
                 accounts.keys,
                 accounts.sessions,
                 accounts.links,

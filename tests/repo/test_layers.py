@@ -75,6 +75,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.objects": peer_rooms("objects", "replication"),
     "peer.accounts": (*peer_rooms("accounts", "objects", "replication"), "ring"),
     "peer.notifications": peer_rooms("notifications", "objects", "accounts", "replication", "rpc.resolver"),
+    "peer.oidc": peer_rooms("oidc", "notifications", "accounts", "objects", "replication"),
     "peer.recovery": (*peer_rooms("recovery", "storage", "replication", "objects"), "ring"),
     "peer.access": peer_rooms("access", "accounts", "objects", "replication"),
     "peer.bucketsettings": peer_rooms(
@@ -94,7 +95,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         ),
         "ring",
     ),
-    "peer.http": peer_rooms("http", "tls", "access", "objects", "accounts", "replication.replica"),
+    "peer.http": peer_rooms("http", "tls", "access", "oidc", "objects", "accounts", "replication.replica"),
     "peer.status": (
         *peer_rooms("status", "membership", "objects", "replication", "storage", "tls"),
         "ring",
@@ -115,6 +116,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
             "accounts",
             "console",
             "notifications",
+            "oidc",
         ),
         "ring",
     ),

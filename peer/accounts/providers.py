@@ -1,0 +1,199 @@
+"""Providers of OpenID Connect as they are stored, and their rules for who gets which rights. `peer.oidc` talks to them.
+
+PROVIDER-1  Whom no rule matches gets nothing. A rule names its tenant by id, so a later tenant of the same name gets nobody.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import AsyncIterator, Collection, Sequence
+from fnmatch import fnmatchcase
+from typing import Any, Final, NamedTuple
+
+from peer.accounts.fresh import Fresh
+from peer.accounts.records import OPERATOR, ROLES, USER, Reference
+from peer.accounts.sealing import Sealer
+from peer.accounts.tables import IDENTITY_LEVEL, Table
+from peer.errors import Conflict, NotFound
+from peer.objects.levels import need
+from peer.replication.replica import Replica
+
+SPACE: Final = 23
+SUBJECTS_SPACE: Final = 24
+LEVEL: Final = IDENTITY_LEVEL
+MOST: Final = 32
+WHOLE_TENANT: Final = "readwrite"
+_ALL: Final = b"providers"
+
+
+class Rule(NamedTuple):
+    """Matches if both patterns do; "" is no condition, and `*` in a pattern stands for any text."""
+
+    group: str = ""
+    subject: str = ""
+    tenant: bytes = b""
+    """b"": each person has a tenant of its own."""
+    tenant_name: str = ""
+    role: str = USER
+    policies: tuple[str, ...] = ()
+
+    def matches(self, subject: str, groups: Collection[str]) -> bool:
+        """A leading `/`, as Keycloak gives it, counts neither in a group nor in its pattern."""
+        group = self.group.removeprefix("/")
+        in_group = not self.group or any(_like(one.removeprefix("/"), group) for one in groups)
+        return in_group and (not self.subject or _like(subject, self.subject))
+
+
+class Rights(NamedTuple):
+    """What the rules give. No `policies`: the whole tenant."""
+
+    tenant: bytes
+    role: str
+    policies: tuple[str, ...]
+
+
+def rights_of(rules: Sequence[Rule], subject: str, groups: Collection[str]) -> Rights | None:
+    """The highest role of the matching rules, and the tenant of the first, with the policies of all for that tenant."""
+    matching = [rule for rule in rules if rule.matches(subject, groups)]
+    if not matching:
+        return None
+    highest = max(matching, key=lambda rule: ROLES.index(rule.role))
+    if highest.role == OPERATOR:
+        return Rights(highest.tenant, OPERATOR, ())
+    lists = [rule.policies for rule in matching if rule.tenant == matching[0].tenant]
+    # Beside others, a rule without policies becomes one that allows everything, so that their Denies still bind.
+    policies = {name for names in lists for name in names or [WHOLE_TENANT]} if any(lists) else set()
+    return Rights(matching[0].tenant, highest.role, tuple(sorted(policies)))
+
+
+def _like(text: str, pattern: str) -> bool:
+    return fnmatchcase(text, pattern.replace("[", "[[]").replace("?", "[?]"))
+
+
+class Provider(NamedTuple):
+    """An issuer of tokens. With a `label`, people sign in through it; with `audiences`, its tokens are web identities."""
+
+    name: str
+    issuer: str
+    client_id: str = ""
+    sealed: bytes = b""
+    """The client's secret; b"" for a public client."""
+    audiences: tuple[str, ...] = ()
+    scopes: tuple[str, ...] = ()
+    """(): the usual ones that the provider offers."""
+    name_claim: str = "preferred_username"
+    groups_claim: str = "groups"
+    label: str = ""
+    ca: str = ""
+    """Certificates as PEM, which are trusted in place of the system's."""
+    local: bool = False
+    """Whether it may be reached by plain HTTP, and at a loopback or link-local address."""
+    table: tuple[tuple[str, str, bytes, str, str, tuple[str, ...]], ...] = ()
+    """The fields of each of its `rules`."""
+    created_us: int = 0
+    mark: bytes = b""
+    """Changes whenever a token could be given other rights (`marked`)."""
+    more: dict[str, Any] | None = None
+
+    @property
+    def rules(self) -> tuple[Rule, ...]:
+        rules = (Rule(*fields) for fields in self.table)
+        return tuple(rule._replace(policies=tuple(rule.policies)) for rule in rules)
+
+    def marked(self) -> Provider:
+        judged = [self.issuer, self.audiences, self.groups_claim, self.rules, self.created_us]
+        return self._replace(
+            mark=hashlib.sha256(json.dumps(judged, default=bytes.hex).encode()).digest()[:16]
+        )
+
+
+class WebIdentity(NamedTuple):
+    """The bearer of a provider's token. It has no user, and is never an operator."""
+
+    provider: str
+    mark: bytes
+    subject: str
+    name: str
+    """`PROVIDER:SUBJECT`. No user can have it, and it has no `/`, so it is safe as `${aws:username}`."""
+    tenant: bytes
+    policies: tuple[str, ...]
+    """(): the whole tenant."""
+
+
+def sealed_about(name: str) -> bytes:
+    return b"provider\0" + name.encode()
+
+
+def subject_key(issuer: str, subject: str) -> bytes:
+    """The key of a person's row in `Providers.subjects`."""
+    return hashlib.sha256(json.dumps([issuer, subject]).encode()).digest()
+
+
+class Providers:
+    """Reads and changes the providers; one for each peer. All are in one shard, and are cached together."""
+
+    def __init__(self, replica: Replica, sealer: Sealer) -> None:
+        self._replica = replica
+        self._sealer = sealer
+        self._table = Table(replica, SPACE, Provider, 0, LEVEL)
+        self.subjects = Table(replica, SUBJECTS_SPACE, Reference, None, LEVEL)
+        """The user of each issuer and subject."""
+        self.fresh = Fresh(replica.env, self._by_name)
+        self.last: Sequence[Provider] = ()
+        """As they were read last, however long ago."""
+
+    async def all(self) -> list[Provider]:
+        """The providers as they are now, in the order of their names."""
+        if self._replica.epoch.format_level < LEVEL:
+            return []
+        self.last = found = await self._table.all(b"", 2 * MOST)
+        return found
+
+    async def _by_name(self, _: bytes) -> dict[str, Provider]:
+        return {one.name: one for one in await self.all()}
+
+    async def cached(self) -> list[Provider]:
+        """The providers as they were a few seconds ago (FRESH-1)."""
+        return list((await self.fresh.get(_ALL) or {}).values())
+
+    def known(self, name: str) -> Provider | None:
+        """A provider from the cache; None if `get` has to be asked."""
+        return (self.fresh.known(_ALL) or {}).get(name)
+
+    async def get(self, name: str) -> Provider | None:
+        """A provider as it was a few seconds ago; a new one is found at once."""
+        found = (await self.fresh.get(_ALL) or {}).get(name)
+        return found or next((one for one in await self.all() if one.name == name), None)
+
+    async def uses(self, tenant: bytes, policy: str) -> AsyncIterator[str]:
+        """Where a tenant's policy is attached."""
+        for provider in await self.all():
+            if any(rule.tenant == tenant and policy in rule.policies for rule in provider.rules):
+                yield f"provider {provider.name!r}"
+
+    def seal(self, name: str, secret: str) -> bytes:
+        return self._sealer.seal(secret.encode(), sealed_about(name)) if secret else b""
+
+    def secret_of(self, provider: Provider) -> str:
+        sealed = provider.sealed
+        return self._sealer.open(sealed, sealed_about(provider.name)).decode() if sealed else ""
+
+    async def put(self, provider: Provider) -> None:
+        """Store a provider that was checked. Raises Conflict if there are MOST others."""
+        need(self._replica.epoch, LEVEL)
+        if sum(one.name != provider.name for one in await self.all()) >= MOST:
+            raise Conflict(
+                f"there are {MOST} providers; delete one first", code="TooManyProviders", status=409
+            )
+        await self._table.change(provider.name.encode(), lambda _: provider)
+        self.fresh.forget(_ALL)
+
+    async def delete(self, name: str) -> None:
+        """Delete a provider. Its people keep their accounts."""
+        if all(one.name != name for one in await self.all()):
+            raise NotFound(
+                f"there is no provider {name[:80]!r}; `atoll provider list` shows all", code="NoSuchProvider"
+            )
+        await self._table.delete(name.encode())
+        self.fresh.forget(_ALL)

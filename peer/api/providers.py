@@ -1,0 +1,171 @@
+"""/v1/providers: the issuers of OpenID Connect that the cluster believes. For operators."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Annotated, Final, TypeAlias
+
+from msgspec import UNSET, Meta, Struct, UnsetType, field
+
+from peer.access.actions import Action
+from peer.accounts import providers as stored
+from peer.accounts.records import FOUNDERS, NO_USER, OPERATOR, USER, encode
+from peer.accounts.users import check_role
+from peer.api.context import Call
+from peer.api.declare import route
+from peer.api.sso import redirect_urls
+from peer.api.users import Role
+from peer.base.shapes import about
+from peer.errors import Invalid
+from peer.objects.levels import need
+from peer.oidc import checkup, settings
+
+RULES_MOST: Final = 200
+STORED_BYTES: Final = 48 << 10
+Named: TypeAlias = Annotated[str, about("A provider's name.")]
+Text: TypeAlias = Annotated[str, Meta(max_length=255)]
+Word: TypeAlias = Annotated[str, Meta(min_length=1, max_length=255)]
+Words: TypeAlias = Annotated[list[Word], Meta(max_length=20)]
+
+
+class ProviderRule(Struct):
+    """Gives rights to those who match both patterns, in which `*` stands for any text. One of the two may be left out."""
+
+    group: Text = ""
+    subject: Text = ""
+    tenant: Text = ""
+    """Without it each person has a tenant of its own, and an operator is in the operators'."""
+    role: Role = USER
+    policies: Words = field(default_factory=list)
+    """Without any: the whole tenant."""
+
+
+class ProviderSettings(Struct, kw_only=True):
+    issuer: Annotated[str, Meta(max_length=1024)]
+    """Exactly as its tokens have it."""
+    client_id: Text = ""
+    audiences: Words = field(default_factory=list)
+    """Tokens for one of these get temporary keys (AssumeRoleWithWebIdentity)."""
+    scopes: Words = field(default_factory=list)
+    """Without any: openid, profile, email and groups, as far as it offers them."""
+    name_claim: Word = "preferred_username"
+    groups_claim: Word = "groups"
+    label: Annotated[str, Meta(max_length=64)] = ""
+    """Of its button on the sign-in page. Without one, nobody signs in through it."""
+    ca: str = ""
+    """Certificates as PEM, which are trusted for it in place of the system's."""
+    local: bool = False
+    """Whether it may speak plain HTTP, and have an address of the peers' own machines."""
+    rules: Annotated[list[ProviderRule], Meta(max_length=RULES_MOST)] = field(default_factory=list)
+
+
+class ProviderToSet(ProviderSettings, kw_only=True):
+    secret: Annotated[str, Meta(max_length=1024)] | None = None
+    """The client's. Left out, it stays as it is, unless the issuer changes; "" removes it."""
+
+
+class Provider(ProviderSettings, kw_only=True):
+    """A provider."""
+
+    name: str
+    has_secret: bool
+    redirect_urls: list[str]
+    """To be registered at the provider."""
+    changes: list[str] | UnsetType = UNSET
+    """After PUT: the fields that differ from before; ["name"] for a new provider."""
+    problems: list[str] | UnsetType = UNSET
+    """With `check`."""
+
+
+class Providers(Struct):
+    """All, by name."""
+
+    providers: list[Provider]
+
+
+@route("GET /v1/providers", "view_account", Action.Operate)
+async def list_providers(
+    call: Call,
+    *,
+    check: Annotated[bool, about("Try each from the answering peer, and say what is wrong.")] = False,
+) -> Providers:
+    """The providers of OpenID Connect."""
+    accounts, env = call.context.accounts, call.context.replica.env
+    found = await accounts.providers.all()
+    entries = [_entry(call, one) for one in found]
+    if check:
+        checks = [checkup.problems_of(env, accounts, one, redirect_urls(call)[0]) for one in found]
+        for entry, problems in zip(entries, await asyncio.gather(*checks), strict=True):
+            entry.problems = problems
+    return Providers(entries)
+
+
+@route(
+    "PUT /v1/providers/{provider}", "change_account", Action.Operate, what="the provider", most=2 * STORED_BYTES,
+    errors=[(409, "TooManyProviders."), 501],
+)  # fmt: skip
+async def set_provider(
+    call: Call,
+    name: Named,
+    body: ProviderToSet,
+    *,
+    plan: Annotated[bool, about("Only say what would change.")] = False,
+) -> Provider:
+    """Create a provider, or replace its settings. Other issuer, audiences or rules end its temporary keys."""
+    if not plan:
+        call.audit("provider.set", name)
+    need(call.context.replica.epoch, stored.LEVEL)
+    accounts, providers = call.context.accounts, call.context.accounts.providers
+    others = {one.name: one for one in await providers.all()}
+    old = others.pop(name, None)
+    secret = providers.secret_of(old) if old else ""
+    if old and secret and body.secret is None and old.issuer != body.issuer:
+        raise Invalid("the secret is not sent to another issuer; give it again", code="InvalidArgument")
+    rules = [await _rule(call, one) for one in body.rules]
+    new = stored.Provider(
+        name, body.issuer, body.client_id, old.sealed if old else b"", tuple(body.audiences), tuple(body.scopes),
+        body.name_claim, body.groups_claim, body.label.strip(), body.ca, body.local, tuple(rules),
+        old.created_us if old else call.context.replica.env.wall_us(), more=old.more if old else None,
+    ).marked()  # fmt: skip
+    if body.secret not in (None, secret):
+        new = new._replace(sealed=providers.seal(name, body.secret or ""))
+    settings.check(new, list(others.values()))
+    if len(encode(new)) > STORED_BYTES:
+        raise Invalid(f"`ca` and the rules are larger than {STORED_BYTES >> 10} KiB", code="InvalidArgument")
+    entry = _entry(call, new)
+    entry.changes = ["name"] if old is None else _changes(old, new)
+    if not plan:
+        for rule in rules:
+            await accounts.policies.checked(rule.tenant or NO_USER, rule.policies)
+        await providers.put(new)
+    return entry
+
+
+@route("DELETE /v1/providers/{provider}", "change_account", Action.Operate, audit="provider.delete")
+async def delete_provider(call: Call, name: Named) -> None:
+    """Delete a provider, which ends its temporary keys. Its people keep their accounts, sessions and access keys."""
+    await call.context.accounts.providers.delete(name)
+
+
+async def _rule(call: Call, rule: ProviderRule) -> stored.Rule:
+    found = stored.Rule(
+        rule.group, rule.subject, role=check_role(rule.role), policies=tuple(map(str.lower, rule.policies))
+    )
+    if name := rule.tenant or (FOUNDERS.name if rule.role == OPERATOR else ""):
+        tenant = await call.context.accounts.tenants.find(name)
+        return found._replace(tenant=tenant.id, tenant_name=rule.tenant and tenant.name)
+    return found
+
+
+def _changes(old: stored.Provider, new: stored.Provider) -> list[str]:
+    found = [name for name in ProviderSettings.__struct_fields__ if getattr(old, name) != getattr(new, name)]
+    return found + (["secret"] if old.sealed != new.sealed else [])
+
+
+def _entry(call: Call, one: stored.Provider) -> Provider:
+    rules = [ProviderRule(r.group, r.subject, r.tenant_name, r.role, list(r.policies)) for r in one.rules]
+    return Provider(
+        name=one.name, issuer=one.issuer, client_id=one.client_id, audiences=list(one.audiences), scopes=list(one.scopes),
+        name_claim=one.name_claim, groups_claim=one.groups_claim, label=one.label, ca=one.ca, local=one.local, rules=rules,
+        has_secret=bool(one.sealed), redirect_urls=redirect_urls(call) if one.label else [],
+    )  # fmt: skip

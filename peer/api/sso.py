@@ -1,0 +1,99 @@
+"""/v1/auth/sso: the two steps of a browser that signs in through a provider. Each answers with a redirect: to the provider,
+to `--public-url`, or to the page at the same address."""
+
+from __future__ import annotations
+
+import re
+import secrets
+from typing import Annotated, Final
+from urllib.parse import quote, urlencode
+
+from aiohttp import web
+
+from peer.access.actions import Action
+from peer.api.console import keep_session
+from peer.api.context import Call, reached_url
+from peer.api.declare import Answer, Header, route
+from peer.base.shapes import about
+from peer.oidc.flow import SIGN_IN_S, Failed
+
+BEGIN: Final = "/v1/auth/sso"
+CALLBACK: Final = f"{BEGIN}/callback"
+PLACE_CHARACTERS: Final = 1000
+_BROWSER: Final = re.compile(r"[A-Za-z0-9_-]{43}")
+_ONWARDS: Final = [
+    Answer(303, "Go on there. A failure leads to /#/~sso/REASON.", [Header("Location", "Where.")], {})
+]
+
+
+def redirect_urls(call: Call) -> list[str]:
+    """Where providers may have to send browsers back to. Without `--public-url` that is wherever the browser began."""
+    others = [] if call.context.has_public_url else call.context.endpoints.origins
+    return [url + CALLBACK for url in dict.fromkeys([_home(call), *others])]
+
+
+def _home(call: Call) -> str:
+    """The Host header can be believed here: it is the browser's own, and the provider accepts only registered addresses."""
+    return call.context.accounts.public_url if call.context.has_public_url else reached_url(call)
+
+
+def _cookie(call: Call) -> tuple[str, bool]:
+    """Its name, and whether it needs TLS. With the prefix, no neighbouring host can set it."""
+    secure = _home(call).startswith("https:")
+    return f"{'__Host-' if secure else ''}atoll-sso", secure
+
+
+def _browser(call: Call) -> str:
+    value = call.request.cookies.get(_cookie(call)[0], "")
+    return value if _BROWSER.fullmatch(value) else ""
+
+
+@route(f"GET {BEGIN}", "sign_in", Action.Anybody, answers=_ONWARDS, returns=None)
+async def begin_sso(
+    call: Call,
+    *,
+    provider: Annotated[str, about("Its name.")],
+    to: Annotated[str, about("The place in the page at which to end: what follows the `#`.")] = "",
+    moved: Annotated[bool, about("Set by a peer that has sent the browser to the public URL.")] = False,
+) -> web.StreamResponse:
+    """Begin to sign in through a provider. For browsers."""
+    home = _home(call)
+    to = quote(to.removeprefix("#").removeprefix("/"), safe="/%~?=&:@+,;!$'()*", errors="replace")
+    to = to if len(to) <= PLACE_CHARACTERS else ""
+    if not moved and home.partition("://")[2] != reached_url(call).partition("://")[2]:
+        # The cookie has to be set for the host to which the browser comes back.
+        return _redirect(
+            f"{home}{BEGIN}?{urlencode({'provider': provider, 'to': f'/{to}', 'moved': 'true'})}"
+        )
+    browser = _browser(call) or secrets.token_urlsafe(32)  # kept, for sign-ins in several tabs
+    try:
+        response = _redirect(
+            await call.context.oidc.flow.begin(provider, home + CALLBACK, to, browser, call.origin)
+        )
+    except Failed as failed:
+        return _refused(failed)
+    name, secure = _cookie(call)
+    response.set_cookie(name, browser, httponly=True, samesite="Lax", secure=secure, max_age=2 * SIGN_IN_S)
+    return response
+
+
+@route(f"GET {CALLBACK}", "sign_in", Action.Anybody, answers=_ONWARDS, returns=None, any_query=True)
+async def finish_sso(call: Call) -> web.StreamResponse:
+    """Where a provider sends the browser back to, at any peer. The page then finds the session in its cookie."""
+    try:
+        begun, to = await call.context.oidc.flow.finish(call.query, _browser(call), call.origin)
+    except Failed as failed:
+        return _refused(failed)
+    response = _redirect(f"/#/{to}")
+    keep_session(call, response, begun.token)
+    return response
+
+
+def _refused(failed: Failed) -> web.Response:
+    place = f"/{quote('/' + failed.to, safe='')}" if failed.to else ""
+    return _redirect(f"/#/~sso/{failed.reason}{place}")
+
+
+def _redirect(url: str) -> web.Response:
+    headers = {"Location": url, "Cache-Control": "no-store", "Referrer-Policy": "no-referrer"}
+    return web.Response(status=303, headers=headers)

@@ -1,0 +1,200 @@
+"""A sign-in, from the button to the session: the authorization code flow, with PKCE.
+
+OIDC-4  No peer remembers a sign-in. Its `state` is sealed, and opens only with a random cookie of the browser that began it.
+    So any peer can finish it, and nobody can finish it in another's browser.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import secrets
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+from urllib.parse import quote, urlencode
+
+import msgpack
+
+from peer.accounts.networks import Origin
+from peer.accounts.providers import Provider, rights_of
+from peer.accounts.service import Accounts
+from peer.accounts.sessions import NewSession
+from peer.accounts.signin import UNKNOWN
+from peer.base.times import SECOND_US
+from peer.errors import AtollError, Corrupt, Denied
+from peer.oidc import tokens
+from peer.oidc.people import People
+from peer.oidc.remote import Document, Down, Remotes, refusal_of
+from peer.replication.env import Env
+
+SIGN_IN_S: Final = 900
+USUAL_SCOPES: Final = ("openid", "profile", "email")
+EXPIRED, DENIED, UNMAPPED, DISABLED, DOWN, FAILED = (
+    "expired",
+    "denied",
+    "unmapped",
+    "disabled",
+    "down",
+    "failed",
+)
+"""All that a person is told about a failure. The audit log has the rest."""
+_REASONS: Final = {
+    "SignInExpired": EXPIRED,
+    "Declined": DENIED,
+    "Unmapped": UNMAPPED,
+    "AccountDisabled": DISABLED,
+    Down.code: DOWN,
+}
+_ABOUT: Final = b"sign-in through a provider, 1\0"
+
+
+class Failed(Exception):
+    """A sign-in has failed, and the audit log says why. `to`: where it was to lead."""
+
+    def __init__(self, reason: str, to: str) -> None:
+        self.reason, self.to = reason, to
+
+
+class State(NamedTuple):
+    provider: str
+    issuer: str
+    seed: str
+    """Nonce and verifier derive from it."""
+    redirect_url: str
+    to: str
+    until_us: int
+
+
+def scopes_of(provider: Provider, document: Document) -> list[str]:
+    """Dex and Authelia name groups only for the scope `groups`, and Keycloak refuses a scope that it does not offer."""
+    offered = document.scopes_supported
+    usual = [one for one in USUAL_SCOPES if offered is None or one in offered]
+    usual += ["groups"] if "groups" in (offered or ()) else []
+    return list(dict.fromkeys(["openid", *(provider.scopes or usual)]))
+
+
+def _text(raw: bytes) -> str:
+    return base64.urlsafe_b64encode(raw).decode().rstrip("=")
+
+
+class Flow:
+    """Begins and finishes sign-ins. `browser` is the value of the cookie (OIDC-4)."""
+
+    def __init__(self, env: Env, accounts: Accounts, remotes: Remotes) -> None:
+        self._env = env
+        self._accounts = accounts
+        self._remotes = remotes
+
+    async def begin(self, name: str, redirect_url: str, to: str, browser: str, origin: Origin) -> str:
+        """The provider's address to which the browser is sent. Raises Failed."""
+        try:
+            provider = await self._provider(name)
+            # Asked each time: if the provider is down, the person stays where the password works.
+            document = await self._remotes.of(provider).document.anew()
+            endpoint = document.authorization_endpoint or ""
+            if why := refusal_of(endpoint, provider.local):
+                raise Down(f"authorization endpoint: {why}")
+        except AtollError as error:
+            raise await self._failed(error, UNKNOWN, name, to, origin) from None
+        until_us = self._env.wall_us() + SIGN_IN_S * SECOND_US
+        state = State(name, provider.issuer, secrets.token_urlsafe(16), redirect_url, to, until_us)
+        query = {
+            "response_type": "code",
+            "client_id": provider.client_id,
+            "redirect_uri": redirect_url,
+            "scope": " ".join(scopes_of(provider, document)),
+            "state": _text(self._accounts.sealer.seal(msgpack.packb(state), _ABOUT + browser.encode())),
+            "nonce": self._derived(state, b"nonce"),
+            "code_challenge": _text(hashlib.sha256(self._derived(state, b"verifier").encode()).digest()),
+            "code_challenge_method": "S256",
+        }
+        return f"{endpoint}{'&' if '?' in endpoint else '?'}{urlencode(query, quote_via=quote)}"
+
+    async def finish(self, answer: Mapping[str, str], browser: str, origin: Origin) -> tuple[NewSession, str]:
+        """Take the query with which the provider has sent the browser back. Return a session, and `to`. Raises Failed."""
+        who, name, to, people = UNKNOWN, "", "", People(self._accounts)
+        try:
+            state = self._open(answer.get("state", ""), browser)
+            name, to = state.provider, state.to
+            provider = await self._provider(name)
+            if self._env.wall_us() >= state.until_us or provider.issuer != state.issuer:
+                raise Denied("it began too long ago", code="SignInExpired")
+            subject, claims = await self._claims(provider, state, answer)
+            user = await people.find(provider.issuer, subject)
+            who = f"{name}:{subject}" if user is None else user.name
+            groups = tokens.texts_in(tokens.claim_in(claims, provider.groups_claim))
+            rights = rights_of(provider.rules, subject, groups)
+            if rights is None:
+                if user is not None:
+                    await people.shut_out(user)
+                raise Denied(f"no rule matches; {provider.groups_claim}: {groups[:20]}", code="Unmapped")
+            wishes = tokens.texts_in(
+                [tokens.claim_in(claims, one) for one in (provider.name_claim, "email", "name")]
+            )
+            before, user = user, await people.admit(provider.issuer, subject, wishes, rights)
+            if user != before:
+                kind, about = "user.change" if before else "user.create", user.name
+                await self._accounts.audit.note(kind, f"{name}:{subject}", about, network=origin.network)
+            begun = await self._accounts.signin.admit(user, origin)
+        except AtollError as error:
+            raise await self._failed(error, who, name, to, origin) from None
+        await self._accounts.audit.note("session.sso", user.name, name, user=user.id, network=origin.network)
+        return begun, to
+
+    async def _provider(self, name: str) -> Provider:
+        provider = await self._accounts.providers.get(name)
+        if provider is None or not provider.label:
+            raise Denied("nobody signs in through a provider of this name", code="NoSuchProvider")
+        return provider
+
+    def _derived(self, state: State, what: bytes) -> str:
+        return _text(self._accounts.sealer.mark(state.seed, _ABOUT + what))
+
+    def _open(self, text: str, browser: str) -> State:
+        try:
+            packed = self._accounts.sealer.open(
+                base64.urlsafe_b64decode(f"{text}=="), _ABOUT + browser.encode()
+            )
+        except (ValueError, Corrupt):
+            why = "it began in another browser" if browser else "the browser has not sent the cookie"
+            raise Denied(why, code="SignInExpired") from None
+        return State(*msgpack.unpackb(packed)[: len(State._fields)])
+
+    async def _claims(
+        self, provider: Provider, state: State, answer: Mapping[str, str]
+    ) -> tuple[str, dict[str, Any]]:
+        """Redeem the code. Return the subject, and what the provider says about it."""
+        remote = self._remotes.of(provider)
+        if error := answer.get("error"):
+            why = f"the provider says {error[:40]!r}: {answer.get('error_description', '')[:150]!r}"
+            raise Denied(why, code="Declined" if error == "access_denied" else "ProviderError")
+        names_itself = (await remote.document.get()).authorization_response_iss_parameter_supported
+        if answer.get("iss", "" if names_itself else provider.issuer) != provider.issuer:
+            raise Denied("another issuer has answered", code="ProviderError")
+        grant = {"code": answer.get("code", ""), "redirect_uri": state.redirect_url}
+        grant["code_verifier"] = self._derived(state, b"verifier")
+        given = await remote.redeem(provider.client_id, self._accounts.providers.secret_of(provider), grant)
+        if not isinstance(given.get("id_token"), str):
+            error = str(given.get("error", "no ID token"))[:40]
+            code = "SignInExpired" if error == "invalid_grant" else "ProviderError"
+            raise Denied(f"for the code the provider gives {error!r}", code=code)
+        token = tokens.parse(given["id_token"])
+        await tokens.check_signature(token, remote)
+        subject = tokens.check_claims(token, provider.issuer, [provider.client_id], self._env.wall_us() / 1e6)
+        claims = token.claims
+        if claims.get("azp", provider.client_id if len(token.audiences) == 1 else "") != provider.client_id:
+            raise tokens.invalid("was given to another client (azp)")
+        if claims.get("nonce") != self._derived(state, b"nonce"):
+            raise tokens.invalid("is of another sign-in (nonce)")
+        if any(tokens.claim_in(claims, one) is None for one in (provider.name_claim, provider.groups_claim)):
+            more = await remote.user_info(str(given.get("access_token", "")))
+            if more is not None and more.get("sub") != subject:
+                raise tokens.invalid("has another subject than UserInfo")
+            claims = (more or {}) | {name: value for name, value in claims.items() if value is not None}
+        return subject, claims
+
+    async def _failed(self, error: AtollError, who: str, name: str, to: str, origin: Origin) -> Failed:
+        result = f"{error.code}: {error}".encode(errors="replace").decode()
+        await self._accounts.audit.note("session.sso", who, name[:63], network=origin.network, result=result)
+
+        return Failed(_REASONS.get(error.code, FAILED), to)

@@ -1,0 +1,124 @@
+"""The account of an issuer and subject.
+
+OIDC-3  An account is found by issuer and subject alone. Its name is chosen once, among the free ones, and it gets no e-mail
+    address. So no claim leads into another account.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+import unicodedata
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from peer.accounts.names import check_name
+from peer.accounts.providers import Rights, subject_key
+from peer.accounts.records import ACTIVE, DISABLED, NEW, SSO, UNMAPPED, Reference, User
+from peer.accounts.service import Accounts
+from peer.accounts.tenants import MADE_FOR
+from peer.accounts.users import NewUser
+from peer.errors import Conflict, Denied, Invalid
+from peer.objects.callers import ID_BYTES
+
+OWN_TENANT: Final = "own tenant"
+"""In `User.more`: the tenant that was made for the user, to which it returns if the rules say so again."""
+NAME_CHARACTERS: Final = 47
+
+
+def names_for(wishes: Sequence[str], key: bytes) -> Iterator[str]:
+    """Names to try: the first wish that can be made into one, then the same with a part of `key`."""
+    name = "user"
+    for wish in reversed(wishes):
+        plain = unicodedata.normalize("NFKC", wish[:200]).partition("@")[0]
+        with suppress(Invalid):
+            name = check_name(re.sub(r"[^\w.-]+", "-", plain)[:NAME_CHARACTERS].strip(".-"))
+    yield from (name, f"{name}-{key[:2].hex()}", f"{name}-{key[:8].hex()}")
+    yield f"user-{key[8:24].hex()}"
+
+
+class People:
+    """Makes and changes the accounts of those who sign in through providers."""
+
+    def __init__(self, accounts: Accounts) -> None:
+        self._users = accounts.users
+        self._tenants = accounts.tenants
+        self._rows = accounts.tables.users
+        self._subjects = accounts.providers.subjects
+
+    async def find(self, issuer: str, subject: str) -> User | None:
+        return await self._user(await self._subjects.get(subject_key(issuer, subject)))
+
+    async def _user(self, reference: Reference | None) -> User | None:
+        return None if reference is None else await self._rows.get(reference.id)
+
+    async def admit(self, issuer: str, subject: str, wishes: Sequence[str], rights: Rights) -> User:
+        """The person's account, new if need be, with these rights. Raises Denied if an operator has disabled it."""
+        if rights.tenant and await self._tenants.get(rights.tenant) is None:
+            raise Denied(
+                "the tenant of the matching rule is gone; set the provider again", code="NoSuchTenant"
+            )
+        user = await self.find(issuer, subject) or await self._create(issuer, subject, wishes, rights)
+        if user.state == NEW:
+            user = await self._users.activate(user.id)
+        tenant = rights.tenant or await self._own_tenant(user)
+
+        def judge(now: User) -> User | Denied:
+            more: dict[str, Any] = dict(now.more or {})
+            if now.state == DISABLED and not more.pop(UNMAPPED, False):
+                return Denied("an operator has disabled the account", code="AccountDisabled")
+            more |= {} if rights.tenant else {OWN_TENANT: tenant}
+            groups = None if now.tenant == tenant else ()  # they are those of the former tenant
+            now = now._replace(state=ACTIVE, role=rights.role, tenant=tenant, more=more)
+            return now.limited(rights.policies, groups)
+
+        if judge(user) == user:
+            return user
+        user = await self._users.change(user.id, judge)
+        await self._tenants.check_open(tenant)
+        return user
+
+    async def shut_out(self, user: User) -> None:
+        """Disable an account that no rule matches any more, until one does."""
+
+        def judge(now: User) -> User:
+            if now.state != ACTIVE:
+                return now
+            more = (now.more or {}) | {UNMAPPED: True}
+            return now._replace(state=DISABLED, generation=now.generation + 1, more=more)
+
+        await self._users.change(user.id, judge)
+
+    async def _create(self, issuer: str, subject: str, wishes: Sequence[str], rights: Rights) -> User:
+        """Make a NEW account. If two sign-ins do so at once, the row of the subject decides."""
+        key = subject_key(issuer, subject)
+        seen = await self._subjects.get(key)
+        if (other := await self._user(seen)) is not None:
+            return other
+        made = await self._named(wishes, key, rights)
+        tie = {SSO: [issuer, subject]}
+        made = await self._users.change(
+            made.id, lambda now: now._replace(more=(now.more or {}) | tie).limited(rights.policies)
+        )
+        mine = Reference(made.id)
+        stands = await self._subjects.change(key, lambda now: mine if now in (None, seen) else now)
+        if stands is None or stands.id == made.id:
+            return made
+        await self._users.delete(made)
+        return await self._users.get(stands.id)
+
+    async def _named(self, wishes: Sequence[str], key: bytes, rights: Rights) -> User:
+        for name in names_for(wishes, key):
+            # With `key` as the operation, a sign-in goes on with the user that an interrupted one has left.
+            new = NewUser(name, role=rights.role, tenant=rights.tenant or None, operation=key)
+            with suppress(Conflict):
+                return await self._users.create(new, activate=False)
+        raise Denied("all names for the account are taken", code="NameTaken")
+
+    async def _own_tenant(self, user: User) -> bytes:
+        for id in (user.tenant, (user.more or {}).get(OWN_TENANT)):
+            tenant = await self._tenants.get(id) if id else None
+            if tenant is not None and (tenant.more or {}).get(MADE_FOR) == user.id:
+                return tenant.id
+        return (await self._tenants.create_for(user._replace(tenant=secrets.token_bytes(ID_BYTES)))).id

@@ -1,0 +1,85 @@
+"""Checks what an operator sets. The provider is not contacted, so it can be set before it runs."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+import ssl
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+from urllib.parse import urlsplit
+
+from peer.accounts.builtin import BUILT_IN
+from peer.accounts.providers import Provider, Rule
+from peer.accounts.records import OPERATOR
+from peer.errors import Invalid
+from peer.notifications.guard import refusal
+from peer.oidc.remote import refusal_of
+
+NAME: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
+_SCOPE: Final = re.compile(r"[!#-\[\]-~]+")
+
+
+def check(provider: Provider, others: Sequence[Provider]) -> None:
+    """Raise Invalid unless the provider can be stored beside the others."""
+    why = _of_address(provider) or _of_use(provider, [one for one in others if one.issuer == provider.issuer])
+    for number, rule in enumerate(provider.rules, 1):
+        if not why and (fault := _of_rule(rule, bool(provider.label))):
+            why = f"rule {number} {fault}"
+    if why:
+        raise Invalid(f"provider {provider.name[:80]!r}: {why}", code="InvalidArgument")
+
+
+def _of_address(provider: Provider) -> str:
+    issuer = provider.issuer
+    if not NAME.fullmatch(provider.name):
+        return "a name has up to 63 lower-case letters, digits and dashes"
+    if why := refusal_of(issuer, provider.local):
+        return f"the issuer {why}"
+    if "?" in issuer or "/.well-known/" in issuer:
+        return "give the issuer without a query, and without /.well-known/openid-configuration"
+    host = urlsplit(issuer).hostname or ""
+    with suppress(ValueError):  # a name is judged at each connection
+        if why := refusal(
+            str(ipaddress.ip_address("127.0.0.1" if host == "localhost" else host)), provider.local
+        ):
+            return why
+    if "PRIVATE KEY" in provider.ca:
+        return "`ca` holds a private key; give only certificates"
+    try:
+        if provider.ca:
+            ssl.create_default_context(cadata=provider.ca)
+    except (ssl.SSLError, ValueError, TypeError):
+        return "`ca` holds no certificate in the format PEM"
+    return ""
+
+
+def _of_use(provider: Provider, siblings: Sequence[Provider]) -> str:
+    if not provider.label and not provider.audiences:
+        return "give a label and a client id, for people, or an audience, for the tokens of programs"
+    if provider.label and not provider.client_id:
+        return "people sign in through a client; give its id"
+    if not all(map(_SCOPE.fullmatch, provider.scopes)):
+        return "a scope is one word"
+    for other in siblings:
+        if other.label and provider.label:
+            return f"people sign in at this issuer through provider {other.name!r} already; change that one"
+        if not set(other.audiences).isdisjoint(provider.audiences):
+            return f"provider {other.name!r} has this issuer and audience already; change that one"
+    together = [provider, *siblings]
+    if any(one.label and one.client_id in other.audiences for one in together for other in together):
+        return "the client through which people sign in cannot be an audience too; give programs another one"
+    return ""
+
+
+def _of_rule(rule: Rule, for_people: bool) -> str:
+    if not rule.group and not rule.subject:
+        return "needs a group or a subject; the subject * is everybody"
+    if rule.role == OPERATOR and rule.policies:
+        return "gives policies to an operator, who would be none under them"
+    if not rule.tenant and not BUILT_IN.keys() >= set(rule.policies):
+        return "has no tenant, so it can give only built-in policies"
+    if not for_people and (rule.role == OPERATOR or not rule.tenant):
+        return "is for programs, so it needs a tenant and cannot make an operator"
+    return ""

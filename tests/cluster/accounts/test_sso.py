@@ -1,0 +1,241 @@
+"""Signing in through a provider on loopback, at real peers."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Iterator
+from typing import Any
+from urllib.parse import parse_qs, urlsplit
+
+import pytest
+
+from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.provider import CLIENT, SECRET, Browser, Provider, mock_provider
+
+
+@pytest.fixture(scope="module")
+def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterWorld]:
+    with ClusterWorld(tmp_path_factory.mktemp("sso"), 2, replicas=1) as world:
+        for name in ("acme", "other"):
+            assert send(world, "POST", "/v1/tenants", {"name": name}).status == 201
+        yield world
+
+
+@pytest.fixture
+def provider(world: ClusterWorld) -> Iterator[Provider]:
+    with Provider("/application/o/atoll/") as provider:  # the issuer ends as Authentik's
+        put(world, provider.settings())
+        yield provider
+    assert send(world, "DELETE", "/v1/providers/id").status == 204
+
+
+def send(world: ClusterWorld, method: str, path: str, body: Any = None, token: str = "") -> Answer:
+    headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {})
+    return world.call(method, path, None if body is None else json.dumps(body).encode(), headers)
+
+
+def put(world: ClusterWorld, settings: dict[str, Any], name: str = "id") -> Any:
+    answer = send(world, "PUT", f"/v1/providers/{name}", settings)
+    assert answer.status == 200, answer.message
+    return answer.json
+
+
+def enter(world: ClusterWorld, provider: Provider, subject: str) -> tuple[str, Any]:
+    """Sign in; return the session's token, and the user as operators see it."""
+    token = provider.sign_in(world.api_url(), "id", subject)
+    name = send(world, "GET", "/v1/auth/me", token=token).json["name"]
+    return token, next(one for one in world.json_of("/v1/users")["users"] if one["name"] == name)
+
+
+def refusal(world: ClusterWorld, subject: str = "eve") -> str:
+    browser = Browser()
+    place = browser.sign_in(world.api_url(), "id", subject)
+    assert not browser.token
+    return place.removeprefix("/#/~sso/")
+
+
+def test_a_sign_in_begins_at_one_peer_and_ends_at_another(world: ClusterWorld) -> None:
+    """Goal: with a provider that others wrote, the page finds its session in the cookie."""
+    with mock_provider() as issuer:
+        settings = {"issuer": issuer, "client_id": "c", "secret": "s", "label": "Mock", "local": True}
+        shown = put(world, settings | {"rules": [{"group": "staff", "tenant": "acme"}]}, "mock")
+        assert {f"{world.api_url(i)}/v1/auth/sso/callback" for i in (0, 1)} == set(shown["redirect_urls"])
+        browser = Browser()
+        browser.ask(
+            f"{issuer}/users/7", json.dumps({"preferred_username": "mia", "groups": ["staff"]}), "PUT"
+        )
+        assert (
+            browser.sign_in(world.api_url(0), "mock", "7", "/photos/a b/", world.api_url(1))
+            == "/#/photos/a%20b/"
+        )
+        assert world.json_of("/v1/providers?check=true")["providers"][0]["problems"] == []
+    page = json.loads(browser.ask(f"{world.api_url()}/v1/console", "{}", Origin=world.api_url())[1])
+    assert [page["user"][one] for one in ("name", "tenant", "sso")] == ["mia", "acme", True]
+    assert page["providers"] == [{"name": "mock", "label": "Mock"}]
+    assert Browser().sign_in(world.api_url(), "mock", "7") == "/#/~sso/down"
+    assert send(world, "DELETE", "/v1/providers/mock").status == 204
+
+
+def test_a_wrong_token_signs_nobody_in_and_the_audit_log_says_why(
+    world: ClusterWorld, provider: Provider
+) -> None:
+    """Goal: each check of an ID token refuses on its own."""
+    now = time.time()
+    faults: list[tuple[str, Any, str]] = [
+        ("wrong", {"aud": "x"}, "another audience"),
+        ("wrong", {"aud": [CLIENT, "x"]}, "azp"),
+        ("wrong", {"azp": "x"}, "azp"),
+        ("wrong", {"iss": provider.issuer[:-1]}, "another issuer"),
+        ("wrong", {"nonce": "x"}, "nonce"),
+        ("wrong", {"nonce": None}, "nonce"),
+        ("wrong", {"exp": now - 100}, "expired"),
+        ("wrong", {"exp": None}, "no valid time"),
+        ("wrong", {"exp": float("nan")}, "no valid time"),
+        ("wrong", {"nbf": now + 3000}, "not valid yet"),
+        ("wrong", {"sub": ""}, "no valid subject"),
+        ("algorithm", "none", "algorithm"),
+        ("algorithm", "HS256", "algorithm"),
+        ("user_info", {"sub": "boss"}, "UserInfo"),
+        ("secret", "another", "invalid_client"),
+        ("document", {"authorization_response_iss_parameter_supported": True}, "another issuer has answered"),
+    ]
+    for switch, value, why in faults:
+        provider.reset()
+        setattr(provider, switch, value)
+        assert refusal(world) == "failed", why
+        log = send(world, "GET", "/v1/audit?kind=session.sso")
+        assert why in log.json["entries"][-1]["result"] and SECRET.encode() not in log.body
+    assert send(world, "GET", "/v1/users/eve").status == 404
+    provider.reset()
+    provider.wrong = {"aud": [CLIENT, "x"], "azp": CLIENT, "iat": now + 30}
+    enter(world, provider, "eve")
+
+
+def test_a_sign_in_ends_only_in_its_browser_once_and_in_the_page(
+    world: ClusterWorld, provider: Provider
+) -> None:
+    """Goal: OIDC-4, and no redirect leads away."""
+    mine, other = Browser(), Browser()
+    url = mine.callback(world.api_url(), "id", "kim", "//x.invalid/\\\r\n#")
+    assert other.ask(url)[0] == "/#/~sso/expired"
+    stolen = other.callback(world.api_url(), "id", "kim")
+    assert other.ask(url)[0] == "/#/~sso/expired"
+    code = parse_qs(urlsplit(mine.callback(world.api_url(), "id", "kim")).query)["code"][0]
+    assert other.ask(stolen.replace("?code=", f"?code={code}&was="))[0] == "/#/~sso/expired"  # by PKCE
+    assert other.ask(f"{stolen}&error=access_denied")[0] == "/#/~sso/denied" and not other.token
+    assert mine.ask(url)[0] == "/#//x.invalid/%5C%0D%0A%23" and mine.token
+    assert mine.ask(url)[0].startswith("/#/~sso/expired/")
+    assert Browser().sign_in(world.api_url(), "none", "kim") == "/#/~sso/failed"
+
+
+@pytest.mark.parametrize("switch", ["only_userinfo", "groups_need_scope", ""])
+def test_providers_differ_and_rotate_their_keys(world: ClusterWorld, provider: Provider, switch: str) -> None:
+    """Goal: Authelia, Dex and Keycloak need no setting of their own."""
+    put(world, provider.settings(rules=[{"group": "staff", "tenant": "acme"}]))
+    vars(provider)[switch] = True
+    provider.person("1", preferred_username="dora", groups=["staff" if switch else "/staff"])
+    first = enter(world, provider, "1")[1]
+    provider.rotate("Ed25519")
+    assert enter(world, provider, "1")[1]["name"] == first["name"]
+    assert first["name"].startswith("dora") and first["tenant"] == "acme"
+
+
+def test_no_claim_leads_into_another_account(world: ClusterWorld, provider: Provider) -> None:
+    """Goal: OIDC-3."""
+    local = {"name": "ann", "email": "ann@example.org", "password": "correct horse", "role": "operator"}
+    assert send(world, "POST", "/v1/users", local).status == 201
+    names = []
+    for number, wish in enumerate(["ANN", "ann", "ann@example.org", "root", "../*", "ann/x", "\ud800", 7]):
+        provider.person(str(number), preferred_username=wish, email="ann@example.org", email_verified=True)
+        user = enter(world, provider, str(number))[1]
+        assert (user["role"], user["email"], user["password"]) == ("user", "", False)
+        names.append(user["name"].lower())
+    assert len({*names, "ann", "root"}) == 10 and not set("".join(names)) & set("/*")
+    provider.person("1", preferred_username="renamed")
+    token, user = enter(world, provider, "1")
+    assert user["name"] == names[1]
+    path = f"/v1/users/{names[1]}"
+    for answer in (
+        send(world, "PUT", f"{path}/password", {"password": "correct horse"}),
+        send(world, "POST", f"{path}/link", {}),
+        send(world, "POST", f"{path}/link", {"invite": True}),
+        send(world, "POST", "/v1/auth/password", {"old": "", "new": "correct horse"}, token),
+    ):
+        assert answer.code == "SingleSignOn"
+    assert send(world, "POST", "/v1/auth/login", {"user": "ann", "password": "correct horse"}).status == 200
+    assert send(world, "DELETE", path).status == 204
+    assert enter(world, provider, "1")[1]["name"] == "renamed"
+
+
+def test_the_rules_are_applied_at_each_sign_in(world: ClusterWorld, provider: Provider) -> None:
+    """Goal: rights follow the groups; who matches no rule loses sessions and keys, and a disabled user stays out."""
+    rules = [
+        {"group": "readers", "tenant": "acme", "policies": ["readonly"]},
+        {"group": "staff", "tenant": "other"},
+        {"group": "admins", "role": "operator"},
+        {"group": "solo"},
+    ]
+    put(world, provider.settings(rules=rules))
+    assert refusal(world, "bob") == "unmapped" and send(world, "GET", "/v1/users/bob").status == 404
+
+    def become(*groups: str) -> tuple[str, tuple[Any, ...]]:
+        provider.person("bob", groups=groups)
+        token, user = enter(world, provider, "bob")
+        return token, (
+            user["tenant"],
+            user["role"],
+            send(world, "PUT", "/v1/buckets/bobs", token=token).status != 403,
+        )
+
+    assert become("solo")[1] == ("bob", "user", True)
+    assert become("readers")[1] == ("acme", "user", False)
+    assert become("readers", "admins")[1] == ("operators", "operator", True)
+    assert become("solo")[1] == ("bob", "user", True)
+    token, rights = become("staff")
+    assert rights == ("other", "user", True)
+    made = send(world, "POST", "/v1/keys", {}, token).json
+    key = f"{made['access_key']}:{made['secret_key']}"
+
+    def statuses() -> list[int]:
+        return [send(world, "GET", "/v1/buckets", token=one).status for one in (token, key)]
+
+    provider.person("bob", groups=[])
+    assert refusal(world, "bob") == "unmapped" and statuses() == [401, 403]
+    become("staff")
+    assert statuses() == [401, 200]
+    provider.person("bob", groups=[])
+    assert refusal(world, "bob") == "unmapped"
+    assert send(world, "PATCH", "/v1/users/bob", {"state": "disabled"}).status == 200
+    provider.person("bob", groups=["staff"])
+    assert refusal(world, "bob") == "disabled" and statuses() == [401, 403]
+
+
+def test_bad_settings_change_nothing_and_the_secret_is_never_shown(
+    world: ClusterWorld, provider: Provider
+) -> None:
+    """Goal: each mistake is named."""
+    mistakes: list[tuple[dict[str, Any], str]] = [
+        ({"local": False}, "https://"),
+        ({"local": False, "issuer": provider.url.replace("http", "https")}, "this machine itself"),
+        ({"issuer": f"{provider.url}/.well-known/openid-configuration"}, "without /.well-known"),
+        ({"issuer": provider.url, "secret": None}, "give it again"),
+        ({"client_id": ""}, "give its id"),
+        ({"audiences": [CLIENT]}, "cannot be an audience"),
+        ({"ca": "x"}, "no certificate"),
+        ({"rules": [{"tenant": "acme"}]}, "rule 1 needs a group"),
+        ({"rules": [{"group": "a", "tenant": "nobody"}]}, "no tenant 'nobody'"),
+        ({"rules": [{"group": "a", "tenant": "acme", "policies": ["none"]}]}, "'none'"),
+        ({"rules": [{"group": "a", "role": "operator", "policies": ["readonly"]}]}, "to an operator"),
+        ({"label": ""}, "needs a tenant"),
+    ]
+    before = send(world, "GET", "/v1/providers").body
+    for fields, why in mistakes:
+        assert why in send(world, "PUT", "/v1/providers/id", provider.settings(**fields)).message
+    assert send(world, "PUT", "/v1/providers/id?plan=true", provider.settings(secret="x")).json[
+        "changes"
+    ] == ["secret"]
+    assert send(world, "GET", "/v1/providers").body == before and SECRET.encode() not in before
+    assert not provider.asked
+    assert put(world, provider.settings(secret=None, label="New"))["changes"] == ["label"]
+    enter(world, provider, "zoe")
