@@ -90,7 +90,7 @@ def test_rules_that_a_page_cites_are_defined(page: Path) -> None:
     """Goal: each rule that a page cites is defined in a docstring."""
     text = "\n".join(path.read_text() for path in SOURCES)
     for rule in RULE.findall(page.read_text()):
-        if rule in {"AES-256", "CRC-32", "BLAKE-3", "SHA-256"}:
+        if rule in {"AES-256", "CRC-32", "BLAKE-3", "SHA-256", "UTF-8"}:
             continue
         assert re.search(rf"^ *{rule}  \S", text, re.MULTILINE), f"{page.name}: {rule}"
 

@@ -20,6 +20,7 @@ from tests.support.cluster_steps import command
 from tests.support.cluster_tools import content
 from tests.support.cluster_world import Answer, ClusterWorld
 from tests.support.kill_loads import wait_same
+from tests.support.ring_changes import wait_settled
 from tests.support.waiting import wait_until
 
 BUCKET = "/v1/buckets/kept"
@@ -71,6 +72,7 @@ def stopped(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[list[Pat
     environment = {"ATOLL_ENCRYPTION_KEY_FILE": str(master)}
     with ClusterWorld(place / "peers", options=["--chunk-size", "64KiB"], environment=environment) as world:
         directories = [world.place(peer).directory for peer in range(3)]
+        wait_settled(world, [0, 1, 2], 3)
         fill(world)
         wait_same(world, range(3))
         command(world, "all/pause")
