@@ -38,6 +38,7 @@ smtp          sends mails through a mail server
 hook          a command or URL of the operators that sends codes
 networks      the network from which a request comes
 passes        short-lived credentials, for pages and downloads
+temporary     temporary keys, which no peer stores
 passwords     which passwords are allowed, and their hashes
 sealing       encrypts secrets that peers must be able to read again
 records       what is stored

@@ -11,7 +11,7 @@ import hmac
 from collections import OrderedDict
 from typing import NamedTuple
 
-from peer.accounts.keys import AccessKeys
+from peer.accounts.keys import AccessKeys, is_temporary
 from peer.accounts.machine import MACHINE
 from peer.accounts.passes import PREFIX, VIEWS, Passes
 from peer.accounts.policies import Policies, Sources, are_current
@@ -301,7 +301,9 @@ def _credentials_in(header: str) -> bytes:
 
 def _wrong(access_key: str = "") -> Denied:
     """The error for credentials that are not valid. It does not reveal whether there is such a key."""
-    if key_in(access_key) is not None:
+    if is_temporary(access_key):
+        why = f"{access_key} is a temporary key, and works only at the S3 port; sign in, or use an access key"
+    elif key_in(access_key) is not None:
         why = (
             f"access key {access_key} is not valid: it was revoked, has expired, its user is disabled, it is of"
             " another cluster, or the secret is wrong; use another key"

@@ -48,6 +48,14 @@ _LETTERS: Final = string.ascii_letters + string.digits
 ID: Final = re.compile("[A-Za-z0-9][A-Za-z0-9._+@~-]{2,127}")
 """The ids that can be given. Other characters separate the parts of Authorization headers and of paths."""
 SECRET_LEAST, SECRET_MOST = 8, 256
+TEMPORARY: Final = "ATMP"
+"""Begins the ids of temporary keys (`peer.accounts.temporary`)."""
+_TEMPORARY_ID: Final = re.compile(f"{TEMPORARY}[A-Z2-7]{{24}}")
+
+
+def is_temporary(access_key: str) -> bool:
+    """Whether an id has the form of a temporary key's."""
+    return access_key[:4] == TEMPORARY and _TEMPORARY_ID.fullmatch(access_key) is not None
 
 
 def check_key(label: str, grants: Sequence[Grant] | None, unlock: bool | None) -> None:
@@ -73,6 +81,10 @@ def check_key(label: str, grants: Sequence[Grant] | None, unlock: bool | None) -
 
 def check_given(access_key: str, secret: str) -> None:
     """Raise Invalid unless a key can be given with this id and secret. The error does not show the secret."""
+    if is_temporary(access_key):
+        raise Invalid(
+            f"{access_key} has the form of a temporary key; choose another id", code="InvalidArgument"
+        )
     if not ID.fullmatch(access_key):
         raise Invalid(
             f"{access_key[:80]!r} cannot be an access key: use 3 to 128 of A-Z a-z 0-9 . _ - + @ ~, and begin with a"

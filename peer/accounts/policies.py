@@ -99,10 +99,14 @@ class Policies(Shelf[Policy]):
         await super().delete(tenant, self._check_own(name))
 
     async def layer(
-        self, tenant: bytes, names: Sequence[str], of: Literal["user", "key", "session"] = "user"
+        self,
+        tenant: bytes,
+        names: Sequence[str],
+        of: Literal["user", "key", "session"] = "user",
+        sources: Sources | None = None,
     ) -> Layer:
-        """The layer of these policies."""
-        return Layer(of, await self._named(tenant, names, []))
+        """The layer of these policies. What it is made from is added to `sources`."""
+        return Layer(of, await self._named(tenant, names, [] if sources is None else sources))
 
     async def limits(
         self, user: User, record: AccessKey | Link | None = None, sources: Sources | None = None

@@ -172,7 +172,13 @@ class Quotas:
                     b"t" + tenant, "tenant", limits, labels, partial(_read, self._tenants.get, tenant)
                 )
             )
-        limits = await self._limits_in(self._users.fresh, user) if user and not only_bucket else UNLIMITED
+        caller = CALLER.get()
+        has_record = user and (
+            caller.has_record or user != caller.user
+        )  # a missing one would be read each time
+        limits = (
+            await self._limits_in(self._users.fresh, user) if has_record and not only_bucket else UNLIMITED
+        )
         if limits != UNLIMITED:
             labels = _fixed_labels(user_label(user))
             found.append(

@@ -27,6 +27,7 @@ from peer.accounts.sealing import Sealer
 from peer.accounts.sessions import Sessions
 from peer.accounts.signin import SignIn
 from peer.accounts.tables import Tables
+from peer.accounts.temporary import TemporaryKeys
 from peer.accounts.tenants import Tenants
 from peer.accounts.throttles import Throttles
 from peer.accounts.usage import MissingRows, Usage
@@ -99,4 +100,7 @@ class Accounts:
         self.passes = Passes(env, sealer)
         self.credentials = Credentials(
             replica, self.tenants, self.users, self.keys, self.sessions, self.passes, self.policies
+        )
+        self.temporary = TemporaryKeys(
+            replica, sealer, self.credentials, self.tenants, self.policies, self.providers, self.users
         )

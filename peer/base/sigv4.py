@@ -11,10 +11,10 @@ UNSIGNED = "UNSIGNED-PAYLOAD"
 
 
 @lru_cache(1024)
-def signing_key(secret: str, day: str, region: str) -> hmac.HMAC:
-    """An HMAC keyed with the signing key for a day and a region. It is cached, so copy it before use."""
+def signing_key(secret: str, day: str, region: str, service: str = "s3") -> hmac.HMAC:
+    """An HMAC keyed with the signing key for a day, region and service. It is cached, so copy it before use."""
     key = ("AWS4" + secret).encode("utf-8", "surrogateescape")
-    for part in (day, region, "s3", "aws4_request"):
+    for part in (day, region, service, "aws4_request"):
         key = hmac.digest(key, part.encode("utf-8", "surrogateescape"), "sha256")
     return hmac.new(key, digestmod=hashlib.sha256)
 

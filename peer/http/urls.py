@@ -8,7 +8,7 @@ from urllib.parse import unquote_to_bytes
 from peer.errors import Invalid
 
 _SECRETS = re.compile(
-    r"(^/(?:s|v1/shares)/|[?&](?:X-Amz-Signature|X-Amz-Security-Token|Signature|signed)=)[^/?&]+",
+    r"(^/(?:s|v1/shares)/|[?&](?:X-Amz-Signature|X-Amz-Security-Token|Signature|signed|WebIdentityToken)=)[^/?&]+",
     re.IGNORECASE,
 )
 _BAD_PERCENT = re.compile(rb"%(?![0-9A-Fa-f]{2})")

@@ -23,6 +23,8 @@ class Caller:
 
     tenant: bytes = OPERATORS
     user: bytes = b""
+    has_record: bool = True
+    """False for a web identity: `user` is its id, but names no record."""
 
 
 ROOT: Final = Caller()
@@ -80,4 +82,4 @@ def as_system() -> AbstractContextManager[None]:
 
 def acting_for(tenant: bytes) -> AbstractContextManager[None]:
     """Within a `with` block, find the buckets of this tenant. The user stays the same. No rights are checked here."""
-    return _Acting(Caller(tenant, user()))
+    return _Acting(Caller(tenant, user(), CALLER.get().has_record))

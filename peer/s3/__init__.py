@@ -31,6 +31,7 @@ headers       which headers an operation accepts; those that describe an object;
 answers       XML answers, and how listings write names and tokens
 retries       recognises requests that are sent again
 senders       finds the holder of the access key that signed a request
+sts           temporary keys: AssumeRole, AssumeRoleWithWebIdentity, GetCallerIdentity
 signature     checks signatures of versions 4 and 2
 payload       request bodies: decoded, counted and checked
 checksums     CRCs and hashes of objects and of their parts

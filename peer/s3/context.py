@@ -32,6 +32,8 @@ class S3Context(context.Context):
     targets: Targets
     domain: str = ""
     """Requests to BUCKET.DOMAIN are for that bucket; "": only the path names buckets."""
+    verifying: int = 0
+    """Requests to STS that wait for the check of a provider's token."""
 
     def bucket_at(self, host: str) -> str:
         """The bucket that a Host header names; "" if it names none. A host may end with a dot, as absolute names do."""

@@ -117,7 +117,8 @@ async def _store(call: S3Call, fields: dict[str, str], part: FormPart, filename:
             ArgumentName="key",
         )
     fields["key"] = fields["key"].replace("${filename}", filename.rpartition("/")[2])
-    access_key = await known_sender(call, lambda secret_of: authenticate_form(fields, secret_of))
+    token = fields.get("x-amz-security-token", "")
+    access_key = await known_sender(call, lambda secret_of: authenticate_form(fields, secret_of), token)
     sizes = Sizes()
     if access_key is not None:
         now_s = call.context.replica.env.wall_us() / 1e6

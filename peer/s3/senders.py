@@ -6,9 +6,10 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from peer.accounts.credentials import Holder
+from peer.accounts.keys import is_temporary
 from peer.http.context import Call
 from peer.s3.context import S3Context
-from peer.s3.signature import SecretOf
+from peer.s3.signature import SecretOf, session_token
 
 T = TypeVar("T")
 
@@ -21,29 +22,57 @@ class _NotCached(Exception):
         self.access_key = access_key
 
 
-async def known_sender(call: Call[S3Context], check: Callable[[SecretOf], T]) -> T:
+async def known_sender(call: Call[S3Context], check: Callable[[SecretOf], T], token: str | None = None) -> T:
     """Check a signature, and let the call act for the holder of its access key. `check` gets a function from access
     keys to secrets, and may be called twice; its result is returned. If it asks for no secret, as for an unsigned
-    request, the call's sender is unchanged. Raises what `check` raises, and Unavailable."""
-    credentials = call.context.accounts.credentials
+    request, the call's sender is unchanged. `token`: the session token of a form; None: that of the request. It counts
+    only with a temporary key. Raises what `check` raises, Denied for a temporary key, and Unavailable."""
+    accounts = call.context.accounts
     holder: Holder | None = None
-    asked = False
 
-    def secret_of(access_key: str) -> str | None:
-        """The secret of an access key; None if the key cannot be used. Raises _NotCached if its record must first be
-        fetched from the peers that store it."""
+    def secret_of(access_key: str) -> str:
         nonlocal holder
-        if not asked:
-            holder = credentials.known(access_key)
-            if holder is None:
-                raise _NotCached(access_key)
-        return None if holder is None else holder.secret
+        if is_temporary(access_key):
+            holder = accounts.temporary.known(access_key, session_token(call) if token is None else token)
+        else:
+            holder = accounts.credentials.known(access_key)
+        if holder is None:
+            raise _NotCached(access_key)
+        return holder.secret
 
     try:
         result = check(secret_of)
     except _NotCached as unknown:
-        asked, holder = True, await credentials.of_key(unknown.access_key)
-        result = check(secret_of)
+        result, holder = await _looked_up(call, check, unknown.access_key, token)
     if holder is not None:
         call.act_for(holder.principal)
     return result
+
+
+async def holder_of(call: Call[S3Context], check: Callable[[SecretOf], None]) -> Holder:
+    """As `known_sender`, for a request that must be signed. Return the holder, whose secret is the one that was checked."""
+
+    def not_cached(access_key: str) -> str:
+        raise _NotCached(access_key)
+
+    try:
+        check(not_cached)
+    except _NotCached as unknown:
+        _, holder = await _looked_up(call, check, unknown.access_key, None)
+        call.act_for(holder.principal)
+        return holder
+    raise AssertionError("`check` asks for a secret")
+
+
+async def _looked_up(
+    call: Call[S3Context], check: Callable[[SecretOf], T], access_key: str, token: str | None
+) -> tuple[T, Holder]:
+    accounts = call.context.accounts
+    if is_temporary(access_key):
+        opened = accounts.temporary.open(access_key, session_token(call) if token is None else token)
+        result = check(lambda _: opened.secret)  # first, see TEMP-3
+        return result, await accounts.temporary.holder(opened)
+    holder = await accounts.credentials.of_key(access_key)
+    result = check(lambda _: None if holder is None else holder.secret)
+    assert holder is not None, "`check` refuses a key without a secret"
+    return result, holder

@@ -14,7 +14,7 @@ from peer.http.context import Call
 from peer.http.server import Server
 from peer.http.urls import decode_name, decode_segment
 from peer.objects.buckets import BucketChanged
-from peer.s3 import cors
+from peer.s3 import cors, sts
 from peer.s3.access import enter
 from peer.s3.context import S3Call, S3Context
 from peer.s3.errors import REQUEST_ID, S3Error, error_response
@@ -41,8 +41,8 @@ class S3Server(Server[S3Context]):
 
     async def answer(self, call: Call[S3Context]) -> web.StreamResponse:
         """Answer one request: check its signature, find its operation, check the sender's rights, and call the handler.
-        OPTIONS is a CORS preflight and skips all that. After BucketChanged, a request without a body is tried once
-        more."""
+        OPTIONS is a CORS preflight and skips all that, as does a request to STS. After BucketChanged, a request without
+        a body is tried once more."""
         assert isinstance(call, S3Call), "see call_type"
         request, context = call.request, self.context
         if hdrs.EXPECT in request.headers and not request.body_exists:
@@ -53,6 +53,8 @@ class S3Server(Server[S3Context]):
         call.bucket = decode_name(name)
         if call.method == "OPTIONS":
             return await cors.preflight(context, call.bucket, request.headers)
+        if not name and not path and call.method == "POST" and sts.is_asked(call, query):
+            return await sts.answer(call, query)
         if hdrs.ORIGIN in request.headers:
             with suppress(NotFound):  # the request may be about to create the bucket
                 call.extra_headers = await cors.headers_for(

@@ -1,7 +1,8 @@
 """Checks the signatures of AWS, versions 4 and 2, which say who sends a request.
 
 `authenticate` checks the signature in a request's Authorization header, or in the query of a presigned URL, and returns
-how the request's body has to be checked. `authenticate_form` checks the signature in the fields of an HTML form.
+how the request's body has to be checked. `authenticate_form` checks the signature in the fields of an HTML form,
+and `authenticate_sts` that of a request to STS.
 
 A signature covers the path as it was received, so nothing here joins slashes or resolves dots.
 """
@@ -47,7 +48,8 @@ USUAL_HEADERS = frozenset(
 checked name by name."""
 # multidict finds names of this type without converting them to lower case.
 _AMZ_DATE, _CONTENT_SHA256 = istr("x-amz-date"), istr("x-amz-content-sha256")
-_DECODED_LENGTH = istr("x-amz-decoded-content-length")
+_DECODED_LENGTH, _TOKEN = istr("x-amz-decoded-content-length"), istr("x-amz-security-token")
+_TOKEN_IN_QUERY = re.compile(r"(?:^|&)(?i:x-amz-security-token)=([^&]*)")
 
 
 # --- what a signature says
@@ -136,6 +138,21 @@ def authenticate(call: Call[Any], secret_of: SecretOf, now: float, host_bucket: 
     return Signed(None, _payload(headers, headers.get(_CONTENT_SHA256, "")), False, headers)
 
 
+def authenticate_sts(call: Call[Any], secret_of: SecretOf, now: float, sha256: str) -> None:
+    """Check the Authorization header of a request to STS. It must cover `sha256`, the hash of the body that came."""
+    path, _, query = call.request.raw_path.partition("?")
+    signed = _SignedRequest(call.method, path, _arguments(query), call.request.headers)
+    _by_header(signed, signed.headers.get(hdrs.AUTHORIZATION, ""), secret_of, now, "sts", sha256)
+
+
+def session_token(call: Call[Any]) -> str:
+    """The session token in a request's header, or else in its query; "" if there is none."""
+    if token := call.request.headers.get(_TOKEN):
+        return token
+    found = _TOKEN_IN_QUERY.search(call.request.raw_path.partition("?")[2])
+    return _unquoted(found[1]) if found else ""
+
+
 # --- version 4
 
 
@@ -146,6 +163,7 @@ class _Claim:
     access_key: str
     day: str
     region: str
+    service: str
     signed_headers: str
     names: tuple[str, ...]
     """The signed headers one by one."""
@@ -154,7 +172,7 @@ class _Claim:
     """The signed headers and USUAL_HEADERS."""
 
     @staticmethod
-    def of(credential: str, signed_headers: str) -> _Claim:
+    def of(credential: str, signed_headers: str, wanted: str = "s3") -> _Claim:
         """Parse the Credential and SignedHeaders fields. Raises ValueError for a malformed credential; callers append
         its text to S3's error message."""
         parts = credential.rsplit("/", 4)
@@ -167,13 +185,15 @@ class _Claim:
             raise ValueError(
                 f'incorrect date format "{day}". This date in the credential must be in the format "yyyyMMdd".'
             )
-        if service != "s3":
-            raise ValueError(f'incorrect service "{service}". This endpoint belongs to "s3".')
+        if service != wanted:
+            raise ValueError(f'incorrect service "{service}". This endpoint belongs to "{wanted}".')
         if end != "aws4_request":
             raise ValueError(f'incorrect terminal "{end}". This endpoint uses "aws4_request".')
         names = tuple(signed_headers.split(";"))
-        scope = f"{day}/{region}/s3/aws4_request"
-        return _Claim(access_key, day, region, signed_headers, names, scope, USUAL_HEADERS.union(names))
+        scope = f"{day}/{region}/{service}/aws4_request"
+        return _Claim(
+            access_key, day, region, service, signed_headers, names, scope, USUAL_HEADERS.union(names)
+        )
 
 
 @dataclass(slots=True)
@@ -194,7 +214,7 @@ class _SignedRequest:
         secret = secret_of(claim.access_key)
         if secret is None:
             raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=claim.access_key)
-        key = signing_key(secret, claim.day, claim.region)
+        key = signing_key(secret, claim.day, claim.region, claim.service)
         text, canonical = self._texts(self.path, claim, date, payload)
         if not is_same_signature(signature_of(key, text), signature):
             # Some clients, such as curl, sign a path that is encoded further than the one they send.
@@ -236,12 +256,19 @@ class _SignedRequest:
             )
 
 
-def _by_header(signed: _SignedRequest, authorization: str, secret_of: SecretOf, now: float) -> Signed:
+def _by_header(
+    signed: _SignedRequest,
+    authorization: str,
+    secret_of: SecretOf,
+    now: float,
+    service: str = "s3",
+    sha256: str = "",
+) -> Signed:
     """Check a request with an Authorization header, which must be of version 4. Raises S3Error, also if its date is
-    more than MAX_SKEW_S from `now`."""
+    more than MAX_SKEW_S from `now`. `sha256` takes the place of x-amz-content-sha256."""
     said, _, rest = authorization.partition("Signature=")
     signature, _, more = rest.partition(",")
-    claim = _claim(said + more)
+    claim = _claim(said + more, service)
     if not signature:
         raise _incomplete("Signature")
     headers = signed.headers
@@ -250,7 +277,7 @@ def _by_header(signed: _SignedRequest, authorization: str, secret_of: SecretOf, 
         raise _skewed(date, now)
     if date[:8] != claim.day:
         raise _other_day(claim, date, "AuthorizationHeaderMalformed")
-    payload = headers.get(_CONTENT_SHA256)
+    payload = sha256 or headers.get(_CONTENT_SHA256)
     if payload is None:
         raise S3Error("InvalidRequest", "Missing required header for this request: x-amz-content-sha256")
     body = signed.check(claim, signature.strip(), secret_of, date, payload)
@@ -258,7 +285,7 @@ def _by_header(signed: _SignedRequest, authorization: str, secret_of: SecretOf, 
 
 
 @lru_cache(256)
-def _claim(authorization: str) -> _Claim:
+def _claim(authorization: str, service: str) -> _Claim:
     """Read an Authorization header without its signature. The result is cached, because that part is the same in many
     requests. Raises S3Error if it is malformed or not of version 4."""
     scheme, _, rest = authorization.strip().partition(" ")
@@ -282,7 +309,7 @@ def _claim(authorization: str) -> _Claim:
         if not fields.get(name):
             raise _incomplete(name)
     try:
-        return _Claim.of(fields["Credential"], fields["SignedHeaders"])
+        return _Claim.of(fields["Credential"], fields["SignedHeaders"], service)
     except ValueError as error:
         raise S3Error(
             "AuthorizationHeaderMalformed", f"The authorization header is malformed; {error}"

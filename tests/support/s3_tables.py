@@ -86,7 +86,25 @@ def writers(url: str) -> None:
     print(len({(row["writer"], row["row"]) for row in rows}))
 
 
-WORKS = {work.__name__: work for work in (make_bucket, write_set, sum_set, files, append, count, writers)}
+def iceberg(url: str) -> None:
+    """Create an Iceberg table and append to it twice. Print the numbers of all rows, and of those that a filter finds."""
+    import pyarrow as pa
+    from pyiceberg.catalog.sql import SqlCatalog
+
+    settings = {"s3.endpoint": os.environ["AWS_ENDPOINT_URL"], "s3.region": os.environ["AWS_REGION"]}
+    catalog = SqlCatalog("lake", uri="sqlite:///:memory:", warehouse=url, **settings)
+    catalog.create_namespace("lake")
+    rows = pa.table({"row": range(1000)})
+    table = catalog.create_table("lake.rows", rows.schema, location=url)
+    table.append(rows)
+    table.append(rows)
+    table = catalog.load_table("lake.rows")
+    print(table.scan().to_arrow().num_rows, table.scan(row_filter="row < 10").to_arrow().num_rows)
+
+
+WORKS = {
+    work.__name__: work for work in (make_bucket, write_set, sum_set, files, append, count, writers, iceberg)
+}
 
 if __name__ == "__main__":
     WORKS[sys.argv[1]](*sys.argv[2:])
