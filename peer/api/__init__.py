@@ -24,6 +24,7 @@ settings      /v1/buckets/{bucket}/NAME for each setting of a bucket
 limits        limits of users, tenants and buckets in requests and answers
 users         /v1/users
 tenants       /v1/tenants
+policies      /v1/policies, /v1/groups
 keys          /v1/keys
 applied       /v1/applied
 versions      /v1/buckets/{bucket}/versions

@@ -96,7 +96,7 @@ async def list_policies(call: Call, *, tenant: InTenant = None) -> Policies:
     "PUT /v1/policies/{policy}", "change_account", Action.Operate, what="the policy", audit="policy.set",
     errors=[(409, "BuiltIn: the name is reserved. TooMany: a tenant has at most 1,000.")],
 )  # fmt: skip
-async def set_policy(call: Call, name: Named, body: PolicyToSet, *, tenant: InTenant = None) -> Policy:
+async def set_tenant_policy(call: Call, name: Named, body: PolicyToSet, *, tenant: InTenant = None) -> Policy:
     """Create a policy, or replace its text. Within 5 s every peer goes by it."""
     owner = await _audited(call, "policy.set", name, tenant)
     check_policy(body.policy)
@@ -107,7 +107,7 @@ async def set_policy(call: Call, name: Named, body: PolicyToSet, *, tenant: InTe
     "DELETE /v1/policies/{policy}", "change_account", Action.Operate, audit="policy.delete",
     errors=[(409, "PolicyInUse: the message says where. BuiltIn.")],
 )  # fmt: skip
-async def delete_policy(call: Call, name: Named, *, tenant: InTenant = None) -> None:
+async def delete_tenant_policy(call: Call, name: Named, *, tenant: InTenant = None) -> None:
     """Delete a policy that no user, group, access key or rule of a provider has."""
     owner = await _audited(call, "policy.delete", name, tenant)
     await call.context.accounts.policies.delete(owner.id, name)

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+import unicodedata
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import quote
 
 from peer.client import wire
@@ -13,6 +14,8 @@ from peer.client.calls import Call, Steps, Trace, every, remove, send
 from peer.client.model import format_time, parse_time
 from peer.client.operations import Operation
 from peer.errors import Invalid
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,8 +113,7 @@ class PolicyOperations:
         """Create a policy, or replace its text. For operators. Raises Invalid with the place of a mistake, and Conflict
         for the name of a built-in one."""
         body = {"policy": wire.text("a policy", text)}
-        path, trace = _path("policies", name, tenant), _listed("policies", name, tenant, body)
-        return send("PUT", path, f"set policy {name}", body, PolicyInfo.from_json, trace=trace)
+        return _set("policies", name, tenant, f"set policy {name}", body, PolicyInfo.from_json)
 
     @Operation
     def delete_policy(self, name: str, *, tenant: str | None = None) -> Call[None]:
@@ -131,8 +133,7 @@ class PolicyOperations:
     ) -> Call[GroupInfo]:
         """Create a group, or replace its policies. Users join by `change_user`. For operators."""
         body = {"policies": names(policies)}
-        path, trace = _path("groups", name, tenant), _listed("groups", name, tenant, body)
-        return send("PUT", path, f"set group {name}", body, GroupInfo.from_json, trace=trace)
+        return _set("groups", name, tenant, f"set group {name}", body, GroupInfo.from_json)
 
     @Operation
     def delete_group(self, name: str, *, tenant: str | None = None) -> Call[None]:
@@ -155,13 +156,32 @@ def _path(kind: str, name: str, tenant: str | None) -> str:
     return f"/v1/{kind}/{quote(name, safe='')}" + wire.query({"tenant": tenant})
 
 
+def _set(
+    kind: str,
+    name: str,
+    tenant: str | None,
+    what: str,
+    body: Mapping[str, Any],
+    parse: Callable[[Mapping[str, Any]], T],
+) -> Call[T]:
+    def read(answer: Mapping[str, Any]) -> T:
+        """After a lost answer this gets the list."""
+        return parse(answer if "name" in answer else _entry(answer[kind], name) or {})
+
+    return send("PUT", _path(kind, name, tenant), what, body, read, trace=_listed(kind, name, tenant, body))
+
+
+def _entry(entries: Iterable[Mapping[str, Any]], name: str) -> Mapping[str, Any] | None:
+    return next((one for one in entries if one["name"] == unicodedata.normalize("NFC", name)), None)
+
+
 def _listed(kind: str, name: str, tenant: str | None, fields: Mapping[str, Any] | None = None) -> Trace:
     """Finds out whether the record has these fields; with None, whether it is gone."""
 
     def shows(answer: Mapping[str, Any] | None) -> bool:
         if answer is None:
             return False
-        found = next((one for one in answer[kind] if one["name"] == name), None)
+        found = _entry(answer[kind], name)
         return found is None if fields is None else found is not None and found == {**found, **fields}
 
     return Trace(f"/v1/{kind}" + wire.query({"tenant": tenant}), shows)

@@ -6,6 +6,7 @@ import asyncio
 from typing import Any
 
 from peer.accounts.audit import KEPT_S
+from peer.accounts.records import FOUNDERS
 from peer.accounts.service import Accounts
 from peer.accounts.sweep import KEY_SHOWN_S, PASSES, Sweep, rules
 from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser
@@ -79,6 +80,21 @@ def test_keys_sessions_and_audit_entries_are_deleted_only_when_due() -> None:
         cluster.wait(KEPT_S)
         assert await cluster.sweep() == 5
         assert await left(one) == whole | {"sessions": 0, "keys": 5, "audit": 0}
+
+    simulate(scenario)
+
+
+def test_policies_and_groups_are_deleted_once_their_tenant_is_gone() -> None:
+    async def scenario(world: World, *peers: Peer) -> None:
+        cluster = Cluster(*peers)
+        one = cluster.all[0]
+        gone, team = [await one.tenants.create(name) for name in ("gone", "team")]
+        for tenant in (gone.id, team.id, FOUNDERS.id):
+            await one.policies.set(tenant, "a", "A")
+            await one.groups.set(tenant, "g", ("a",))
+        await one.tenants.delete(gone)  # the peer died after this
+        assert await cluster.sweep(PASSES) == 2
+        assert await one.policies.of(gone.id) == await one.groups.of(gone.id) == []
 
     simulate(scenario)
 

@@ -18,7 +18,6 @@ from peer.accounts.principal import ROOT, Layer, Named, Principal
 from peer.accounts.records import OPERATOR, AccessKey, Group, Kept, Narrowing, Policy, User, decode, encode
 from peer.accounts.removal import delete_tenant
 from peer.accounts.service import Accounts
-from peer.accounts.sweep import PASSES
 from peer.accounts.users import NewUser
 from peer.errors import Denied, Invalid
 from peer.objects.buckets import Buckets
@@ -26,7 +25,6 @@ from peer.objects.callers import OPERATORS
 from tests.support import catalog_world
 from tests.support.accounts_world import accounts_of
 from tests.support.replication_world import Peer, World, error_of, simulate
-from tests.unit.accounts.test_accounts_sweep import Cluster
 
 
 async def team(accounts: Accounts) -> SimpleNamespace:
@@ -169,8 +167,7 @@ def test_names_counts_and_the_format_level_are_checked(monkeypatch: pytest.Monke
 
 def test_a_deleted_tenant_leaves_no_policies_and_groups() -> None:
     async def scenario(world: World, *peers: Peer) -> None:
-        cluster = Cluster(*peers)
-        here = cluster.all[0]
+        here = accounts_of(peers[0])
 
         async def rows() -> list[Any]:
             return (await here.tables.policies.page()).records + (await here.tables.groups.page()).records
@@ -178,12 +175,8 @@ def test_a_deleted_tenant_leaves_no_policies_and_groups() -> None:
         stays = [await here.policies.set(OPERATORS, "a", "A")]
         it = await team(here)
         await here.users.delete(it.ann)
-        await delete_tenant(here, cluster.buckets[0], it.tenant)
+        await delete_tenant(here, Buckets(peers[0].replica), it.tenant)
         assert (await error_of(here.policies.set(it.id, "late", "T"))).code == "NoSuchTenant"
-        assert await rows() == stays
-        it = await team(here)
-        await here.tenants.delete(it.tenant)  # the peer died after this
-        await cluster.sweep(PASSES)
         assert await rows() == stays
 
     simulate(scenario)
