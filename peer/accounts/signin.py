@@ -10,6 +10,7 @@ SIGNIN-2  A session has the generation of the user's record that the password wa
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Awaitable
 from contextlib import suppress
 from functools import partial
@@ -38,6 +39,7 @@ UNKNOWN: Final = "(nobody)"
 RESET_S: Final = 3600
 RESETS_MOST: Final = 5
 """Mails with a code for a new password that an account gets within an hour."""
+HANDED_S: Final = 120
 LINK_S: Final = 900
 """A link that was not used signs in for this long."""
 INVITED_S: Final = 7 * 86_400
@@ -124,15 +126,23 @@ class SignIn:
             )
         return await self._proofs.begin(user, RESET, INVITED_S)
 
-    async def by_link(self, ticket: str, origin: Origin) -> NewSession:
-        """Begin a session with a ticket from `make_link`. Raises SecondFactorRequired if the user has second factors;
-        that uses the ticket up, too.
+    async def hand_over(self, user: User, challenge: str) -> str:
+        """Return a ticket for `by_link` that works only with the verifier whose SHA-256 is `challenge`."""
+        await self._check_usable(user)
+        return await self._proofs.begin(user, LINK, HANDED_S, about=challenge)
+
+    async def by_link(self, ticket: str, origin: Origin, verifier: str = "") -> NewSession:
+        """Begin a session with a ticket from `make_link` or `hand_over`. Raises SecondFactorRequired if the user has
+        second factors; that uses the ticket up, too.
 
         Raises Denied (CodeExpired) if the ticket is too old or was used at any peer (PROOF-1), or if all sessions of
         the user were ended since it was made (USER-2). Also raises other Denied, as for a disabled account, and
         Unavailable.
         """
         proof = await self._proofs.find(LINK, ticket)
+        # A verifier fits no plain link either, or anybody could sign a waiting command in to their own account.
+        if proof.about != (verifier and hashlib.sha256(verifier.encode(errors="replace")).hexdigest()):
+            raise Denied("this code is of another sign-in; begin again", code="CodeExpired")
         user = await self._proofs.owner(proof)
         if user.generation != proof.generation:
             raise expired()

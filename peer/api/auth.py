@@ -59,6 +59,8 @@ class Login(Struct):
 class LinkToUse(Struct):
     link: str
     """What follows `#/~in/` in the address."""
+    verifier: str = ""
+    """For a code that a command got from single sign-on (beginSso)."""
 
 
 class Token(Struct):
@@ -238,7 +240,7 @@ async def login(call: Call, body: Login) -> Token | web.Response:
 )  # fmt: skip
 async def use_link(call: Call, body: LinkToUse) -> Token | web.Response:
     """Sign in with a link that an operator made (makeLink). It works once, at whichever peer."""
-    return await _begin(call, call.context.accounts.signin.by_link(body.link, call.origin))
+    return await _begin(call, call.context.accounts.signin.by_link(body.link, call.origin, body.verifier))
 
 
 async def _begin(call: Call, signing_in: Awaitable[NewSession]) -> Token | web.Response:

@@ -15,7 +15,7 @@ from peer.api.console import keep_session
 from peer.api.context import Call, reached_url
 from peer.api.declare import Answer, Header, route
 from peer.base.shapes import about
-from peer.oidc.flow import SIGN_IN_S, Failed
+from peer.oidc.flow import COMMAND, SIGN_IN_S, Failed
 
 BEGIN: Final = "/v1/auth/sso"
 CALLBACK: Final = f"{BEGIN}/callback"
@@ -56,7 +56,11 @@ async def begin_sso(
     to: Annotated[str, about("The place in the page at which to end: what follows the `#`.")] = "",
     moved: Annotated[bool, about("Set by a peer that has sent the browser to the public URL.")] = False,
 ) -> web.StreamResponse:
-    """Begin to sign in through a provider. For browsers."""
+    """Begin to sign in through a provider. For browsers.
+
+    With `to` as ~command/PORT/CHALLENGE the browser ends at http://127.0.0.1:PORT/ with `code` or `error` in the query.
+    useLink takes the code once, with the verifier whose SHA-256 in hex is CHALLENGE.
+    """
     home = _home(call)
     to = quote(to.removeprefix("#").removeprefix("/"), safe="/%~?=&:@+,;!$'()*", errors="replace")
     to = to if len(to) <= PLACE_CHARACTERS else ""
@@ -81,15 +85,19 @@ async def begin_sso(
 async def finish_sso(call: Call) -> web.StreamResponse:
     """Where a provider sends the browser back to, at any peer. The page then finds the session in its cookie."""
     try:
-        begun, to = await call.context.oidc.flow.finish(call.query, _browser(call), call.origin)
+        given, to = await call.context.oidc.flow.finish(call.query, _browser(call), call.origin)
     except Failed as failed:
         return _refused(failed)
+    if command := COMMAND.fullmatch(to):
+        return _redirect(f"http://127.0.0.1:{command['port']}/?code={given}")
     response = _redirect(f"/#/{to}")
-    keep_session(call, response, begun.token)
+    keep_session(call, response, given)
     return response
 
 
 def _refused(failed: Failed) -> web.Response:
+    if command := COMMAND.fullmatch(failed.to):
+        return _redirect(f"http://127.0.0.1:{command['port']}/?error={failed.reason}")
     place = f"/{quote('/' + failed.to, safe='')}" if failed.to else ""
     return _redirect(f"/#/~sso/{failed.reason}{place}")
 

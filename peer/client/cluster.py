@@ -282,5 +282,5 @@ def _change_ring(
 
 
 def _links_ended(answer: dict[str, Any]) -> int | None:
-    ended: int | None = answer["links_ended"]
+    ended: int | None = answer.get("links_ended")
     return ended

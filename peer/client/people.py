@@ -331,6 +331,23 @@ class AccountOperations:
         return str(found)
 
     @Operation
+    def sign_in_providers(self) -> Call[list[str]]:
+        """The names of the providers through which people can sign in. Needs no credentials."""
+
+        def parse(status: int, headers: Headers, body: bytes) -> list[str]:
+            return [str(one["name"]) for one in parse_json(body, "providers").get("providers", ())]
+
+        return Call(wire.Request("POST", "/v1/console", "providers", Repeat.FREELY), parse)
+
+    @Operation
+    def sign_in_by_link(self, code: str, verifier: str) -> Steps[str]:
+        """As `sign_in`, with the code that single sign-on has sent to a command, and its verifier. A code works once."""
+        body = {"link": code, "verifier": verifier}
+        token = yield Call(json_request("POST", "/v1/auth/link", "sign in", body, Repeat.NEVER), _token)
+        self._core.act_with(token)
+        return str(token)
+
+    @Operation
     def sign_out(self, *, everywhere: bool = False) -> Call[None]:
         """End the session of this client, or with `everywhere` all sessions of its user. The client goes on sending the
         ended token until the next `sign_in`. With an access key and without `everywhere`, nothing ends. Raises Denied

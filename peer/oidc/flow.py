@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import re
 import secrets
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
@@ -18,7 +19,6 @@ import msgpack
 from peer.accounts.networks import Origin
 from peer.accounts.providers import Provider, rights_of
 from peer.accounts.service import Accounts
-from peer.accounts.sessions import NewSession
 from peer.accounts.signin import UNKNOWN
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Corrupt, Denied
@@ -45,6 +45,8 @@ _REASONS: Final = {
     "AccountDisabled": DISABLED,
     Down.code: DOWN,
 }
+COMMAND: Final = re.compile(r"~command/(?P<port>[1-9][0-9]{3,4})/(?P<challenge>[0-9a-f]{64})")
+"""As `to`: a command waits at this port of the browser's machine."""
 _ABOUT: Final = b"sign-in through a provider, 1\0"
 
 
@@ -110,8 +112,9 @@ class Flow:
         }
         return f"{endpoint}{'&' if '?' in endpoint else '?'}{urlencode(query, quote_via=quote)}"
 
-    async def finish(self, answer: Mapping[str, str], browser: str, origin: Origin) -> tuple[NewSession, str]:
-        """Take the query with which the provider has sent the browser back. Return a session, and `to`. Raises Failed."""
+    async def finish(self, answer: Mapping[str, str], browser: str, origin: Origin) -> tuple[str, str]:
+        """Take the query with which the provider has sent the browser back. Return a session's token, or for a
+        COMMAND its code; and `to`. Raises Failed."""
         who, name, to, people = UNKNOWN, "", "", People(self._accounts)
         try:
             state = self._open(answer.get("state", ""), browser)
@@ -135,11 +138,14 @@ class Flow:
             if user != before:
                 kind, about = "user.change" if before else "user.create", user.name
                 await self._accounts.audit.note(kind, f"{name}:{subject}", about, network=origin.network)
-            begun = await self._accounts.signin.admit(user, origin)
+            if command := COMMAND.fullmatch(to):
+                given = await self._accounts.signin.hand_over(user, command["challenge"])
+            else:
+                given = (await self._accounts.signin.admit(user, origin)).token
         except AtollError as error:
             raise await self._failed(error, who, name, to, origin) from None
         await self._accounts.audit.note("session.sso", user.name, name, user=user.id, network=origin.network)
-        return begun, to
+        return given, to
 
     async def _provider(self, name: str) -> Provider:
         provider = await self._accounts.providers.get(name)

@@ -10,20 +10,25 @@ from urllib.parse import urlsplit
 
 import click
 
-from peer.client.profile import read_profiles
+from peer.client.peers import normal_url
+from peer.client.profile import Profile, read_profiles
 from peer.errors import Denied, Invalid, NotFound
 from tools.cli import profiles
 from tools.cli.common_options import KEYS, connects, current
 from tools.cli.rules import COMMAND, excludes
-from tools.cli.session import client_of, note, read_secret, resolve
+from tools.cli.session import client_of, members_of, note, read_secret, resolve
 
 
 @click.command()
 @excludes(COMMAND, *KEYS)
+@excludes("--sso", "--password-file")
 @click.argument("user", metavar="NAME|E-MAIL", required=False)
 @click.option("--password-file", metavar="FILE", help="Holds the password; `-` is stdin.  [asked for]")
+@click.option(
+    "--sso", is_flag=True, help="Sign in with a browser, through the provider NAME, or the only one."
+)
 @connects
-def login(user: str | None, password_file: str | None) -> None:
+def login(user: str | None, password_file: str | None, sso: bool) -> None:
     """Sign in. Commands that use this profile then act for this user, until `atoll logout` or until the session expires.
 
     The session is stored in the profile, and is used instead of its keys. Keys in options or variables override the
@@ -32,16 +37,19 @@ def login(user: str | None, password_file: str | None) -> None:
     """
     settings = current()
     found = replace(resolve(settings), access_key=None, secret_key=None, token=None)
-    user = user or _ask("Name or e-mail address")
-    password = read_secret(password_file) if password_file else os.environ.get("ATOLL_PASSWORD")
-    with client_of(found, settings) as client:
-        token = client.sign_in(user, password or _ask("Password", hidden=True), _code)
+    if sso:
+        token, how = _by_browser(found, user), "through the provider"
+    else:
+        user = user or _ask("Name or e-mail address")
+        password = read_secret(password_file) if password_file else os.environ.get("ATOLL_PASSWORD")
+        with client_of(found, settings) as client:
+            token, how = client.sign_in(user, password or _ask("Password", hidden=True), _code), f"as {user}"
     name = found.name or settings.profile or _name_of(found.endpoints[0])
     if name not in read_profiles().usable:
         first = not read_profiles().usable
         profiles.write_profile(name, found.endpoints, None, None, first, ca_file=found.ca_file)
     profiles.set_token(name, token)
-    note(f"signed in as {user}; the profile {name} keeps the session until `atoll logout`")
+    note(f"signed in {how}; the profile {name} keeps the session until `atoll logout`")
 
 
 @click.command()
@@ -66,6 +74,18 @@ def logout(everywhere: bool) -> None:
                     f"other sessions may still be valid: {problem}", code=problem.code, status=problem.status
                 ) from None
     profiles.set_token(found.name, None)
+
+
+def _by_browser(found: Profile, provider: str | None) -> str:
+    from tools.cli import login_sso  # its HTTP server is slow to import
+
+    with client_of(found, current()) as client:
+        names = client.sign_in_providers()
+        # The browser cannot try the next peer by itself.
+        url = next(
+            (one for one in found.endpoints if members_of(replace(found, endpoints=(one,)), brief=True)), None
+        )
+        return login_sso.sign_in(client, normal_url(url or found.endpoints[0]), names, provider)
 
 
 def _code(factors: tuple[str, ...]) -> str:

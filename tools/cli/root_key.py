@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import dataclasses
 import secrets
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 
 import click
@@ -25,18 +25,18 @@ _ENDS = "Programs that use it are refused from then on, and its share links end.
 
 @click.command("root")
 @excludes("--replace", "--off")
-@click.option("--replace", "replaces", is_flag=True, help="Make a new root key, and show it.")
+@click.option("--replace", is_flag=True, help="Make a new root key, and show it.")
 @click.option("--off", is_flag=True, help="Have no root key. It needs an operator who can get in.")
 @confirms
 @lists
 @connects
-def key_root(replaces: bool, off: bool) -> int:
+def key_root(replace: bool, off: bool) -> int:
     """Replace the root key, or switch it off. For operators.
 
     Its temporary keys, presigned URLs and share links end with it. If the profile has the former key, it gets the new one.
     `atoll recover root` gets you back in.
     """
-    if not (replaces or off):
+    if not (replace or off):
         raise click.UsageError("give --replace or --off")
     settings = current()
     found = resolve(settings)
@@ -50,7 +50,7 @@ def key_root(replaces: bool, off: bool) -> int:
             ended = client.set_root_key(*keys)
         except Unavailable as problem:
             ended = _confirmed(
-                replace(found, access_key=keys[0], secret_key=keys[1], token=None), keys, problem
+                dataclasses.replace(found, access_key=keys[0], secret_key=keys[1], token=None), keys, problem
             )
     _show(keys)
     if is_root:
@@ -114,7 +114,8 @@ def _switch_off(client: Client) -> int:
     except Unavailable:
         note("the root key may be off nevertheless; run this again, as an operator")
         raise
-    note("the root key is off; `atoll recover root --data DIR` on a peer's machine makes a new one")
+    emit_one({"root_key": "off"}, "off", [("root key", "off")])
+    note("`atoll recover root --data DIR` on a peer's machine makes a new one")
     return _report(ended)
 
 

@@ -6,13 +6,18 @@ import json
 import subprocess
 import sys
 from pathlib import Path
+from urllib.error import HTTPError
 from urllib.parse import urlsplit
+from urllib.request import urlopen
 
+import boto3
 import pytest
+from botocore.exceptions import ClientError
 
 from peer.client import Client
 from peer.errors import AtollError, Denied
 from tests.support.cluster_world import PATIENCE_S, ClusterWorld
+from tests.support.losing_relay import losing_relay
 from tests.support.machine_world import ACCESS, SECRET, MachineWorld
 from tests.support.waiting import wait_until
 from tools.dev.layout import peer_environment
@@ -190,3 +195,28 @@ def test_a_machine_starts_applies_and_recovers_while_the_root_key_is_off(tmp_pat
         wait_until(lambda: keys_in(file.read_text()) == keys, "root.json follows")
         with client_with(machine.url, keys) as root:
             assert root.nodes()
+
+
+@pytest.mark.full
+def test_a_lost_answer_loses_no_key_and_the_former_one_signs_nothing(tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path / "peers", 1, replicas=1) as world, losing_relay(world) as relay:
+        old, file = world.credentials, world.place(0).directory / "root.json"
+        s3 = boto3.client(
+            "s3", endpoint_url=world.place(0).s3_url, aws_access_key_id=old[0], aws_secret_access_key=old[1],
+            region_name="us-east-1",
+        )  # fmt: skip
+        s3.create_bucket(Bucket="box")
+        presigned = s3.generate_presigned_url("list_objects", {"Bucket": "box"})
+        urlopen(presigned, timeout=60).close()
+        relay.wanted = lambda verb, path: verb == "PUT" and not relay.lost
+        replaced = atoll(
+            tmp_path, "key", "root", "--replace", "--yes", "-o", "json", "--endpoint", relay.url, "--credentials-file",
+            str(file),
+        )  # fmt: skip
+        assert relay.lost and replaced.returncode == 0, replaced.stderr
+        assert status(world, keys_in(replaced.stdout)) == 200
+        with pytest.raises(ClientError, match="InvalidAccessKeyId"):
+            s3.list_buckets()
+        with pytest.raises(HTTPError, match="403") as refused:
+            urlopen(presigned, timeout=60)
+        refused.value.close()

@@ -28,7 +28,7 @@ from tests.support.webhook_world import Hook
 
 READS = """access_keys audit backups bucket bucket_setting buckets cluster epochs events faults get health history lifecycle
 list list_page log lookup members node nodes notifications ready ring same_bytes shares stat tags targets
-groups policies tenant tenants uploads usage user users versions views workers"""
+groups policies sign_in_providers tenant tenants uploads usage user users versions views workers"""
 NO_REQUESTS = "close from_profile on_trouble send"
 UNKNOWN = object()
 """The result of a write that has raised UnknownOutcome."""
@@ -434,6 +434,13 @@ def test_a_new_password_and_a_new_session_stay_valid(s: Stage, cluster: ClusterW
     ):
         assert s.lose("sign_out", everywhere=True, then=lambda: user.sign_in(s.name, PASSWORD)) is UNKNOWN
         assert user.buckets() == []
+
+
+@writes("sign_in_by_link")
+def test_a_code_that_works_once_is_not_sent_again(s: Stage) -> None:
+    s.other.create_user(s.name)
+    code = s.other.make_sign_in_link(s.name).url.rpartition("/")[2]
+    assert s.lose("sign_in_by_link", code, "") is UNKNOWN
 
 
 @writes("break_peer")
