@@ -26,6 +26,7 @@ users         /v1/users
 tenants       /v1/tenants
 policies      /v1/policies, /v1/groups
 keys          /v1/keys
+checks        /v1/keys/{key}/check
 applied       /v1/applied
 versions      /v1/buckets/{bucket}/versions
 past          reads objects as they were at an earlier time

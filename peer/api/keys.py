@@ -221,13 +221,13 @@ async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
 @route("GET /v1/keys/{key}", "view_account", Action.Authenticated)
 async def get_key(call: Call, access_key: Named) -> AccessKey:
     """One access key. Only operators find those of others."""
-    return _entry(*await _find(call, access_key))
+    return _entry(*await find_key(call, access_key))
 
 
 @route("DELETE /v1/keys/{key}", "change_account", Action.Authenticated, audit="key.revoke")
 async def revoke_key(call: Call, access_key: Named) -> None:
     """Revoke an access key. Within 5 s no peer accepts it."""
-    key, _ = await _find(call, access_key)
+    key, _ = await find_key(call, access_key)
     await call.context.accounts.keys.revoke(key.id)
 
 
@@ -244,7 +244,7 @@ async def _owner(call: Call, name: str) -> records.User:
     return await users.get(principal.caller.user)
 
 
-async def _find(call: Call, access_key: str) -> tuple[records.AccessKey, str]:
+async def find_key(call: Call, access_key: str) -> tuple[records.AccessKey, str]:
     """Return a key and its user's name. Only operators find the keys of others. Raises NotFound, and Denied for a
     sender that is limited by grants, or by policies that the key lacks."""
     accounts, principal = call.context.accounts, call.principal

@@ -27,7 +27,7 @@ MODULES: Final = """
     health
     buckets settings
     objects versions tags details uploads forms copies bulk rewind archives shares opening
-    auth sso providers users tenants policies keys applied targets usage audit console
+    auth sso providers users tenants policies keys checks applied targets usage audit console
     cluster admin rootkey backups events
     encryption restore dev
 """.split()  # noqa: SIM905

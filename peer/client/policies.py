@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import unicodedata
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from datetime import datetime
 from typing import Any, TypeVar
 from urllib.parse import quote
@@ -100,6 +100,42 @@ class Layer:
         return {"of": self.of, "policies": list(self.policies), "texts": list(self.texts)}
 
 
+@dataclass(frozen=True, slots=True)
+class DecidingStatement:
+    """A statement that allows or denies a request. `of`: whose policy it is in, "user" or "key"."""
+
+    of: str
+    policy: str
+    via: str
+    statement: int
+    sid: str
+    effect: str
+
+
+@dataclass(frozen=True, slots=True)
+class AccessCheck:
+    """The result of `check_access_key`."""
+
+    allowed: bool
+    reason: str
+    statements: tuple[DecidingStatement, ...]
+
+    @classmethod
+    def from_json(cls, entry: Mapping[str, Any]) -> AccessCheck:
+        """Make it from the API's answer."""
+        statements = (
+            DecidingStatement(
+                one["of"], one["policy"], one["via"], one["statement"], one["sid"], one["effect"]
+            )
+            for one in entry["statements"]
+        )
+        return cls(bool(entry["allowed"]), str(entry["reason"]), tuple(statements))
+
+    def to_json(self) -> dict[str, Any]:
+        """The fields for JSON."""
+        return asdict(self) | {"statements": [asdict(one) for one in self.statements]}
+
+
 class PolicyOperations:
     """What a client can do with policies and groups. They are those of your tenant, unless an operator names another."""
 
@@ -120,6 +156,22 @@ class PolicyOperations:
         """Remove a policy. For operators. Raises Conflict, which says where, while it is attached."""
         return remove(
             _path("policies", name, tenant), f"delete policy {name}", _listed("policies", name, tenant)
+        )
+
+    @Operation
+    def check_access_key(
+        self, access_key: str, action: str, bucket: str = "", key: str = ""
+    ) -> Call[AccessCheck]:
+        """Whether one of your access keys may take an action such as `s3:GetObject`, and why; operators can check any.
+        For a listing, `key` is the prefix. Nothing is done."""
+        body = {
+            "action": wire.text("an action", action),
+            "bucket": wire.text("a bucket", bucket),
+            "key": wire.text("a key", key),
+        }
+        path = f"{_path('keys', access_key, None)}/check"
+        return send(
+            "POST", path, f"check access key {access_key}", body, AccessCheck.from_json, wire.Repeat.FREELY
         )
 
     @Operation

@@ -131,6 +131,7 @@ TABLE: dict[str, tuple[Try, ...]] = {
     "GET /v1/keys": (Try(OWN), Try(OWN, "?user=<user>"), Try(OWN, "?all=true")),
     "POST /v1/keys": (Try(OWN, body={"user": "<user>"}),),
     "GET /v1/keys/{key}": (Try(OWN, path="/v1/keys/<access>"),),
+    "POST /v1/keys/{key}/check": (Try(OWN, body={"action": "s3:ListAllMyBuckets"}, path="/v1/keys/<access>/check"),),
     "DELETE /v1/keys/{key}": (Try(OWN, path="/v1/keys/<access>"),),
     "PUT /v1/keys/{key}": (Try(OPERATORS, body={"user": "<user>", "secret_key": "stolen words"}, path="/v1/keys/<access>"),),
     "POST /v1/applied": (Try(OPERATORS, body={"file": "", "entries": {}}),),

@@ -1,0 +1,66 @@
+"""POST /v1/keys/{key}/check: whether an access key may take an action, and by what."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from msgspec import Struct
+
+from peer.access.actions import Action
+from peer.api.context import Call
+from peer.api.declare import route
+from peer.api.keys import Named, find_key
+from peer.objects.names import check_key
+
+
+class Question(Struct):
+    """A request that the key might send."""
+
+    action: str
+    """As policies name it, such as `s3:GetObject`."""
+    bucket: str = ""
+    key: str = ""
+    """For a listing, the prefix."""
+
+
+class DecidingStatement(Struct):
+    """A statement in a policy of the key or its user."""
+
+    of: Literal["user", "key", "session"]
+    policy: str
+    via: str
+    """How the user has the policy, such as `group staff`; empty if directly."""
+    statement: int
+    """Counted from 1; 0 if the policy is missing."""
+    sid: str
+    effect: str
+
+
+class AccessCheck(Struct):
+    """What the request would meet."""
+
+    allowed: bool
+    reason: str
+    """One sentence. It also covers grants, the bucket's tenant and the bucket's policy."""
+    statements: list[DecidingStatement]
+    """The one that denies; or those that allow, at most one of the user's and one of each limit of the key."""
+
+
+@route("POST /v1/keys/{key}/check", "view_account", Action.Authenticated, what="the question", errors=[404])
+async def check_access_key(call: Call, access_key: Named, body: Question) -> AccessCheck:
+    """Say whether an access key may take an action. Nothing is done. Only operators check the keys of others.
+
+    The request is judged as if it came to the S3 port from your address, without any header."""
+    key = check_key(body.key.encode()) if body.key else b""
+    sender = call.principal
+    if access_key != sender.access_key:
+        found, _ = await find_key(call, access_key)
+        if (holder := await call.context.accounts.credentials.of_key(found.id)) is None:
+            return AccessCheck(False, "the key has expired, or its user or tenant is disabled", [])
+        sender = holder.principal
+    told = await call.context.gate.explain(sender, body.action, body.bucket, key, call)
+    statements = [
+        DecidingStatement(one.of, one.policy.name, one.policy.via, one.number, one.sid, one.statement.effect)
+        for one in told.statements
+    ]
+    return AccessCheck(told.allowed, told.reason, statements)
