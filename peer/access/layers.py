@@ -179,7 +179,8 @@ class Layers:
         on_objects = action.lower() in ON_OBJECTS
         for layer, denying, allowing in self._bearing(action):
             for one in denying:
-                if _touches(one.statement, bucket):
+                spanning = any(_may_meet(pattern, bucket) for pattern in one.statement.resources)
+                if _touches(one.statement, bucket) or (spanning and not one.statement.other_resources):
                     return Refusal(action, layer, one)
             sure = [one.statement for one in allowing if not one.statement.conditions]
             if not any(_spans(one, bucket, keys) if on_objects else one.is_on(bucket) for one in sure):
