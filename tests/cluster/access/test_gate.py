@@ -6,16 +6,19 @@ import http.client
 import json
 from collections.abc import Callable
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+import boto3
 import pytest
-from botocore.auth import S3SigV4Auth, S3SigV4PostAuth
+from botocore.auth import S3SigV4Auth, S3SigV4PostAuth, S3SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
+from peer.accounts.builtin import BUILT_IN
+from peer.client import Client
 from tests.support.cluster_world import ClusterWorld
 
 BOX = "gated"
@@ -24,7 +27,9 @@ ANN = {"AWS": "arn:aws:iam::gate-ann:user/gate-ann"}
 
 TABLE = Path(__file__).with_name("gate_table.txt").read_text()
 """`ann` and `bob` are users of the bucket's tenant; `reader` and `writer` are keys of ann's with a grant for the folder
-`d/`; `other` and `root` belong to other tenants. A cell is `ok`, a status, or `-` if the sender cannot try."""
+`d/`; `other` and `root` belong to other tenants. For the senders in LIMITED the rule is not the bucket's, but a policy
+of the user, of its group, of its key or of a temporary key (`policy_of`).
+A cell is `ok`, a status, or `-` if the sender cannot try."""
 
 
 def rule(effect: str, who: Any, *actions: str, **conditions: dict[str, Any]) -> dict[str, Any]:
@@ -49,6 +54,23 @@ RULES: dict[str, dict[str, Any] | None] = {
     "-here": rule("Deny", ANN, "*", IpAddress={"aws:SourceIp": "127.0.0.0/8"}),
     "-away": rule("Deny", ANN, "*", NotIpAddress={"aws:SourceIp": "127.0.0.0/8"}),
 }
+LIMITED = ("user", "group", "key", "temp")
+
+
+def policy_of(name: str) -> str:
+    """A built-in policy; `folder`, as a catalog would send it; or one that allows all but what this rule denies."""
+    if name in BUILT_IN:
+        return BUILT_IN[name]
+    if name == "folder":
+        objects = rule("Allow", "", "GetObject", "PutObject", "DeleteObject") | {
+            "Resource": f"arn:aws:s3:::{BOX}/d/*"
+        }
+        statements = [objects, rule("Allow", "", "ListBucket", StringLike={"s3:prefix": "d/*"})]
+    else:
+        statements = [rule("Allow", "", "*"), RULES[name] or {}]
+    return json.dumps(
+        {"Statement": [{k: v for k, v in one.items() if k != "Principal"} for one in statements]}
+    )
 
 
 @dataclass
@@ -56,7 +78,7 @@ class Sender:
     """Sends requests through peer 1, while the rules are set through peer 0."""
 
     world: ClusterWorld
-    key: tuple[str, str] | None
+    key: tuple[str, ...] | None
     made: dict[str, str] = field(default_factory=dict)
     """Links and signed addresses that it has made before any rule was set."""
     peer: int = 1
@@ -84,6 +106,31 @@ class Sender:
 
     def opens(self, made: str, rest: str = "") -> int:
         return self.api("GET", self.made[made] + rest, Authorization="") if made in self.made else 0
+
+    def prepare(self, session: dict[str, str]) -> None:
+        """Make the links and signed addresses that it may, and begin an upload."""
+        for made, what in (("object", {"key": "d/a"}), ("folder", {"prefix": "d/"})):
+            if (link := self.ask("POST", "/v1/shares", {"bucket": BOX, **what})).status == 201:
+                self.made[made] = urlsplit(link.json["url"]).path
+        if session:
+            objects = {"bucket": BOX, "objects": [{"key": "d/a"}]}
+            (self.made["signed"],) = self.ask("POST", "/v1/sign", objects, **session).json["paths"]
+            folder = {"bucket": BOX, "prefix": "d/"}
+            self.made["zip"] = self.ask("POST", "/v1/archives", folder, **session).json["path"]
+        self.api("POST", f"{API}/uploads/d/mine")
+
+    def session_of(self, user: str) -> dict[str, str]:
+        ticket = self.ask("POST", f"/v1/users/{user}/link").json["url"].rpartition("/")[2]
+        return {
+            "Authorization": f"Bearer {self.ask('POST', '/v1/auth/link', {'link': ticket}).json['token']}"
+        }
+
+    def s3_presigned(self) -> int:
+        url = self.world.place(self.peer).s3_url
+        request = AWSRequest("GET", f"{url}/{BOX}/d/a")
+        if self.key is not None:
+            S3SigV4QueryAuth(Credentials(*self.key), "s3", "us-east-1").add_auth(request)
+        return Sender(self.world, None).s3("GET", request.url.removeprefix(f"{url}/{BOX}"))
 
     def s3_form(self) -> int:
         fields = {"key": "d/new"}
@@ -138,7 +185,10 @@ def ways(admin: Sender) -> dict[str, Callable[[Sender], int]]:
     upload = begin("d/big")
     return {
         "s3-get": lambda s: s.s3("GET", "/d/a"),
+        "s3-presigned": Sender.s3_presigned,
         "get": lambda s: s.api("GET", f"{API}/objects/d/a"),
+        "details": lambda s: s.api("GET", f"{API}/details/d/a"),
+        "preview": lambda s: s.api("GET", f"{API}/objects/d/a?preview=256"),
         "head": lambda s: s.api("HEAD", f"{API}/objects/d/a"),
         "signed": lambda s: s.opens("signed"),
         "link": lambda s: s.opens("object"),
@@ -161,6 +211,7 @@ def ways(admin: Sender) -> dict[str, Callable[[Sender], int]]:
         "list-all": lambda s: s.api("GET", f"{API}/objects"),
         "s3-versions": lambda s: s.s3("GET", "?versions&prefix=d%2F"),
         "versions": lambda s: s.api("GET", f"{API}/versions?prefix=d/"),
+        "list-then": lambda s: s.api("GET", f"{API}/objects?prefix=d/&at=2020-01-01T00:00:00Z"),
         "s3-put": lambda s: s.s3("PUT", "/d/new", b"new"),
         "put": lambda s: s.api("PUT", f"{API}/objects/d/new", b"new"),
         "s3-form": Sender.s3_form,
@@ -212,6 +263,36 @@ class Gated:
     admin: Sender
     ways: dict[str, Callable[[Sender], int]]
 
+    def limited(self, by: str, name: str) -> Sender:
+        """A new user of the bucket's tenant. Peer 1 first hears of it when it has its policy."""
+        world, text = self.admin.world, policy_of(name)
+        root, user = Sender(world, world.credentials, peer=0), f"gate-{by}-{CASES.index((by, name))}"
+        policy = name if name in BUILT_IN else user
+        if policy == user:
+            assert root.api("PUT", f"/v1/policies/{user}?tenant=gate-ann", {"policy": text}) < 300
+        assert root.api("POST", "/v1/users", {"name": user, "tenant": "gate-ann"}) == 201
+        made = root.ask(
+            "POST", "/v1/keys", {"user": user, **({"policies": [policy]} if by == "key" else {})}
+        ).json
+        sender = Sender(world, (made["access_key"], made["secret_key"]), peer=0)
+        if by == "temp":
+            sts = boto3.client(
+                "sts", "us-east-1", endpoint_url=world.place(0).s3_url, aws_access_key_id=made["access_key"],
+                aws_secret_access_key=made["secret_key"],
+            )  # fmt: skip
+            got = sts.assume_role(RoleArn="arn:aws:iam::0:role/any", RoleSessionName="gate", Policy=text)
+            return Sender(
+                world,
+                tuple(got["Credentials"][one] for one in ("AccessKeyId", "SecretAccessKey", "SessionToken")),
+            )
+        sender.prepare({} if by == "key" else root.session_of(user))
+        if by == "group":
+            assert root.api("PUT", f"/v1/groups/{user}?tenant=gate-ann", {"policies": [policy]}) < 300
+        if by != "key":
+            change = {"groups": [user]} if by == "group" else {"policies": [policy]}
+            assert root.api("PATCH", f"/v1/users/{user}", change) == 200
+        return replace(sender, peer=1)
+
     def govern(self, name: str) -> None:
         statement = RULES[name]
         policy = json.dumps({"Statement": statement}).encode()
@@ -242,27 +323,13 @@ def gated(cluster: ClusterWorld) -> Gated:
     for key, tags in (("d/a", "colour=red"), ("d/plain", ""), ("outside", "")):
         assert admin.api("PUT", f"{API}/objects/{key}", b"bytes", x_atoll_tags=tags) == 200
     for user in ("ann", "bob"):
-        sender = senders[user]
-        ticket = root.ask("POST", f"/v1/users/gate-{user}/link").json["url"].rpartition("/")[2]
-        session = {
-            "Authorization": f"Bearer {root.ask('POST', '/v1/auth/link', {'link': ticket}).json['token']}"
-        }
-        for made, what in (("object", {"key": "d/a"}), ("folder", {"prefix": "d/"})):
-            sender.made[made] = urlsplit(
-                sender.ask("POST", "/v1/shares", {"bucket": BOX, **what}).json["url"]
-            ).path
-        objects = {"bucket": BOX, "objects": [{"key": "d/a"}]}
-        (sender.made["signed"],) = sender.ask("POST", "/v1/sign", objects, **session).json["paths"]
-        sender.made["zip"] = sender.ask(
-            "POST", "/v1/archives", {"bucket": BOX, "prefix": "d/"}, **session
-        ).json["path"]
-        assert sender.api("POST", f"{API}/uploads/d/mine") == 200
+        senders[user].prepare(root.session_of(f"gate-{user}"))
     return Gated(senders, admin, ways(admin))
 
 
 def column(gated: Gated, sender: str, name: str) -> dict[str, str]:
     """The answers that one sender gets under one rule, by way."""
-    gated.govern(name)
+    gated.govern("none" if sender in LIMITED else name)
     for key, tags in (
         ("d/new", ""),
         ("d/red", "colour=red"),
@@ -270,7 +337,8 @@ def column(gated: Gated, sender: str, name: str) -> dict[str, str]:
         ("d/copy", "colour=red"),
     ):  # peer 1 learns the rule
         assert gated.senders["bob"].api("PUT", f"{API}/objects/{key}", b"bytes", x_atoll_tags=tags) == 200
-    statuses = {way: ask(gated.senders[sender]) for way, ask in gated.ways.items()}
+    who = gated.limited(sender, name) if sender in LIMITED else gated.senders[sender]
+    statuses = {way: ask(who) for way, ask in gated.ways.items()}
     return {way: "ok" if 200 <= status < 300 else str(status or "-") for way, status in statuses.items()}
 
 
@@ -283,6 +351,7 @@ RARE = (
     ("writer", "allow"),
     ("other", "none"),
     ("anon", "none"),
+    *(case for case in CASES if case[0] in LIMITED and case not in (("user", "-get"), ("temp", "folder"))),
 )
 
 
@@ -292,3 +361,60 @@ RARE = (
 def test_every_way_in_answers_as_the_table_says(gated: Gated, sender: str, name: str) -> None:
     at = CASES.index((sender, name))
     assert column(gated, sender, name) == {way: cells[at] for way, cells in ROWS.items()}
+
+
+def test_buckets_are_listed_and_created_by_policies(gated: Gated) -> None:
+    world = gated.admin.world
+    root = Sender(world, world.credentials)
+    creates = rule("Allow", "", "CreateBucket", "ListBucket") | {
+        "Resource": "arn:aws:s3:::gated-*",
+        "Sid": "Mine",
+    }
+    del creates["Principal"]
+    made = root.ask(
+        "POST", "/v1/keys", {"user": "gate-bob", "policy": json.dumps({"Statement": creates})}
+    ).json
+    sender, check = (
+        Sender(world, (made["access_key"], made["secret_key"])),
+        f"/v1/keys/{made['access_key']}/check",
+    )
+    assert sender.s3("PUT", "-new", x_amz_acl="public-read") == 403
+    assert sender.s3("PUT", "-new", x_amz_bucket_object_lock_enabled="true") == 403
+    assert sender.api("PUT", "/v1/buckets/ungated", {}) == 403
+    assert sender.s3("PUT", "-new") == 200
+    assert [one["name"] for one in sender.ask("GET", "/v1/buckets").json["buckets"]] == ["gated-new"]
+    usage = sender.ask("GET", "/v1/usage").json
+    assert ([one["name"] for one in usage["buckets"]], usage["tenants"]) == (["gated-new"], [])
+    assert [sender.api("GET", path) for path in (API, f"{API}-new", "/v1/auth/sessions")] == [403, 200, 403]
+    s3 = boto3.client(
+        "s3", "us-east-1", endpoint_url=world.place(1).s3_url, aws_access_key_id=made["access_key"],
+        aws_secret_access_key=made["secret_key"],
+    )  # fmt: skip
+    assert [one["Name"] for one in s3.list_buckets()["Buckets"]] == ["gated-new"]
+    with pytest.raises(
+        s3.exceptions.ClientError, match=r"no policy of the access key.* allows s3:DeleteBucket"
+    ):
+        s3.delete_bucket(Bucket="gated-new")
+    (error,) = s3.delete_objects(Bucket="gated-new", Delete={"Objects": [{"Key": "a"}]})["Errors"]
+    assert "allows s3:DeleteObject for 'a'" in error["Message"]
+    with Client(world.api_url(1), access_key=made["access_key"], secret_key=made["secret_key"]) as client:
+        told = client.check_access_key(made["access_key"], "s3:ListBucket", "gated-new")
+    assert (told.allowed, [(one.of, one.statement, one.sid) for one in told.statements]) == (
+        True,
+        [("key", 1, "Mine")],
+    )
+    assert root.ask("POST", check, {"action": "ListBucket", "bucket": BOX}).json["allowed"] is False
+    assert gated.senders["ann"].api("POST", check, {"action": "ListBucket", "bucket": BOX}) == 404
+
+
+def test_a_sender_cannot_open_to_others_what_it_lacks(gated: Gated) -> None:
+    gated.govern("none")
+    root = Sender(gated.admin.world, gated.admin.world.credentials)
+    made = root.ask("POST", "/v1/keys", {"user": "gate-bob", "policy": policy_of("-put")}).json
+    sender = Sender(root.world, (made["access_key"], made["secret_key"]))
+    writes, reads = (json.dumps({"Statement": rule("Allow", "*", one)}) for one in ("PutObject", "GetObject"))
+    assert sender.s3("PUT", "?policy", writes.encode()) == 403
+    assert sender.api("PUT", f"{API}/policy", {"policy": writes}) == 403
+    assert sender.s3("PUT", "?acl", x_amz_acl="public-read-write") == 403
+    assert sender.s3("PUT", "?acl", x_amz_acl="public-read") == 200
+    assert sender.api("PUT", f"{API}/policy", {"policy": reads}) == 200
