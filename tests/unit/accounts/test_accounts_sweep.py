@@ -93,8 +93,9 @@ def test_policies_and_groups_are_deleted_once_their_tenant_is_gone() -> None:
             await one.policies.set(tenant, "a", "A")
             await one.groups.set(tenant, "g", ("a",))
         await one.tenants.delete(gone)  # the peer died after this
-        assert await cluster.sweep(PASSES) == 2
-        assert await one.policies.of(gone.id) == await one.groups.of(gone.id) == []
+        await cluster.sweep(PASSES)
+        for table in (one.tables.policies, one.tables.groups):
+            assert {record.tenant for record in (await table.page()).records} == {team.id, FOUNDERS.id}
 
     simulate(scenario)
 
