@@ -196,6 +196,10 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         ("tools.restoring", "tools.cli.backup_restore"),
         ("tools", "peer.client", "peer.offsite", "peer.errors", "peer.base.textfile"),
     ),
+    **dict.fromkeys(  # a dry run says which names and policies the peers would refuse
+        ("tools.importing.users", "tools.importing.minio_accounts", "tools.importing.minio_policies"),
+        ("tools.importing", "peer.client", "peer.errors", "peer.access", "peer.accounts"),
+    ),
     "tools.cli.init_command": ("tools", "peer.runtime.bootstrap"),
     "tools": (
         "tools",

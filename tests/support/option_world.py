@@ -103,8 +103,11 @@ HANDED_TO: dict[str, dict[str, Any]] = {
     "status": {"tools.cli.watch.Changes": SimpleNamespace(apply=lambda *_: [], tick=lambda _: [])},
     "events": {"asyncio.timeout": nullcontext()},
     "import": {
+        "tools.importing.plan.buckets_of": ["box"],
         "tools.importing.plan.need_another": None, "tools.importing.plan.plan": [PLAN], "time.sleep": Stopped,
         "Import": SimpleNamespace(close=lambda: None, run=lambda *_: 0, look=lambda *_: False),
+        "tools.importing.minio_export.read_export": "export",
+        "tools.importing.users.UserImport.run": [],
     },
     "backup restore": {
         "_source": SimpleNamespace(close=int), "_identities": "identities",

@@ -95,19 +95,24 @@ def minio_cluster(home: Path, hosts: Sequence[str]) -> Iterator[tuple[list[Accou
         yield roots, [server.pid for server in servers]
 
 
+def minio_admin(root: Account, home: Path, *command: str) -> None:
+    """Run `mc admin`, for which the server is called `old`."""
+    alias = root.url.replace("//", f"//{root.access}:{root.secret}@")
+    mc = (_program("mc"), "--config-dir", home / "mc")
+    _run(home, *mc, "admin", *command, MC_HOST_old=alias, MC_UPDATE="off", PATH="/usr/bin:/bin")
+
+
 def minio_user(root: Account, home: Path, name: str, *actions: str) -> Account:
     """Make a user of MinIO who may do only these actions."""
     user = Account(root.url, name, secrets.token_hex(16))
     statement = {"Effect": "Allow", "Action": actions, "Resource": ["arn:aws:s3:::*"]}
     (home / "policy.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
-    alias = root.url.replace("//", f"//{root.access}:{root.secret}@")
     for command in (
         ("user", "add", "old", name, user.secret),
         ("policy", "create", "old", name, str(home / "policy.json")),
         ("policy", "attach", "old", name, "--user", name),
     ):
-        mc = (_program("mc"), "--config-dir", home / "mc")
-        _run(home, *mc, "admin", *command, MC_HOST_old=alias, MC_UPDATE="off", PATH="/usr/bin:/bin")
+        minio_admin(root, home, *command)
     return user
 
 

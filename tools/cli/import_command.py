@@ -1,4 +1,4 @@
-"""`atoll import`: copies buckets from another S3 store."""
+"""`atoll import`: copies buckets from another S3 store, and the users of MinIO."""
 
 from __future__ import annotations
 
@@ -12,16 +12,17 @@ import click
 
 from peer.client.peers import normal_url
 from peer.errors import AtollError, NotFound, Unavailable
-from tools.cli.common_options import connects
+from tools.cli.common_options import connects, current
 from tools.cli.env_command import s3_access
 from tools.cli.exits import DONE, PARTLY
 from tools.cli.output import Column, clean, count_text, emit, size_text
 from tools.cli.parallel import Tally, terminable
 from tools.cli.progress import Transfers
-from tools.cli.rules import overrides
-from tools.cli.session import keys_in, note, split_target
+from tools.cli.rules import COMMAND, Case, excludes, needs, overrides
+from tools.cli.session import client_of, keys_in, note, resolve, split_target
 
 if TYPE_CHECKING:
+    from peer.client import Profile
     from tools.importing.passes import Passes
     from tools.importing.places import Place
     from tools.importing.plan import Planned
@@ -29,13 +30,22 @@ if TYPE_CHECKING:
 
 EVERY_S = 10.0
 SAID_MOST = 10_000
+BUCKET = Case("BUCKET", lambda given: given["source"] is not None)
 
 
 @click.command("import")
+@needs(COMMAND, "--from", "--users")
+@needs(BUCKET, "--from")
+@needs("--from-credentials-file", "--from")
+@needs("--from-ca-file", "--from")
+@needs("--versions", "--from")
+@needs("--follow", "--from")
+@needs("--tenant", "--users")
+@excludes("--from", "--tenant")
 @overrides("--dry-run", "--follow")
 @click.argument("source", metavar="[BUCKET[/PREFIX]]", required=False)
 @click.argument("into", metavar="[INTO]", required=False)
-@click.option("--from", "url", metavar="URL", required=True, help="The S3 endpoint of the other store.")
+@click.option("--from", "url", metavar="URL", help="The S3 endpoint of the other store.")
 @click.option(
     "--from-credentials-file", "keys", type=click.Path(path_type=Path), metavar="FILE",
     help="Its access_key and secret_key, as JSON. Without it: AWS_ACCESS_KEY_ID or ~/.aws, as other S3 programs do.",
@@ -48,13 +58,20 @@ SAID_MOST = 10_000
     default=None,
     help="Copy all versions, or only the latest ones.  [all, if the bucket keeps them]",
 )
+@click.option(
+    "--users", type=click.Path(path_type=Path, dir_okay=False), metavar="FILE",
+    help="The zip from `mc admin cluster iam export`: take over its users, keys, groups and policies. For operators.",
+)  # fmt: skip
+@click.option(
+    "--tenant", metavar="NAME", help="The tenant that gets the users.  [your own, which gets the buckets]"
+)
 @click.option("--dry-run", is_flag=True, help="Only show what would be copied, and what would not.")
 @click.option("--follow", is_flag=True, help="Keep copying changes until Ctrl-C.")
 @click.option("--jobs", type=click.IntRange(1, 64), default=8, show_default=True, help="Objects at a time.")
 @connects
 def import_(
-    source: str | None, into: str | None, url: str, keys: Path | None, from_ca: str | None, versions: bool | None,
-    dry_run: bool, follow: bool, jobs: int,
+    source: str | None, into: str | None, url: str | None, keys: Path | None, from_ca: str | None, versions: bool | None,
+    users: Path | None, tenant: str | None, dry_run: bool, follow: bool, jobs: int,
 ) -> int:  # fmt: skip
     """Copy all buckets of MinIO, Garage, AWS or any other S3 store, or one BUCKET, which is named INTO here if that is
     given. With a PREFIX, only the keys that begin with it are copied. Objects keep their whole keys.
@@ -64,22 +81,52 @@ def import_(
       atoll import --from http://minio:9000
       atoll import --from http://minio:9000 --follow    # until all clients have moved
       atoll import photos pictures --from http://minio:9000
+      atoll import --users minio-iam-info.zip --tenant shop
 
     The data is verified as far as the source's ETags and checksums allow. Metadata, tags, ACLs, versions, locks and times
     (as the metadata entry mtime) are copied, too, and so are the bucket's settings unless it holds other objects here.
     The exit code is 0 only if the bucket here equals the source; each difference is listed. If you run it again, it
     copies only what is missing or has changed. --follow also deletes the copies of objects that are deleted at the source
-    meanwhile. Objects that clients have stored here are kept. Users and their access keys are not copied. This command
-    needs an access key of this cluster; `atoll login` is not enough.
+    meanwhile. Objects that clients have stored here are kept. Copying buckets needs an access key of this
+    cluster; `atoll login` is not enough.
+
+    With --users, MinIO's clients keep their keys and their rights. What cannot be kept is listed, and never widens a
+    right. Users, keys, groups and policies that exist here are not changed.
     """
+    named = _named(source, into)
+    there_keys = keys_in(keys) if keys is not None else (None, None)
+    profile = resolve(current())
+    code = DONE if users is None else _users(profile, users, tenant, dry_run, alone=url is None)
+    if url is None:
+        return code
     from tools.importing.places import Place
+
+    there = Place([normal_url(url)], *there_keys, jobs=jobs, ca_file=from_ca, name=normal_url(url))
+    profile, addresses = s3_access("import ...", profile)
+    here = Place(addresses, profile.access_key, profile.secret_key, jobs=jobs, ca_file=profile.ca_file)
+    return _buckets(there, here, named, versions, dry_run, follow, jobs) or code
+
+
+def _users(profile: Profile, file: Path, tenant: str | None, dry_run: bool, *, alone: bool) -> int:
+    """Import the users. Unless they come `alone`, standard output is left to the buckets."""
+    from tools.importing.minio_export import read_export
+    from tools.importing.users import UserImport
+
+    export = read_export(file)
+    with terminable(), client_of(profile, current()) as client:
+        work = UserImport(client, tenant, lambda text: note(clean(text)), dry=dry_run)
+        rows = [one._asdict() for one in work.run(export)]
+    if alone:
+        emit(rows, USER_COLUMNS, lambda row: str(row["name"]))
+    note(clean(work.summary()))
+    return PARTLY if work.differs else DONE
+
+
+def _buckets(
+    there: Place, here: Place, named: Wanted, versions: bool | None, dry_run: bool, follow: bool, jobs: int
+) -> int:
     from tools.importing.plan import need_another, plan
 
-    named = _named(source, into)
-    access, secret = keys_in(keys) if keys is not None else (None, None)
-    there = Place([normal_url(url)], access, secret, jobs=jobs, ca_file=from_ca, name=normal_url(url))
-    profile, addresses = s3_access("import ...")
-    here = Place(addresses, profile.access_key, profile.secret_key, jobs=jobs, ca_file=profile.ca_file)
     with terminable(), closing(Import(there, here, jobs, versions)) as work:
         wanted = named or _all(there)
         need_another(there, here, wanted)
@@ -263,6 +310,12 @@ COLUMNS = (
     Column("SIZE", lambda row: _amount(row, size_text(row["bytes"])), right=True),
     Column("INTO", lambda row: str(row["into"])),
     Column("STATE", _state),
+)
+
+USER_COLUMNS = (
+    Column("KIND", lambda row: str(row["kind"])),
+    Column("NAME", lambda row: str(row["name"])),
+    Column("STATE", lambda row: str(row["state"])),
 )
 
 

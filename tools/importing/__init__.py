@@ -1,4 +1,4 @@
-"""Copies buckets from another S3 store into Atoll: `atoll import`.
+"""Copies buckets from another S3 store, and the users of MinIO, into Atoll: `atoll import`.
 
 Both stores are accessed by S3. A run is one pass over each bucket, and with `--follow` more of them. A pass sets what
 restricts access, copies the keys, and then sets what grants access, expires or locks. The first pass of a run is thorough:
@@ -32,4 +32,9 @@ keys           one key: which versions are copied, and whether it is deleted
 matching       which version at the target is the copy of which at the source
 descriptions   what a version carries besides its bytes
 copying        one version: read, verified, stored, and its tags, ACL and lock kept equal
+
+minio_export   the zip with MinIO's users, groups, service accounts and policies
+minio_policies a policy of MinIO, rewritten to mean the same here
+minio_accounts which users and keys an export stands for
+users          creates them: start reading here for `--users`
 """

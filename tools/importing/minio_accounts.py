@@ -1,0 +1,189 @@
+"""Which policies, groups, users and access keys an export of MinIO stands for. No I/O."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from typing import Final
+
+from peer.accounts.builtin import BUILT_IN
+from peer.accounts.keys import LABEL_CHARACTERS, check_given
+from peer.accounts.names import check_name
+from peer.accounts.principal import ROOT as ROOT_KEY
+from peer.errors import Invalid
+from tools.importing.minio_export import Export, ServiceAccount
+from tools.importing.minio_policies import NAME, NOTHING, rewritten
+
+CANNED: Final = ("consoleAdmin", "diagnostics", "readonly", "readwrite", "writeonly")
+"""The policies that every MinIO has. They are imported only if somebody has them."""
+ROOT: Final = "minio-root"
+"""The user for the service accounts of MinIO's root, and its policy. The root's own name is often reserved or taken."""
+EVERYTHING: Final = {"Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]}
+OWN_CLAIMS: Final = {"accessKey", "parent", "exp", "sa-policy", "sessionPolicy", "sessionPolicy-extracted"}
+"""The claims of a service account whose parent is not of LDAP or OpenID."""
+ON: Final = ("enabled", "on")
+
+
+@dataclass(frozen=True)
+class Key:
+    id: str
+    secret: str = field(repr=False)
+    label: str = "from MinIO"
+    policy: str | None = None
+    expires: datetime | None = None
+
+
+@dataclass(frozen=True)
+class Person:
+    policies: list[str]
+    groups: list[str]
+    enabled: bool
+    keys: list[Key]
+
+
+class Accounts:
+    """Translates an export. A policy or group that is named, but is not in `policies` or `groups`, could not be kept."""
+
+    def __init__(self, export: Export, now: datetime, left: Callable[[str, str], None]) -> None:
+        """`left` gets what cannot be kept, and why."""
+        self._export = export
+        self._left = left
+        self._empty: set[str] = set()
+        self.policies: dict[str, str] = {}
+        self.groups: dict[str, list[str]] = {}
+        self.users: dict[str, Person] = {}
+        self._read_policies()
+        memberships: dict[str, list[str]] = {}
+        for name, group in sorted(export.groups.items()):
+            for member in group.members or ():
+                memberships.setdefault(member, []).append(name)
+            if group.status in ON:
+                self.groups[_name_here(name)] = self._attached(export.of_groups.get(name, []))
+            else:
+                left(f"group {name}", "it is disabled; as in MinIO, its members may do nothing")
+        for name in sorted(export.users):
+            self._read_user(name, memberships.get(name, []))
+        self._read_service_accounts(now)
+        foreign = export.of_sts.keys() | (export.of_users.keys() - export.users.keys())
+        for name in sorted(foreign | (export.of_groups.keys() - export.groups.keys())):
+            left(f"mapping of {name}", "it is for LDAP, OpenID or temporary keys; see `atoll provider set`")
+        for name in export.unread:
+            left(f"file {name}", "Atoll does not know it")
+
+    def _read_policies(self) -> None:
+        export = self._export
+        used = {name for names in (*export.of_users.values(), *export.of_groups.values()) for name in names}
+        for name in sorted(used - export.policies.keys()):
+            self._left(f"policy {name}", "the export lacks it")
+        for name, policy in sorted(export.policies.items()):
+            if name in CANNED and name not in used:
+                continue
+            text = self._rewritten(f"policy {name}", policy)
+            if text:
+                self.policies[_policy_here(name)] = text
+            elif text is not None:
+                self._empty.add(name)
+
+    def _rewritten(self, about: str, policy: dict[str, object]) -> str | None:
+        try:
+            return rewritten(policy, lambda why: self._left(about, why))
+        except Invalid as error:
+            self._left(about, str(error))
+            return None
+
+    def _attached(self, names: list[str]) -> list[str]:
+        return sorted(_policy_here(name) for name in names if name not in self._empty)
+
+    def _read_user(self, name: str, groups: list[str]) -> None:
+        export, user = self._export, self._export.users[name]
+        if not self._can_be(f"user {name}", lambda: check_name(name)):
+            return
+        if name.casefold() == ROOT_KEY.name:
+            return self._left(f"user {name}", "this is the name of Atoll's root key")
+        keys = [Key(name, user.secret_key)]
+        if not self._can_be(f"key {name}", lambda: check_given(name, user.secret_key)):
+            keys = []
+        policies = self._attached(export.of_users.get(name, []))
+        if any(export.groups[one].status not in ON for one in groups):
+            self._left(f"user {name}", "its policies and groups, as one of its groups is disabled")
+            policies, groups = [], []
+        self.users[name] = Person(policies, sorted(map(_name_here, groups)), user.status in ON, keys)
+
+    def _read_service_accounts(self, now: datetime) -> None:
+        root = self._root()
+        parents = {*self.users, root}
+        for id, account in sorted(self._export.service_accounts.items()):
+            ends = account.expiration if account.expiration and account.expiration.year > 1970 else None
+            if ends is not None and ends.tzinfo is not None and ends <= now:
+                continue
+            if account.status not in ON:
+                self._left(f"key {id}", "it is disabled, and Atoll has no disabled keys")
+            elif not _is_local(account):
+                self._left(f"key {id}", "it belongs to a user of LDAP or OpenID")
+            elif account.parent not in parents:
+                self._left(f"key {id}", f"its user {account.parent} is not imported")
+            elif ends is not None and ends.tzinfo is None:
+                self._left(f"key {id}", "its expiry has no time zone")
+            elif (key := self._key(id, account, ends)) is not None:
+                if account.parent == root:
+                    self._add_to_root(key, account.parent)
+                else:
+                    self.users[account.parent].keys.append(key)
+
+    def _add_to_root(self, key: Key, name: str) -> None:
+        if key.policy is not None:
+            if re.fullmatch(r"[\w.@+-]+", name):
+                key = replace(key, policy=key.policy.replace(NAME, name))
+            if "aws:username" in str(key.policy).lower():
+                return self._left(f"key {key.id}", "its policy depends on the name of MinIO's root")
+        if ROOT not in self.users:
+            self.policies[ROOT] = rewritten(EVERYTHING, lambda _: None)
+            self.users[ROOT] = Person([ROOT], [], True, [])
+        self.users[ROOT].keys.append(key)
+
+    def _root(self) -> str | None:
+        """The name of MinIO's root, which an export shows only as the one local parent that is no user."""
+        export = self._export
+        parents = {one.parent for one in export.service_accounts.values() if _is_local(one)}
+        parents -= {*export.users, *export.of_users, *export.of_sts}
+        return parents.pop() if len(parents) == 1 and ROOT not in export.users else None
+
+    def _key(self, id: str, account: ServiceAccount, ends: datetime | None) -> Key | None:
+        if not self._can_be(f"key {id}", lambda: check_given(id, account.secret_key)):
+            return None
+        embedded, policy = account.session_policy or {}, None
+        if embedded.get("Statement") or (account.claims or {}).get("sa-policy") != "inherited-policy":
+            if not embedded.get("Statement"):
+                self._left(f"key {id}", "its own policy is empty, so it may do nothing")
+            if (policy := self._rewritten(f"key {id}", embedded)) is None:
+                return None
+        label = "".join(filter(str.isprintable, account.name or account.description))[:LABEL_CHARACTERS]
+        return Key(id, account.secret_key, label or Key.label, NOTHING if policy == "" else policy, ends)
+
+    def _can_be(self, about: str, check: Callable[[], object]) -> bool:
+        try:
+            check()
+        except Invalid as error:
+            self._left(about, str(error))
+            return False
+        return True
+
+
+def _is_local(account: ServiceAccount) -> bool:
+    return (account.claims or {}).keys() <= OWN_CLAIMS
+
+
+def _policy_here(name: str) -> str:
+    return f"minio-{name}" if name in CANNED or name.lower() in BUILT_IN else _name_here(name)
+
+
+def _name_here(name: str) -> str:
+    """The name of a policy or group. One that Atoll cannot take, or that another could get, gains a hash. No client sees
+    these names."""
+    plain = re.sub("[^A-Za-z0-9_+=.@:-]+", "-", name).lstrip("+=.@:-")[:100]
+    if plain == name and not name.startswith("minio-"):
+        return name
+    return f"{plain}-{hashlib.sha256(name.encode(errors='replace')).hexdigest()[:8]}".lstrip("-")

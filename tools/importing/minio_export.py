@@ -1,0 +1,134 @@
+"""Reads the zip that `mc admin cluster iam export` writes. No error shows a secret."""
+
+from __future__ import annotations
+
+import zipfile
+import zlib
+from datetime import datetime
+from pathlib import Path
+from typing import Any, Final, NamedTuple, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from peer.errors import Invalid
+
+BYTES_MOST: Final = 64 << 20
+"""Of the zip, and of each file in it."""
+FOLDER: Final = "iam-assets/"
+T = TypeVar("T")
+
+
+class _Secretive(Struct, rename="camel"):
+    def __repr__(self) -> str:
+        return type(self).__name__
+
+
+class User(_Secretive):
+    secret_key: str
+    status: str
+
+
+class ServiceAccount(_Secretive):
+    parent: str
+    secret_key: str
+    status: str
+    claims: dict[str, Any] | None = None
+    session_policy: dict[str, Any] | None = None
+    name: str = ""
+    description: str = ""
+    expiration: datetime | None = None
+    """1970 or earlier: never."""
+
+
+class Group(Struct):
+    status: str
+    members: list[str] | None = None
+
+
+class _Mapping(Struct):
+    policy: str
+
+
+class Export(NamedTuple):
+    """The content of an export, by name."""
+
+    policies: dict[str, dict[str, Any]]
+    users: dict[str, User]
+    groups: dict[str, Group]
+    service_accounts: dict[str, ServiceAccount]
+    of_users: dict[str, list[str]]
+    """The names of the policies of each user; `of_groups` and `of_sts` (LDAP, OpenID) likewise."""
+    of_groups: dict[str, list[str]]
+    of_sts: dict[str, list[str]]
+    unread: list[str]
+    """Other files in the zip that have any content."""
+
+
+def read_export(path: Path) -> Export:
+    """Raises Invalid with the cause. Every file is needed: without one, a Deny could be missing."""
+    path = path.expanduser()
+    if path.stat().st_size > BYTES_MOST:
+        raise _refused(path, f"it has more than {BYTES_MOST >> 20} MiB")
+    try:
+        with zipfile.ZipFile(path) as archive:
+            return _Reader(path, archive).export()
+    except (zipfile.BadZipFile, zlib.error, EOFError, ValueError, NotImplementedError):
+        raise _refused(path, "it is no zip, or a damaged one") from None
+
+
+class _Reader:
+    def __init__(self, path: Path, archive: zipfile.ZipFile) -> None:
+        self._path = path
+        self._archive = archive
+        self._unread = [one for one in archive.infolist() if FOLDER in one.filename and not one.is_dir()]
+
+    def export(self) -> Export:
+        return Export(
+            self._file("policies.json", dict[str, dict[str, Any]]),
+            self._file("users.json", dict[str, User]),
+            self._file("groups.json", dict[str, Group]),
+            self._file("svcaccts.json", dict[str, ServiceAccount]),
+            self._mappings("user_mappings.json"),
+            self._mappings("group_mappings.json"),
+            self._mappings("stsuser_mappings.json"),
+            [
+                one.filename
+                for one in self._unread
+                if one.file_size > len("null") and "/._" not in one.filename
+            ],
+        )
+
+    def _mappings(self, name: str) -> dict[str, list[str]]:
+        found = self._file(name, dict[str, _Mapping])
+        named = {holder: {*map(str.strip, one.policy.split(","))} - {""} for holder, one in found.items()}
+        return {holder: sorted(policies) for holder, policies in named.items() if policies}
+
+    def _file(self, name: str, shape: type[T]) -> T:
+        found = [one for one in self._unread if f"/{one.filename}".endswith(f"/{FOLDER}{name}")]
+        if len(found) != 1:
+            raise _refused(self._path, f"it has {'more than one' if found else 'no'} {FOLDER}{name}")
+        self._unread.remove(entry := found[0])
+        if entry.flag_bits & 1:
+            raise _refused(self._path, "it is encrypted")
+        if entry.compress_type not in (
+            zipfile.ZIP_STORED,
+            zipfile.ZIP_DEFLATED,
+        ):  # others unpack without a bound
+            raise _refused(self._path, f"{name} is not compressed with deflate")
+        if entry.file_size > BYTES_MOST:
+            raise _refused(self._path, f"{name} has more than {BYTES_MOST >> 20} MiB")
+        with self._archive.open(entry) as file:
+            data = file.read(BYTES_MOST + 1)
+        try:
+            return msgspec.json.decode(data.removeprefix(b"\xef\xbb\xbf"), type=shape)
+        except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+            why = error if isinstance(error, msgspec.DecodeError) else "it is no valid JSON"
+            raise _refused(self._path, f"{name} is damaged: {why}") from None
+
+
+def _refused(path: Path, why: str) -> Invalid:
+    return Invalid(
+        f"{path} cannot be imported: {why}; give the zip that `mc admin cluster iam export ALIAS` writes",
+        code="InvalidArgument",
+    )
