@@ -183,11 +183,16 @@ def export(root: Account, home: Path, ends: str) -> Path:
     def admin(*command: str) -> None:
         minio_admin(root, home, *command)
 
-    def saved(statements: list[dict[str, Any]]) -> str:
-        (home / "policy.json").write_text(document(*statements))
-        return str(home / "policy.json")
-
+    services = {
+        name: {
+            "parent": parent, "accessKey": name, "secretKey": secret_of(name), "status": "on", "claims": {},
+            "sessionPolicy": embedded and json.loads(document(*embedded)),
+            "expiration": f"{ends}T00:00:00Z" if name == "ann-ends" else None,
+        }
+        for name, (parent, embedded) in SERVICES.items()
+    }  # fmt: skip
     files = {
+        "svcaccts": services,
         "policies": {name: json.loads(document(*statements)) for name, statements in POLICIES.items()},
         "users": {name: {"secretKey": secret_of(name), "status": "enabled"} for name in HOLDERS},
         "groups": {name: {"status": "enabled", "members": one[0].split()} for name, one in GROUPS.items()},
@@ -197,20 +202,6 @@ def export(root: Account, home: Path, ends: str) -> Path:
     admin(
         "cluster", "iam", "import", "old", str(zipped(home / "seed.zip", files))
     )  # one call instead of ninety
-    for name, (parent, embedded) in SERVICES.items():
-        more = ["--policy", saved(embedded)] if embedded else ["--expiry", ends] if name == "ann-ends" else []
-        admin(
-            "user",
-            "svcacct",
-            "add",
-            "old",
-            parent,
-            "--access-key",
-            name,
-            "--secret-key",
-            secret_of(name),
-            *more,
-        )
     admin("user", "svcacct", "disable", "old", "ann-off")
     admin("user", "disable", "old", "gone")
     admin("group", "disable", "old", "closed")
