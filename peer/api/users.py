@@ -183,7 +183,7 @@ async def create_user(call: Call, body: UserToCreate) -> User:
     call.audit("user.create", body.name)
     if body.tenant is not None:
         new = new._replace(tenant=(await accounts.tenants.find(body.tenant)).id)
-    home = new.tenant or (OPERATORS if new.role == OPERATOR else None)
+    home = OPERATORS if new.tenant is None and new.role == OPERATOR else new.tenant  # OPERATORS is empty
     new = new._replace(
         policies=await accounts.policies.checked(home, body.policies),
         groups=await accounts.groups.checked(home, body.groups),
@@ -219,7 +219,8 @@ async def change_user(call: Call, name: Named, body: UserChange) -> User:
         _check_other(call, user)
     target = None if body.tenant is None else (await accounts.tenants.find(body.tenant)).id
     demoted = role != OPERATOR and (user.role, user.tenant, target) == (OPERATOR, OPERATORS, None)
-    limit = await _limiting(call, user, body, None if demoted else target or user.tenant)
+    home = user.tenant if target is None else target
+    limit = await _limiting(call, user, body, None if demoted else home)
     was_limited = user.is_limited
     if email is not None:
         user = await accounts.users.set_email(user, email)

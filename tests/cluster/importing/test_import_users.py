@@ -233,7 +233,7 @@ def test_both_stores_answer_alike(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
             old, new = (Account(url, key, secret_of(key)) for url in (root.url, here.url))
             return key, {f"{a.name} {a.path}": (a.is_allowed(old), b.is_allowed(new)) for a, b in requests}
 
-        with ThreadPoolExecutor(4) as pool:
+        with ThreadPoolExecutor(8) as pool:
             asked = list(pool.map(ask, (*HOLDERS, *SERVICES)))
         for key, answers in asked:
             allowed += sum(map(all, answers.values()))
