@@ -12,6 +12,7 @@ Layers, upper ones import lower ones only (tests/repo/test_layers.py keeps it so
     offsite                      what lies at a backup's target
     bucketsettings               the table of the settings of buckets
     access                       who may do what: the gate that every request passes
+    oidc                         signs people in through providers, and checks their tokens
     notifications                tells targets what happens to objects
     accounts                     users and access keys: who sends a request
     objects                      buckets, objects, listings

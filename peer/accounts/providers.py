@@ -32,8 +32,8 @@ class Rule(NamedTuple):
 
     group: str = ""
     subject: str = ""
-    tenant: bytes = b""
-    """b"": each person has a tenant of its own."""
+    tenant: bytes | None = None
+    """None: each person has a tenant of its own."""
     tenant_name: str = ""
     role: str = USER
     policies: tuple[str, ...] = ()
@@ -48,7 +48,7 @@ class Rule(NamedTuple):
 class Rights(NamedTuple):
     """What the rules give. No `policies`: the whole tenant."""
 
-    tenant: bytes
+    tenant: bytes | None
     role: str
     policies: tuple[str, ...]
 
@@ -89,7 +89,7 @@ class Provider(NamedTuple):
     """Certificates as PEM, which are trusted in place of the system's."""
     local: bool = False
     """Whether it may be reached by plain HTTP, and at a loopback or link-local address."""
-    table: tuple[tuple[str, str, bytes, str, str, tuple[str, ...]], ...] = ()
+    table: tuple[tuple[str, str, bytes | None, str, str, tuple[str, ...]], ...] = ()
     """The fields of each of its `rules`."""
     created_us: int = 0
     mark: bytes = b""

@@ -136,7 +136,7 @@ async def set_provider(
     entry.changes = ["name"] if old is None else _changes(old, new)
     if not plan:
         for rule in rules:
-            await accounts.policies.checked(rule.tenant or NO_USER, rule.policies)
+            await accounts.policies.checked(NO_USER if rule.tenant is None else rule.tenant, rule.policies)
         await providers.put(new)
     return entry
 
@@ -148,9 +148,7 @@ async def delete_provider(call: Call, name: Named) -> None:
 
 
 async def _rule(call: Call, rule: ProviderRule) -> stored.Rule:
-    found = stored.Rule(
-        rule.group, rule.subject, role=check_role(rule.role), policies=tuple(map(str.lower, rule.policies))
-    )
+    found = stored.Rule(rule.group, rule.subject, role=check_role(rule.role), policies=tuple(rule.policies))
     if name := rule.tenant or (FOUNDERS.name if rule.role == OPERATOR else ""):
         tenant = await call.context.accounts.tenants.find(name)
         return found._replace(tenant=tenant.id, tenant_name=rule.tenant and tenant.name)

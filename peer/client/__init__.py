@@ -7,7 +7,7 @@ Both have the same methods (AsyncClient also follows events). They learn the add
 them, go on at another peer when one dies, and verify uploads and downloads.
 
     sync  aio               the two clients: start reading at `Client` in sync.py
-    buckets  objects  people  policies  cluster  backups   what both can do, by subject; written once, without I/O
+    buckets  objects  people  policies  providers  cluster  backups   what both can do, by subject; written once, without I/O
     operations  calls       how such an operation becomes a method of both; one request, and how to read its answer
     core  wire              what both share: credentials and known peers, the meaning of answers. No I/O
     attempts  peers  pulse  when to retry a request, which peer to ask, and which peers are silent. No I/O

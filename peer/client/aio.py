@@ -50,6 +50,7 @@ from peer.client.operations import CoroutineClient
 from peer.client.parts import worth_parts
 from peer.client.people import AccountOperations
 from peer.client.policies import PolicyOperations
+from peer.client.providers import ProviderOperations
 from peer.client.pulse import Waiting
 from peer.client.slots import most_connections
 from peer.client.transfer import Incoming, check_put, same_bytes
@@ -71,6 +72,7 @@ class AsyncClient(
     ObjectOperations,
     AccountOperations,
     PolicyOperations,
+    ProviderOperations,
     BackupOperations,
     ClusterOperations,
     CoroutineClient,

@@ -36,6 +36,7 @@ from peer.client.operations import BlockingClient
 from peer.client.parts import worth_parts
 from peer.client.people import AccountOperations
 from peer.client.policies import PolicyOperations
+from peer.client.providers import ProviderOperations
 from peer.client.transfer import Incoming, check_put, same_bytes
 from peer.client.watching import Watcher
 from peer.client.wire import Repeat, is_unknown
@@ -49,6 +50,7 @@ class Client(
     ObjectOperations,
     AccountOperations,
     PolicyOperations,
+    ProviderOperations,
     BackupOperations,
     ClusterOperations,
     BlockingClient,

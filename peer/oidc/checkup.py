@@ -46,10 +46,10 @@ async def problems_of(env: Env, accounts: Accounts, provider: Provider, redirect
 
 async def _fault_of(accounts: Accounts, rule: Rule) -> str:
     """What a rule names that is not there; "" if nothing."""
-    tenant = await accounts.tenants.get(rule.tenant) if rule.tenant else None
-    if rule.tenant and (tenant is None or tenant.state != ACTIVE):
+    tenant = None if rule.tenant is None else await accounts.tenants.get(rule.tenant)
+    if rule.tenant is not None and (tenant is None or tenant.state != ACTIVE):
         return f"names tenant {rule.tenant_name!r}, which is disabled or was deleted; enable it, or set the rules again"
-    layer = await accounts.policies.layer(rule.tenant or NO_USER, rule.policies)
+    layer = await accounts.policies.layer(NO_USER if rule.tenant is None else rule.tenant, rule.policies)
     if missing := [one.name for one in layer.policies if not one.text]:
         return f"names policy {missing[0]!r}, which is missing; create it"
     return ""

@@ -60,8 +60,8 @@ class Failed(Exception):
 class State(NamedTuple):
     provider: str
     issuer: str
-    seed: str
-    """Nonce and verifier derive from it."""
+    nonce: str
+    verifier: str
     redirect_url: str
     to: str
     until_us: int
@@ -99,15 +99,23 @@ class Flow:
         except AtollError as error:
             raise await self._failed(error, UNKNOWN, name, to, origin) from None
         until_us = self._env.wall_us() + SIGN_IN_S * SECOND_US
-        state = State(name, provider.issuer, secrets.token_urlsafe(16), redirect_url, to, until_us)
+        state = State(
+            name,
+            provider.issuer,
+            secrets.token_urlsafe(16),
+            secrets.token_urlsafe(32),
+            redirect_url,
+            to,
+            until_us,
+        )
         query = {
             "response_type": "code",
             "client_id": provider.client_id,
             "redirect_uri": redirect_url,
             "scope": " ".join(scopes_of(provider, document)),
             "state": _text(self._accounts.sealer.seal(msgpack.packb(state), _ABOUT + browser.encode())),
-            "nonce": self._derived(state, b"nonce"),
-            "code_challenge": _text(hashlib.sha256(self._derived(state, b"verifier").encode()).digest()),
+            "nonce": state.nonce,
+            "code_challenge": _text(hashlib.sha256(state.verifier.encode()).digest()),
             "code_challenge_method": "S256",
         }
         return f"{endpoint}{'&' if '?' in endpoint else '?'}{urlencode(query, quote_via=quote)}"
@@ -153,9 +161,6 @@ class Flow:
             raise Denied("nobody signs in through a provider of this name", code="NoSuchProvider")
         return provider
 
-    def _derived(self, state: State, what: bytes) -> str:
-        return _text(self._accounts.sealer.mark(state.seed, _ABOUT + what))
-
     def _open(self, text: str, browser: str) -> State:
         try:
             packed = self._accounts.sealer.open(
@@ -178,7 +183,7 @@ class Flow:
         if answer.get("iss", "" if names_itself else provider.issuer) != provider.issuer:
             raise Denied("another issuer has answered", code="ProviderError")
         grant = {"code": answer.get("code", ""), "redirect_uri": state.redirect_url}
-        grant["code_verifier"] = self._derived(state, b"verifier")
+        grant["code_verifier"] = state.verifier
         given = await remote.redeem(provider.client_id, self._accounts.providers.secret_of(provider), grant)
         if not isinstance(given.get("id_token"), str):
             error = str(given.get("error", "no ID token"))[:40]
@@ -190,7 +195,7 @@ class Flow:
         claims = token.claims
         if claims.get("azp", provider.client_id if len(token.audiences) == 1 else "") != provider.client_id:
             raise tokens.invalid("was given to another client (azp)")
-        if claims.get("nonce") != self._derived(state, b"nonce"):
+        if claims.get("nonce") != state.nonce:
             raise tokens.invalid("is of another sign-in (nonce)")
         if any(tokens.claim_in(claims, one) is None for one in (provider.name_claim, provider.groups_claim)):
             more = await remote.user_info(str(given.get("access_token", "")))

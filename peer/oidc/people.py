@@ -55,20 +55,20 @@ class People:
 
     async def admit(self, issuer: str, subject: str, wishes: Sequence[str], rights: Rights) -> User:
         """The person's account, new if need be, with these rights. Raises Denied if an operator has disabled it."""
-        if rights.tenant and await self._tenants.get(rights.tenant) is None:
+        if rights.tenant is not None and await self._tenants.get(rights.tenant) is None:
             raise Denied(
                 "the tenant of the matching rule is gone; set the provider again", code="NoSuchTenant"
             )
         user = await self.find(issuer, subject) or await self._create(issuer, subject, wishes, rights)
         if user.state == NEW:
             user = await self._users.activate(user.id)
-        tenant = rights.tenant or await self._own_tenant(user)
+        tenant = await self._own_tenant(user) if rights.tenant is None else rights.tenant
 
         def judge(now: User) -> User | Denied:
             more: dict[str, Any] = dict(now.more or {})
             if now.state == DISABLED and not more.pop(UNMAPPED, False):
                 return Denied("an operator has disabled the account", code="AccountDisabled")
-            more |= {} if rights.tenant else {OWN_TENANT: tenant}
+            more |= {OWN_TENANT: tenant} if rights.tenant is None else {}
             groups = None if now.tenant == tenant else ()  # they are those of the former tenant
             now = now._replace(state=ACTIVE, role=rights.role, tenant=tenant, more=more)
             return now.limited(rights.policies, groups)
@@ -111,7 +111,7 @@ class People:
     async def _named(self, wishes: Sequence[str], key: bytes, rights: Rights) -> User:
         for name in names_for(wishes, key):
             # With `key` as the operation, a sign-in goes on with the user that an interrupted one has left.
-            new = NewUser(name, role=rights.role, tenant=rights.tenant or None, operation=key)
+            new = NewUser(name, role=rights.role, tenant=rights.tenant, operation=key)
             with suppress(Conflict):
                 return await self._users.create(new, activate=False)
         raise Denied("all names for the account are taken", code="NameTaken")

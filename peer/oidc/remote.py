@@ -196,7 +196,9 @@ class Remote:
             raise Down(f"{url[:200]} did not answer within {DEADLINE_S:g} s") from None
         except aiohttp.ClientConnectorCertificateError as error:
             why = getattr(error.certificate_error, "verify_message", "")
-            raise Down(f"the certificate of {url[:200]} is not trusted ({why}); see --ca") from None
+            raise Down(
+                f"the certificate of {url[:200]} is not trusted ({why}); see --provider-ca-file"
+            ) from None
         except aiohttp.ClientConnectorError as error:
             raise Down(f"no connection to {url[:200]}: {error.strerror or error.os_error}") from None
         except (OSError, aiohttp.ClientError, ValueError) as error:  # their texts may have the headers

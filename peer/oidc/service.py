@@ -48,10 +48,10 @@ class Oidc:
             raise Down("the token's issuer cannot be asked for its keys; `atoll doctor` says why") from None
         now_s = self._replica.env.wall_us() / 1e6
         subject = tokens.check_claims(token, provider.issuer, provider.audiences, now_s)
-        rules = [rule for rule in provider.rules if rule.tenant and rule.role != OPERATOR]
+        rules = [rule for rule in provider.rules if rule.tenant is not None and rule.role != OPERATOR]
         groups = tokens.texts_in(tokens.claim_in(token.claims, provider.groups_claim))
         rights = rights_of(rules, subject, groups)
-        if rights is None:
+        if rights is None or rights.tenant is None:
             raise Denied(f"no rule of provider {provider.name!r} gives {subject!r} a tenant; ask an operator")
         tenant = await self._accounts.tenants.fresh.get(rights.tenant)
         user = await People(self._accounts).find(provider.issuer, subject)

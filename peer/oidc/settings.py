@@ -78,8 +78,8 @@ def _of_rule(rule: Rule, for_people: bool) -> str:
         return "needs a group or a subject; the subject * is everybody"
     if rule.role == OPERATOR and rule.policies:
         return "gives policies to an operator, who would be none under them"
-    if not rule.tenant and not BUILT_IN.keys() >= set(rule.policies):
+    if rule.tenant is None and not BUILT_IN.keys() >= set(rule.policies):
         return "has no tenant, so it can give only built-in policies"
-    if not for_people and (rule.role == OPERATOR or not rule.tenant):
+    if not for_people and (rule.role == OPERATOR or rule.tenant is None):
         return "is for programs, so it needs a tenant and cannot make an operator"
     return ""

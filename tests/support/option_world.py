@@ -69,6 +69,7 @@ RECORD = OBJECT | {
     "name": "box", "id": "1", "bucket": "box", "url": "http://link.invalid", "access_key": "k", "upload": "1", "token": "t",
     "created": LONG_AGO, "expires": LONG_AGO, "begun": LONG_AGO, "bytes": 1, "objects": 1, "removed": True, "sealed": 1,
     "tags": {"a": "1"}, "rules": RULES, "versioning": "suspended", "encrypted": True, "change": "a change",
+    "issuer": "https://id.invalid", "audiences": [], "redirect_urls": [],
     "tenant": "box", "built_in": False, "policies": [], "allowed": True, "reason": "it may", "statements": [],
     "due": [], "policy": "", "members": [{"url": "http://one.invalid", "s3_url": "http://one.invalid", "alive": True}],
 }  # fmt: skip
@@ -77,6 +78,7 @@ LISTS = {
     "objects": [OBJECT, OBJECT | {"key": "folder/sub/c"}],
     "versions": [OBJECT | one for one in ({"marker": True}, {"version": "2"}, {"version": "null"}, {"key": "folder/sub/c"})],
     "events": [],
+    "providers": [RECORD | {"rules": [], "label": ""}],
     "policies": [RECORD], "groups": [RECORD],
 } | {name: [RECORD] for name in ("users", "tenants", "keys", "targets", "shares", "uploads")}  # fmt: skip
 BACKUP = dict.fromkeys(Backup.__annotations__, 0) | dict.fromkeys(("copied_up_to", "as_of"), LONG_AGO) | {

@@ -124,6 +124,11 @@ def targets(context: click.Context, param: click.Parameter, incomplete: str) -> 
     return _starting(_asked(context, lambda client: [known.name for known in client.targets()]), incomplete)
 
 
+def providers(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Names of the providers."""
+    return _starting(_asked(context, lambda client: [one["name"] for one in client.providers()]), incomplete)
+
+
 def backups(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     """Names of the backups."""
     return _starting(_asked(context, lambda client: [known.name for known in client.backups()]), incomplete)

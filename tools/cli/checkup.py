@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, cast
 
@@ -17,7 +18,7 @@ from peer.status.answers import BY_ITSELF
 from peer.status.standing import ACT, FINE, SKEW_S
 from tools.cli import cluster_text
 from tools.cli.exits import remedy, sentence
-from tools.cli.output import size_text
+from tools.cli.output import count_text, size_text
 
 if TYPE_CHECKING:
     from peer.state.records import Cluster, Node, Views
@@ -31,9 +32,12 @@ SOON = timedelta(days=14)
 MOST_NAMED = 10
 
 
-def of_cluster(client: Client, connect_to: Callable[[str], Client]) -> Iterator[Finding]:
-    """Run all checks. `connect_to` makes a client that uses only the given URL and does not retry. If the cluster's
-    state cannot be read, there is only one finding: the error, or the verdict alone if access is denied."""
+def of_cluster(
+    client: Client, connect_to: Callable[[str], Client], connect_as: Callable[[str], Client]
+) -> Iterator[Finding]:
+    """Run all checks. `connect_to` makes a client that uses only the given URL and does not retry; `connect_as`
+    one that has the keys, too. If the cluster's state cannot be read, there is only one finding: the error, or the
+    verdict alone if access is denied."""
     try:
         info = client.cluster()
     except Denied as problem:
@@ -54,6 +58,7 @@ def of_cluster(client: Client, connect_to: Callable[[str], Client]) -> Iterator[
     yield from coding(cluster)
     yield from _certificates(client, info.nodes)
     yield from _access_keys(client)
+    yield from _providers(client, info.nodes, connect_as)
 
 
 def _verdict(client: Client, problem: Denied) -> Finding:
@@ -218,6 +223,47 @@ def expiring(keys: Sequence[KeyInfo], now: datetime) -> Iterator[Finding]:
         yield Finding("access keys", WARNING, message, "`atoll key list` shows them all")
     if keys and not soon:
         yield Finding("access keys", OK, "none expires soon")
+
+
+def _providers(
+    client: Client, nodes: Sequence[NodeInfo], connect_as: Callable[[str], Client]
+) -> Iterator[Finding]:
+    """Each provider, as each living peer that this machine reaches finds it. Nothing for others than operators."""
+    try:
+        names = [one["name"] for one in client.providers()]
+    except AtollError:
+        return
+
+    def ask(node: NodeInfo) -> Any:
+        with suppress(AtollError), connect_as(node.api_url) as one:
+            return one.providers(check=True)
+        return None
+
+    living = {node.api_url: node for node in nodes if names and node.state == "alive" and node.api_url}
+    found = {node.name: answer for node, answer in _each(list(living.values()), ask) if answer is not None}
+    if names and not found:  # as behind a proxy
+        try:
+            found = {"the peer that was asked": client.providers(check=True)}
+        except AtollError as problem:
+            yield Finding("providers", WARNING, sentence(problem), "ask another peer with --endpoint")
+            return
+    for name in names:
+        peers: dict[str, list[str]] = {}
+        for peer, answer in found.items():
+            for said in (said for one in answer if one["name"] == name for said in one["problems"]):
+                peers.setdefault(said, []).append(peer)
+        for said, some in peers.items():
+            what, _, way = said.partition("; ")
+            where = f", from {', '.join(some[:MOST_NAMED])}" if len(some) < len(found) else ""
+            way = (
+                way
+                or "see that it runs, and that the peers reach it; `atoll provider list` shows its address"
+            )
+            yield Finding("providers", PROBLEM, f"{name}{where}: {what}", way)
+        if not peers:
+            yield Finding(
+                "providers", OK, f"{name} answers {count_text(len(found), 'peer')}, and fits its settings"
+            )
 
 
 def _certificates(client: Client, nodes: Sequence[NodeInfo]) -> Iterator[Finding]:

@@ -7,11 +7,13 @@ import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
 
+from peer.client.profile import Profile
 from peer.client.sync import Client
 from peer.errors import AtollError, Invalid
 from peer.runtime import examine
@@ -147,4 +149,10 @@ def _cluster(settings: Settings) -> Iterator[Finding]:
         return
     with client:
         client.on_trouble(lambda said: None)
-        yield from checkup.of_cluster(client, lambda url: Client(url, pin=True, patience_s=0.0, tls=tls))
+        yield from checkup.of_cluster(
+            client, lambda url: Client(url, pin=True, patience_s=0.0, tls=tls), partial(_at, profile)
+        )
+
+
+def _at(profile: Profile, url: str) -> Client:
+    return Client.from_profile(replace(profile, endpoints=(url,)), pin=True, patience_s=0.0)

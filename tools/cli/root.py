@@ -38,6 +38,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "key": ("tools.cli.keys:key", "Access keys for programs."),
     "policy": ("tools.cli.policies:policy", "Policies that narrow users and keys."),
     "group": ("tools.cli.policies:group", "Groups of users with the same policies."),
+    "provider": ("tools.cli.providers:provider", "Single sign-on, and the tokens of programs."),
     "apply": ("tools.cli.apply:apply", "Buckets, users and keys from a file."),
     "target": ("tools.cli.targets:target", "Webhooks that buckets may notify."),
     "ls": ("tools.cli.buckets:ls", "List buckets, or objects."),

@@ -10,7 +10,7 @@ from collections import OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from typing import Any, Final, NamedTuple
 
-from peer.accounts import records
+from peer.accounts import providers, records
 from peer.accounts.factors import TOTP
 from peer.accounts.proofs import APP, MARKING, RECOVERY, marking_of
 from peer.accounts.records import (
@@ -79,6 +79,8 @@ class Kind(NamedTuple):
         return self is GIVEN_IDS or key.endswith(_ALL_GIVEN)
 
     def sealed_about(self, column: bytes) -> bytes:
+        if self is PROVIDERS:
+            return providers.sealed_about(column.decode())
         return targets.sealed_about(column.decode()) if self is TARGETS else column
 
 
@@ -90,8 +92,22 @@ TARGETS: Final = Kind(b"3/target-", targets.SPACE, targets.Target, None)
 GIVEN_IDS: Final = Kind(b"3/given-", 17, Reference, None, GIVEN_LEVEL)
 POLICIES: Final = Kind(b"3/policy-", 21, records.Policy, level=IDENTITY_LEVEL)
 GROUPS: Final = Kind(b"3/group-", 22, records.Group, level=IDENTITY_LEVEL)
+PROVIDERS: Final = Kind(b"3/provider-", providers.SPACE, providers.Provider, 0, IDENTITY_LEVEL)
+SUBJECTS: Final = Kind(b"3/subject-", providers.SUBJECTS_SPACE, Reference, None, IDENTITY_LEVEL)
 LINKS: Final = Kind(b"4/link-", 7, Link)
-KINDS: Final = (USERS, TENANTS, KEYS, PROOFS, TARGETS, GIVEN_IDS, POLICIES, GROUPS, LINKS)
+KINDS: Final = (
+    USERS,
+    TENANTS,
+    KEYS,
+    PROOFS,
+    TARGETS,
+    GIVEN_IDS,
+    POLICIES,
+    GROUPS,
+    PROVIDERS,
+    SUBJECTS,
+    LINKS,
+)
 _BY_SPACE: Final = {kind.space.to_bytes(8, "big"): kind for kind in KINDS}
 
 
@@ -257,6 +273,8 @@ def _lasting(record: Any) -> Any:
 def _without_secrets(record: Any) -> Any:
     if isinstance(record, User):
         return record._replace(factors=tuple(one for one in record.factors if one != TOTP))
+    if isinstance(record, providers.Provider):
+        return record._replace(sealed=b"")
     is_harmless = isinstance(record, Tenant | Reference | records.Policy | records.Group) or (
         isinstance(record, AccessKey) and record.is_revoked
     )

@@ -9,11 +9,12 @@ from typing import Any, Final
 from peer.accounts import tenants, users
 from peer.accounts.names import MOST_CHARACTERS, claim, folded
 from peer.accounts.proofs import MARKING
+from peer.accounts.providers import Provider
 from peer.accounts.records import ROOT_USER, AccessKey, Group, Link, Policy, Proof, Reference, Tenant, User
 from peer.accounts.service import Accounts
 from peer.accounts.shelf import row_of
 from peer.accounts.tables import Table
-from peer.backup.catalog.accounts import ENCRYPTION, Kind, creation_of, kind_of, rebound
+from peer.backup.catalog.accounts import ENCRYPTION, SUBJECTS, Kind, creation_of, kind_of, rebound
 from peer.backup.catalog.states import Reading, State, from_json, typed, understanding
 from peer.backup.restore.steps import Outcome
 from peer.errors import Conflict
@@ -103,9 +104,18 @@ class AccountsRestore:
             if why := await self._refusal(record):
                 return Outcome("left", why)
         replaces = isinstance(record, Tenant) and record.id == OPERATORS  # every cluster has this one
+        if kind is SUBJECTS:  # who has signed in here before the restore returns to the former account
+            replaces = await self._tables.users.get(record.id) is not None
         stands = await table.change(column, lambda now: record if now is None or replaces else now)
         if isinstance(record, Target) and stands is not None and stands.created_us != record.created_us:
             return Outcome("left", f"this cluster has its own webhook target {record.name!r}, which stays")
+        if isinstance(record, Provider) and stands is not None and stands.created_us != record.created_us:
+            return Outcome("left", f"this cluster has its own provider {record.name!r}, which stays")
+        if isinstance(record, Provider) and before is None and record.label and not record.sealed:
+            lacks = (
+                f"provider {record.name!r} has no secret; if it needs one: `atoll provider set --secret-file`"
+            )
+            return Outcome("restored", lacks)
         if isinstance(record, Policy | Group) and stands is not None and stands[:3] != record[:3]:
             what = f"{type(record).__name__.lower()} {record.name!r}"
             return Outcome(
@@ -180,7 +190,7 @@ def _column_of(record: Any, other: bytes) -> bytes:
         return record[0] + record[1]
     if isinstance(record, Policy | Group):
         return row_of(record.tenant, record.name)
-    if isinstance(record, Target):
+    if isinstance(record, Target | Provider):
         return record.name.encode()
     return record.key if isinstance(record, Proof) else other
 

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import json
+import ssl
 import time
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
-from urllib.parse import parse_qs, urlsplit
+from urllib.parse import parse_qs, parse_qsl, urlsplit
 
 import pytest
 
+from tests.support.certificates import new_authority
 from tests.support.cluster_world import Answer, ClusterWorld
 from tests.support.provider import CLIENT, SECRET, Browser, Provider, mock_provider
 
@@ -105,7 +108,7 @@ def test_a_wrong_token_signs_nobody_in_and_the_audit_log_says_why(
         setattr(provider, switch, value)
         assert refusal(world) == "failed", why
         log = send(world, "GET", "/v1/audit?kind=session.sso")
-        assert why in log.json["entries"][-1]["result"] and SECRET.encode() not in log.body
+        assert why in log.json["events"][-1]["result"] and SECRET.encode() not in log.body
     assert send(world, "GET", "/v1/users/eve").status == 404
     provider.reset()
     provider.wrong = {"aud": [CLIENT, "x"], "azp": CLIENT, "iat": now + 30}
@@ -239,3 +242,65 @@ def test_bad_settings_change_nothing_and_the_secret_is_never_shown(
     assert not provider.asked
     assert put(world, provider.settings(secret=None, label="New"))["changes"] == ["label"]
     enter(world, provider, "zoe")
+
+
+def test_commands_set_a_provider_and_the_doctor_tries_it(
+    world: ClusterWorld, provider: Provider, tmp_path: Path
+) -> None:
+    """Goal: `provider set` changes only what it names, and `doctor` says what to do."""
+    (tmp_path / "secret").write_bytes(b"\xef\xbb\xbfwrong words\r\n")
+    rule = "group=cn=staff,ou=people,tenant=acme,policy=readonly"
+    done = world.atoll("provider", "set", "id", "--secret-file", str(tmp_path / "secret"), "--rule", rule)
+    assert rule in done.stdout and f"{world.api_url(1)}/v1/auth/sso/callback" in done.stdout, done.stderr
+    done = world.atoll("doctor")
+    assert done.returncode == 11 and "id: it refuses the client's id or secret" in done.stdout
+    provider.secret = "wrong words"
+    provider.person("lea", groups=["cn=staff,ou=people"])
+    assert enter(world, provider, "lea")[1]["policies"] == ["readonly"]
+
+
+def test_the_check_names_what_is_wrong_with_a_provider(world: ClusterWorld, provider: Provider) -> None:
+    """Goal: each finding, and none for a provider that works."""
+
+    def problems() -> str:
+        return " ".join(world.json_of("/v1/providers?check=true")["providers"][0]["problems"])
+
+    assert not problems()
+    for fields, why in (
+        ({"issuer": provider.issuer[:-1]}, "calls itself"),
+        ({"jwks_uri": f"{provider.url}/nothing"}, "answered 404"),
+        ({"jwks_uri": "file:///keys"}, "is no address"),
+        ({"jwks_uri": 7}, "no document"),
+        ({"padding": "x" * 600_000}, "larger than"),
+        ({"id_token_signing_alg_values_supported": ["HS256"]}, "signs only with HS256"),
+        ({"code_challenge_methods_supported": ["plain"]}, "PKCE"),
+    ):
+        provider.document = dict(fields)
+        assert why in problems()
+    provider.reset()
+    send(world, "POST", "/v1/tenants", {"name": "brief"})
+    put(world, provider.settings(scopes=["roles"], rules=[{"subject": "*", "tenant": "brief"}]))
+    send(world, "DELETE", "/v1/tenants/brief")
+    send(world, "POST", "/v1/tenants", {"name": "brief"})
+    assert "scope roles" in problems() and "rule 1 names tenant 'brief'" in problems()
+
+
+@pytest.mark.full
+def test_a_provider_with_its_own_authority_and_a_cluster_with_a_public_url(tmp_path: Path) -> None:
+    """Goal: certificates are checked, and a sign-in at another address moves to the public one first."""
+    authority, tls = new_authority(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    (tmp_path / "pem").write_bytes(b"".join(authority.issue("127.0.0.1")))
+    tls.load_cert_chain(tmp_path / "pem")
+    options = ["--public-url", "https://atoll.invalid"]
+    with Provider(tls=tls) as provider, ClusterWorld(tmp_path, 1, replicas=1, options=options) as world:
+        assert put(world, provider.settings())["redirect_urls"] == [
+            "https://atoll.invalid/v1/auth/sso/callback"
+        ]
+        assert "not trusted" in world.json_of("/v1/providers?check=true")["providers"][0]["problems"][0]
+        put(world, provider.settings(ca=authority.pem.decode()))
+        browser, begin = Browser(), "/v1/auth/sso?provider=id"
+        assert browser.ask(world.api_url() + begin)[0].startswith(f"https://atoll.invalid{begin}")
+        place = browser.ask(world.api_url() + begin, Host="atoll.invalid")[0]
+        back = provider.answer("authorize", dict(parse_qsl(urlsplit(place).query)) | {"sub": "kim"}, "")[1]
+        assert browser.ask(back.replace("https://atoll.invalid", world.api_url()))[0] == "/#/"
+        assert "__Host-atoll-sso" in browser.cookies and browser.token

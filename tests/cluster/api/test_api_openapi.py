@@ -257,6 +257,7 @@ def test_routes_refuse_bad_credentials_unless_declared_open(
             if declared_open:
                 missing = {"/ca.pem": 404}  # these peers have no certificates
                 missing |= dict.fromkeys(("/s/{token}", "/s/{token}/{key}"), 404)
+                missing |= {"/v1/auth/sso": 400, "/v1/auth/sso/callback": 303}
                 missing["/v1/console"] = (
                     403 if headers else 200
                 )  # without credentials it answers that no user is signed in

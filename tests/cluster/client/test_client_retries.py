@@ -28,7 +28,7 @@ from tests.support.webhook_world import Hook
 
 READS = """access_keys audit backups bucket bucket_setting buckets cluster epochs events faults get health history lifecycle
 list list_page log lookup members node nodes notifications ready ring same_bytes shares stat tags targets
-check_access_key groups policies sign_in_providers tenant tenants uploads usage user users versions views workers"""
+check_access_key groups policies providers sign_in_providers tenant tenants uploads usage user users versions views workers"""
 NO_REQUESTS = "close from_profile on_trouble send"
 UNKNOWN = object()
 """The result of a write that has raised UnknownOutcome."""
@@ -317,6 +317,17 @@ def test_policies_and_groups_are_not_set_or_deleted_again(s: Stage) -> None:
         assert s.lose(f"delete_{what}", s.name, then=again) is UNKNOWN
         assert s.name in [one.name for one in read()]
         assert s.lose(f"delete_{what}", s.name) is None
+
+
+@writes("set_provider", "delete_provider")
+def test_providers_are_not_set_or_deleted_again(s: Stage) -> None:
+    put = partial(s.other.set_provider, s.name, issuer="https://id.invalid", audiences=["theirs"])
+    assert (
+        s.lose("set_provider", s.name, issuer="https://id.invalid", audiences=["mine"], then=put) is UNKNOWN
+    )
+    assert s.lose("delete_provider", s.name, then=put) is UNKNOWN
+    assert [one["audiences"] for one in s.other.providers()] == [["theirs"]]
+    assert s.lose("delete_provider", s.name) is None
 
 
 # names that can be used again

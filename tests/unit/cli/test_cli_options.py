@@ -38,6 +38,7 @@ LINES = {
     "import": "box --from http://source.invalid | --users keys.json | !box --users keys.json | !",
     "share create": "box/a | box/", "share revoke": "1", "key revoke": "k", "apply": "wishes.toml",
     "key create": " | --write box | k --secret-file secret --user box | !k | !k --secret-file secret",
+    "provider set": "box",
     "policy set": "box rules.json", "group set": "box --policy p | !box", "key check": "k GetObject box/a",
     "bucket lifecycle": "box | box --set other.json | box --remove",
     "bucket lock": "box | locked | box --mode governance --days 1", "bucket notify": "box | box --to other | box --remove",
@@ -69,7 +70,7 @@ VALUES = {
     "doctor --tls": "auto", "bucket cors --set": "cors.json", "--secrets": "tree", "--prefix": "a",
     "--suffix": "z", "serve --code": "auto", "--secret-file": "more/a",
     "backup add --to": "/disk", "backup add --keep": "7d", "--to-credentials-file": "keys.json",
-    "--policy-file": "rules.json",
+    "--policy-file": "rules.json", "--rule": "group=a",
     "--at": "2020-03-03", "rewind --to": "2020-03-03",
 }  # fmt: skip
 """By default: a number, another choice, the file "secret", the folder "more" or a word."""

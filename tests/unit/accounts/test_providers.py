@@ -1,0 +1,190 @@
+"""Providers on virtual time: rules, web identities, cached keys, accounts, backups."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Iterator, Mapping
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+from joserfc.jwk import ECKey
+
+from peer.accounts import providers
+from peer.accounts.providers import Rights, Rule, rights_of, subject_key
+from peer.accounts.records import DISABLED, OPERATOR, USER, VIEWER, decode, encode
+from peer.errors import AtollError, Invalid
+from peer.objects.callers import OPERATORS
+from peer.oidc.people import People
+from peer.oidc.remote import AGAIN_S, KEPT_S, STALE_S, Down, Remote
+from peer.oidc.service import Oidc
+from tests.support.catalog_world import NEW, OLD, Cluster, in_cluster
+from tests.support.provider import AUDIENCE, CLIENT, Provider
+from tools.cli.providers import rule_in, rule_text
+
+OWN = Rights(None, USER, ())
+
+
+@pytest.fixture
+def issuer() -> Iterator[Provider]:
+    """A provider that answers without sockets, which virtual time cannot wait for."""
+
+    async def exchange(_: Remote, url: str, headers: Mapping[str, str], form: Any) -> tuple[int, bytes]:
+        await asyncio.sleep(0.01)
+        status, answer = provider.answer(url.rpartition("/")[2], {}, "")
+        return status, json.dumps(answer).encode()
+
+    with Provider() as provider, patch.object(Remote, "_exchange", exchange):
+        yield provider
+
+
+async def trust(it: Cluster, issuer: Provider, *rules: Rule) -> Oidc:
+    record = providers.Provider(
+        "ci", issuer.issuer, CLIENT, audiences=(AUDIENCE,), label="CI", local=True, table=rules
+    )
+    await it.accounts.providers.put(record.marked())
+    return Oidc(it.replica, it.accounts)
+
+
+def token(issuer: Provider, subject: str = "job", **claims: Any) -> str:
+    return issuer.token(subject, **{"iat": None, "exp": 1 << 35} | claims)
+
+
+async def code_for(oidc: Oidc, text: str) -> str:
+    try:
+        await oidc.identity_of(text)
+    except AtollError as error:
+        return error.code
+    return ""
+
+
+def test_rules_combine() -> None:
+    rules = [
+        Rule("a", tenant=b"1", policies=("p",)), Rule("/b", tenant=b"1", policies=("q",)), Rule("all", tenant=b"1"),
+        Rule("c", tenant=b"2", role=VIEWER, policies=("r",)), Rule("boss", tenant=OPERATORS, role=OPERATOR),
+        Rule("d", "repo:x/[a]?:*", b"3"),
+    ]  # fmt: skip
+    for groups, rights in {
+        "": None, "A aa x/a d": None, "/a b": (b"1", USER, ("p", "q")), "all": (b"1", USER, ()),
+        "all a": (b"1", USER, ("p", "readwrite")), "c a": (b"1", VIEWER, ("p",)), "a boss": (OPERATORS, OPERATOR, ()),
+    }.items():  # fmt: skip
+        assert rights_of(rules, "repo:x/ab:main", groups.split()) == rights
+    assert rights_of(rules, "repo:x/[a]?:main", ["d"]) == (b"3", USER, ())
+    assert rights_of(rules, "repo:x/[a]?:main", []) is None
+
+
+def test_a_rule_is_typed_as_it_is_shown() -> None:
+    for text in (
+        "group=Domain Users,role=operator",
+        "group=CN=a,DC=b,subject=x:*,tenant=t,policy=p,policy=q",
+    ):
+        assert rule_text(rule_in(text)) == text
+    for text in ("staff", "group=a,polcy=p", "group=a,policies=p", "group=a,group=b", "group=a,policy="):
+        with pytest.raises(Invalid):
+            rule_in(text)
+
+
+def test_web_identities_are_mapped_and_get_round_no_rule_of_people(issuer: Provider) -> None:
+    """Goal: OIDC-1 and OIDC-2."""
+
+    async def scenario(it: Cluster) -> None:
+        team = await it.accounts.tenants.create("team")
+        rules = [
+            Rule("boss", "", OPERATORS, "", OPERATOR),
+            Rule("own"),
+            Rule("", "job*", team.id, "team", USER, ("backup",)),
+        ]
+        oidc = await trust(it, issuer, *rules)
+        for text in (
+            *(token(issuer, aud=aud) for aud in (CLIENT, [CLIENT, AUDIENCE], "other", None)),
+            *(token(issuer, iss="https://other.invalid"), "", "a.b.c", "e30.W10.", "ä.."),
+        ):
+            assert await code_for(oidc, text) == "InvalidIdentityToken"
+        assert not issuer.asked
+        found = await oidc.identity_of(token(issuer, "job/1*", groups=["boss"]) + "\n")
+        assert found[2:] == ("job/1*", "ci:job%2F1%2A", team.id, ("backup",))
+        assert await code_for(oidc, token(issuer, "x", groups=["boss", "own"])) == "AccessDenied"
+        assert await code_for(oidc, token(issuer, exp=-100)) == "ExpiredToken"
+        user = await People(it.accounts).admit(issuer.issuer, "job", [], OWN)
+        await it.accounts.users.set_state(user.id, DISABLED)
+        assert await code_for(oidc, token(issuer)) == "AccessDenied"
+        await trust(it, issuer, *rules[1:])
+        assert (await it.accounts.providers.all())[0].mark != found.mark
+
+    in_cluster(OLD, scenario)
+
+
+def test_keys_are_cached_follow_a_rotation_and_are_not_asked_for_at_each_forgery(issuer: Provider) -> None:
+    async def scenario(it: Cluster) -> None:
+        oidc = await trust(it, issuer, Rule(subject="*", tenant=OPERATORS))
+        old = token(issuer)
+        assert set(await asyncio.gather(*(code_for(oidc, old) for _ in range(9)))) == {""}
+        assert issuer.asked["keys"] == 1
+        real, issuer.key = issuer.key, ECKey.generate_key("P-256", {"kid": issuer.key.kid})
+        forged, issuer.key = token(issuer), real
+        assert {await code_for(oidc, forged) for _ in range(9)} == {"InvalidIdentityToken"}
+        assert issuer.asked["keys"] == 2
+        await asyncio.sleep(AGAIN_S)
+        issuer.rotate("PS256")
+        assert [await code_for(oidc, one) for one in (token(issuer), old)] == ["", "InvalidIdentityToken"]
+        old = token(issuer)
+        issuer.rotate()
+        with patch("peer.oidc.remote.KEPT_S", KEPT_S / 100), patch("peer.oidc.remote.STALE_S", STALE_S / 100):
+            await asyncio.sleep(KEPT_S / 100)
+            assert await code_for(oidc, old) == "InvalidIdentityToken"
+            issuer.down = True
+            await asyncio.sleep(AGAIN_S)
+            assert await code_for(oidc, token(issuer)) == ""
+            await asyncio.sleep(STALE_S / 100)
+            assert await code_for(oidc, token(issuer)) == Down.code
+
+    in_cluster(OLD, scenario)
+
+
+def test_first_sign_ins_at_once_make_one_account() -> None:
+    async def scenario(it: Cluster) -> None:
+        people = People(it.accounts)
+        users = await asyncio.gather(*(people.admit("i", "s", [name], OWN) for name in ("a", "a", "a", "b")))
+        assert (
+            {one.id for one in (await it.accounts.users.page()).records}
+            == {one.id for one in users}
+            == {users[0].id}
+        )
+
+    in_cluster(OLD, scenario)
+
+
+@pytest.mark.parametrize("plain", [False, True])
+def test_a_backup_has_providers_and_whose_accounts_are_whose(plain: bool) -> None:
+    async def before(it: Cluster) -> Any:
+        sealed, rules = (
+            it.accounts.providers.seal("id", "hush"),
+            (Rule("a"), Rule("b", tenant=OPERATORS, policies=("p",))),
+        )
+        record = providers.Provider("id", "i", sealed=sealed, label="ID", table=rules).marked()
+        await it.accounts.providers.put(record)
+        return record, await People(it.accounts).admit("i", "s", ["ann"], OWN), await it.states(plain=plain)
+
+    record, user, states = in_cluster(OLD, before)
+
+    async def after(it: Cluster) -> None:
+        await People(it.accounts).admit("i", "s", ["ann"], OWN)
+        await it.restore(states)
+        (found,) = await it.accounts.providers.all()
+        assert (found.rules, found.mark) == (record.rules, record.mark)
+        assert it.accounts.providers.secret_of(found) == ("" if plain else "hush")
+        assert (await People(it.accounts).admit("i", "s", ["x"], OWN)).id == user.id
+
+    in_cluster(NEW, after)
+
+
+def test_stored_providers_stay_readable() -> None:
+    rules = (Rule("g", "s", b"tenant-1", "t", USER, ("p",)), Rule("own"))
+    record = providers.Provider("n", "i", "c", b"x", ("a",), ("s",), "u", "g", "L", "", True, rules, 7, b"m")
+    stored = bytes.fromhex(
+        "dc001001a16ea169a163c4017891a16191a173a175a167a14ca0c39296a167a173c40874656e616e742d31a174"
+        "a47573657291a17096a36f776ea0c0a0a4757365729007c4016dc0"
+    )
+    assert encode(record) == stored and decode(providers.Provider, stored).rules == rules
+    assert subject_key("i", "ü").hex() == "8f2f5040427f6b6f0c787c6e51ffad1746983362e2aece099979d57e08939f3b"
