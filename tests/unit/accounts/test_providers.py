@@ -35,7 +35,10 @@ def issuer() -> Iterator[Provider]:
         status, answer = provider.answer(url.rpartition("/")[2], {}, "")
         return status, json.dumps(answer).encode()
 
-    with Provider() as provider, patch.object(Remote, "_exchange", exchange):
+    with patch("tests.support.provider.ThreadingHTTPServer") as server:
+        server().server_port = 443
+        provider = Provider()
+    with patch.object(Remote, "_exchange", exchange):
         yield provider
 
 
@@ -169,7 +172,7 @@ def test_a_backup_has_providers_and_whose_accounts_are_whose(plain: bool) -> Non
     record, user, states = in_cluster(OLD, before)
 
     async def after(it: Cluster) -> None:
-        await People(it.accounts).admit("i", "s", ["ann"], OWN)
+        await People(it.accounts).admit("i", "s", ["ann"], Rights(OPERATORS, OPERATOR, ()))
         await it.restore(states)
         (found,) = await it.accounts.providers.all()
         assert (found.rules, found.mark) == (record.rules, record.mark)
