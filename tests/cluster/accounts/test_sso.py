@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import ssl
 import time
@@ -12,6 +13,8 @@ from urllib.parse import parse_qs, parse_qsl, urlsplit
 
 import pytest
 
+from peer.accounts.providers import Provider as Stored
+from peer.oidc.remote import Down, Remote
 from tests.support.certificates import new_authority
 from tests.support.cluster_world import Answer, ClusterWorld
 from tests.support.provider import CLIENT, SECRET, Browser, Provider, mock_provider
@@ -244,6 +247,7 @@ def test_bad_settings_change_nothing_and_the_secret_is_never_shown(
     enter(world, provider, "zoe")
 
 
+@pytest.mark.full
 def test_commands_set_a_provider_and_the_doctor_tries_it(
     world: ClusterWorld, provider: Provider, tmp_path: Path
 ) -> None:
@@ -304,3 +308,16 @@ def test_a_provider_with_its_own_authority_and_a_cluster_with_a_public_url(tmp_p
         back = provider.answer("authorize", dict(parse_qsl(urlsplit(place).query)) | {"sub": "kim"}, "")[1]
         assert browser.ask(back.replace("https://atoll.invalid", world.api_url()))[0] == "/#/"
         assert "__Host-atoll-sso" in browser.cookies and browser.token
+
+
+def test_the_guard_keeps_a_peer_from_its_own_machine(provider: Provider) -> None:
+    """Goal: OIDC-1 holds at each connection, also for addresses that only the provider's document names."""
+    env: Any = None
+    remote = Remote(env, Stored("id", provider.issuer))
+    for url, why in (
+        (provider.url, "https://"),
+        (provider.url.replace("http", "https"), "this machine itself"),
+    ):
+        with pytest.raises(Down, match=why):
+            asyncio.run(remote._get(f"{url}/keys"))
+    assert not provider.asked
