@@ -31,7 +31,7 @@ from obstore.store import S3Store
 from tests import ROOT
 from tests.support.cluster_world import ClusterWorld
 from tests.support.provider import Provider
-from tests.support.s3_programs import CLIENTS, Program, aws
+from tests.support.s3_programs import CLIENTS, Program, aws, mc
 from tests.support.s3_world import code_of
 from tests.support.waiting import wait_until
 
@@ -349,6 +349,7 @@ def without_keys(program: Program, world: ClusterWorld, **variables: str) -> Pro
     del program.environment["AWS_ACCESS_KEY_ID"], program.environment["AWS_SECRET_ACCESS_KEY"]
     url = world.place(0).s3_url
     program.environment |= {"AWS_ENDPOINT_URL": url, "AWS_ENDPOINT_URL_STS": url, **variables}
+    program.environment["AWS_DEFAULT_REGION"] = "us-east-1"
     return program
 
 
@@ -380,6 +381,15 @@ def test_the_aws_cli_and_boto3_find_a_role_by_themselves(
         [sys.executable, "-c", script], env=cli.environment, capture_output=True, timeout=120
     )
     assert done.stdout.decode() == f"ATMP {way}\n", done.stderr
+
+
+@pytest.mark.full
+def test_mc_signs_chunks_with_a_temporary_key(cluster: ClusterWorld, owner: Owner, tmp_path: Path) -> None:
+    keys, program = assumed(cluster, owner.keys), mc(cluster, tmp_path)
+    program.environment["MC_HOST_brief"] = cluster.place(1).s3_url.replace("//", f"//{':'.join(keys)}@")
+    (tmp_path / "a").write_bytes(data := os.urandom(200_000))
+    program.run("cp", tmp_path / "a", f"brief/{owner.name}/mc")
+    assert client(cluster, "s3", owner.keys).get_object(Bucket=owner.name, Key="mc")["Body"].read() == data
 
 
 @pytest.mark.full
