@@ -8,6 +8,7 @@ policy    the language of policies: parses one, and finds the statements that ap
 identity  the policies of users, groups and keys: parses one, and names the place of a mistake
 layers    what those policies say about one request
 explanation  whether a request would be allowed, in words
+folders   the folders that a sender may list where it may not list the whole bucket
 rules     what a bucket's tenant has set: policy, ACL, public access block, object ownership
 public    what a bucket's rules open to everybody, for display
 notice    the buckets whose Deny binds more since this peer was upgraded

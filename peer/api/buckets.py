@@ -9,6 +9,8 @@ from typing import Annotated, Final
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from peer.access.actions import Action
+from peer.access.folders import named_folders, open_folders
+from peer.access.gate import Sight
 from peer.access.public import Public, public_of
 from peer.access.rules import OWNERSHIP
 from peer.accounts.records import limits_of
@@ -61,6 +63,8 @@ class Bucket(Struct):
     """The canned ACL that an S3 client has set, unless it is private. Only for those who may read the policy."""
     ownership: str | UnsetType = UNSET
     """The object ownership that an S3 client has set. Only for those who may read the policy."""
+    folders: list[str] | UnsetType = UNSET
+    """Only in lists, if your policies refuse to list the whole bucket: the folders that they name and allow."""
 
 
 class Buckets(Struct):
@@ -97,7 +101,7 @@ async def list_buckets(
     """The buckets of your tenant by name, a page at a time. An access key with grants sees only those that they cover."""
     if tenant is None and not all_:
         found, rest = await call.objects.buckets.list(after, limit, call.permit.shows)
-        return Buckets(await _entries(call, found, with_tenant=False), rest)
+        return Buckets(await _with_folders(call, await _entries(call, found, with_tenant=False)), rest)
     call.context.gate.check(call.principal, Action.Operate)
     owner = None if tenant is None else await call.context.accounts.tenants.find(tenant)
     with call.permit.everywhere() if owner is None else call.permit.of_tenant(owner.id):
@@ -185,6 +189,17 @@ async def _entries(call: Call, buckets: Sequence[heads.Bucket], *, with_tenant: 
     entries: list[Bucket] = []
     for at in range(0, len(buckets), READS_AT_ONCE):
         entries += await asyncio.gather(*(describe(call, one) for one in buckets[at : at + READS_AT_ONCE]))
+    return entries
+
+
+async def _with_folders(call: Call, entries: list[Bucket]) -> list[Bucket]:
+    if candidates := named_folders(call.principal):
+        sight = Sight(call.context.gate, call.principal, call)
+        for at in range(0, len(entries), READS_AT_ONCE):
+            some = entries[at : at + READS_AT_ONCE]
+            found = await asyncio.gather(*(open_folders(sight, one.name, candidates) for one in some))
+            for entry, folders in zip(some, found, strict=True):
+                entry.folders = folders or UNSET
     return entries
 
 

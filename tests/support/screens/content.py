@@ -12,11 +12,13 @@ from pyrage import x25519
 
 from tests.support.cluster_world import Answer, ClusterWorld
 from tests.support.photos import photo
+from tests.support.provider import Provider
 from tests.support.screens import papers
 
 PASSWORD: Final = "correct horse battery"
 OPERATOR: Final = "olga"
 USER: Final = "ann"
+CONFINED: Final = "kim"
 OTHERS: Final = ("ben", "clara", "david", "emma")
 KB: Final = 1000
 MB: Final = 1000 * KB
@@ -61,7 +63,7 @@ class Person(NamedTuple):
 
 class Content:
     """What `fill` has stored. `drives` has the name of each drive's bucket by title. Under `file` and `folder` it has the
-    last parts of two share links."""
+    last parts of two share links, and under `tenant` that of USER."""
 
     def __init__(self, world: ClusterWorld, mark: str) -> None:
         self._world = world
@@ -84,9 +86,9 @@ class Content:
         assert answer.status < 300, f"{method} {path}: {answer.status} {answer.body[:500]!r}"
         return answer
 
-    def account(self, name: str, role: str = "user") -> None:
+    def account(self, name: str, role: str = "user", **more: Any) -> None:
         """Create a user, and sign in."""
-        wanted = {"name": self.name(name), "password": PASSWORD, "role": role}
+        wanted = {"name": self.name(name), "password": PASSWORD, "role": role, **more}
         self.call("POST", "/v1/users", wanted | {"email": f"{self.name(name)}@example.org"})
         signed = self.call("POST", "/v1/auth/login", {"user": self.name(name), "password": PASSWORD})
         self.people[name] = Person(self.name(name), signed.json["token"])
@@ -146,9 +148,12 @@ def fill(world: ClusterWorld, mark: str = "", *, small: bool = False) -> Content
     _papers(content)
     content.call("POST", "/v1/keys", {"label": "laptop, restic"}, USER)
     _set_up(content)
+    _policies(content)
     if not small:
         (folder := world.layout.data.with_name("usb")).mkdir()
         recipient = str(x25519.Identity.generate().to_public())
+        with Provider() as provider:
+            content.call("PUT", "/v1/providers/keycloak", provider.settings(label="Keycloak"))
         content.call("PUT", "/v1/backups/usb", {"to": str(folder), "encrypt_to": recipient})
     return content
 
@@ -172,6 +177,17 @@ def _set_up(content: Content) -> None:
         content.call("PUT", f"/v1/buckets/{music}/{name}", value, USER)
     content.call("PATCH", f"/v1/buckets/{music}", {"limits": {"bytes": 50 * MB}})
     content.call("PUT", f"/v1/buckets/{content.drives['work']}/lock", {}, USER)
+
+
+def _policies(content: Content) -> None:
+    """Add a user who has only a home folder, through a group, and a key that only reads."""
+    tenant = content.drives["tenant"] = content.name(USER)
+    content.call(
+        "PUT", f"/v1/policies/home?tenant={tenant}", {"policy": home_policy(content.drives["family"])}
+    )
+    content.call("PUT", f"/v1/groups/children?tenant={tenant}", {"policies": ["home"]})
+    content.account(CONFINED, tenant=tenant, groups=["children"])
+    content.call("POST", "/v1/keys", {"label": "picture frame", "policies": ["readonly"]}, USER)
 
 
 def _papers(content: Content) -> None:
@@ -226,3 +242,13 @@ def picture(*colours: str, width: int = 600, height: int = 400) -> bytes:
 
 def _sum(data: bytes) -> bytes:
     return struct.pack(">I", zlib.crc32(data))
+
+
+def home_policy(bucket: str) -> str:
+    """A policy that allows only the user's own folder below `home/`."""
+    own, arn = "home/${aws:username}/*", f"arn:aws:s3:::{bucket}"
+    statements = [
+        {"Effect": "Allow", "Action": "s3:ListBucket*", "Resource": arn, "Condition": {"StringLike": {"s3:prefix": own}}},
+        {"Effect": "Allow", "Action": "s3:*", "Resource": f"{arn}/{own}"},
+    ]  # fmt: skip
+    return json.dumps({"Version": "2012-10-17", "Statement": statements}, indent=2)

@@ -10,7 +10,7 @@ from typing import Final
 from playwright.sync_api import Page
 
 from tests.support.browser import until
-from tests.support.screens.content import ALBUM, FOLDER, OPERATOR, OTHERS, USER
+from tests.support.screens.content import ALBUM, CONFINED, FOLDER, OPERATOR, OTHERS, USER
 
 Steps = Callable[[Page], object]
 
@@ -131,6 +131,27 @@ def new_user(page: Page) -> None:
     page.get_by_label("Name", exact=True).fill("zoe")
 
 
+def mistake(page: Page) -> None:
+    """Save a policy with a mistyped action."""
+    page.get_by_role("button", name="home", exact=True).click()
+    text = page.get_by_label("Policy in the JSON")
+    text.fill(text.input_value().replace("s3:*", "s3:GetObjcet"))
+    click("Save", "has no action")(page)
+
+
+def user_policies(page: Page) -> None:
+    click(f"What to do with {CONFINED}", "Policies and groups")(page)
+    page.get_by_role("menuitem", name="Policies and groups").click()
+    until(page, "may do only")
+
+
+def check_key(page: Page) -> None:
+    page.get_by_role("row", name="picture frame").get_by_role("button", name="Check").click()
+    page.get_by_label("Bucket and key").press("End")
+    keys(*"cat.jpg", "Enter", seen="Allowed")(page)
+
+
+POLICIES: Final = "~control/people/policies/{tenant}"
 MUSIC: Final = "~buckets/{music}"
 LOFOTEN: Final = "{photos}/" + FOLDER
 SUNRISE: Final = "hamnoy-sunrise-01.jpg"
@@ -143,6 +164,7 @@ SCENES: Final = (
     Scene(
         "sign-in-forgotten", "", "", "Sign in", click("Password forgotten?", "Mail me a code"), costly=True
     ),
+    Scene("sign-in-provider", "", "~sso/unmapped", "none of your groups", costly=True),
     Scene("drive", USER, LOFOTEN, SUNRISE, costly=True),
     Scene("drive-empty", USER, "{work}/", "Upload", costly=True),
     Scene("drive-selected", USER, LOFOTEN, SUNRISE, choose(SUNRISE)),
@@ -254,6 +276,13 @@ SCENES: Final = (
     Scene("log", OPERATOR, f"{ROOM}/log", "says peer-"),
     Scene("people", OPERATOR, f"{ROOM}/people", USER),
     Scene("people-new", OPERATOR, f"{ROOM}/people", USER, new_user, costly=True),
+    Scene("policies", OPERATOR, POLICIES, "children"),
+    Scene("policies-mistake", OPERATOR, POLICIES, "children", mistake, costly=True),
+    Scene("policies-group", OPERATOR, POLICIES, "children", click("children", "Add members"), costly=True),
+    Scene("policies-user", OPERATOR, f"{ROOM}/people", CONFINED, user_policies, costly=True),
+    Scene("policies-key", USER, "~you", "picture frame", click("New key", "It works"), costly=True),
+    Scene("policies-check", USER, "~you", "picture frame", check_key, costly=True),
+    Scene("policies-home", CONFINED, "", "Upload", costly=True),
     Scene("buckets-all", OPERATOR, f"{ROOM}/buckets", "Public", costly=True),
     Scene("bucket-other", OPERATOR, ROOM + "/buckets/{music}", "another tenant", costly=True),
     Scene("break", OPERATOR, f"{ROOM}/break", "What follows", costly=True),

@@ -1,11 +1,13 @@
-/** Users and tenants, with the audit log beside them. */
+/** Users, tenants and policies, with the audit log beside them. */
 
 import { h, show } from "../core/dom.js";
 import { icon } from "../core/icons.js";
 import { place, to } from "../core/route.js";
-import { derived, signal } from "../core/signal.js";
+import { derived, signal, untracked } from "../core/signal.js";
+import { user } from "../link/api.js";
 import { fail } from "../ui/toast.js";
 import { audit } from "./audit.js";
+import { policies } from "./policies.js";
 import { tenants } from "./tenants.js";
 import { users } from "./users.js";
 
@@ -18,7 +20,8 @@ export function people() {
   const changed = () => {
     changes.value += 1;
   };
-  const which = derived(() => (place.value[2] === "tenants" ? "tenants" : "users"));
+  const which = derived(() => ["tenants", "policies"].find((one) => one === place.value[2]) ?? "users");
+  const tenant = derived(() => place.value[3] || (user.value?.tenant ?? ""));
   /** Whether the log is shown alone: on narrow pages there is no room for it beside the list. */
   const log = () => place.value[2] === "audit";
   const tab = (/** @type {string} */ name, /** @type {string} */ title, /** @type {() => boolean} */ here, look = "") =>
@@ -31,7 +34,7 @@ export function people() {
       },
       title,
     );
-  const main = () => {
+  const accounts = () => {
     const shown = which.value === "tenants" ? tenants(changed) : users(who, changed);
     shown.list.load();
     let timer = 0;
@@ -40,6 +43,15 @@ export function people() {
       const text = /** @type {HTMLInputElement} */ (event.target).value;
       timer = setTimeout(() => shown.list.search(text), TYPING_MS);
     };
+    const tools = [
+      h("input", { type: "search", "aria-label": shown.hint, placeholder: shown.hint, oninput: search }),
+      h("button", { onclick: () => shown.make().catch(fail) }, icon("plus"), shown.name),
+    ];
+    return { tools, table: shown.table };
+  };
+  const main = () => {
+    const of = which.value === "policies" && tenant.value;
+    const shown = of ? untracked(() => policies(of, changed)) : accounts();
     return [
       h(
         "header",
@@ -49,10 +61,10 @@ export function people() {
           { class: "switch", "aria-label": "Who" },
           tab("", "Users", () => which.value === "users" && !log()),
           tab("tenants", "Tenants", () => which.value === "tenants"),
+          tab("policies", "Policies", () => which.value === "policies"),
           tab("audit", "Audit log", log, "narrow"),
         ),
-        h("input", { type: "search", "aria-label": shown.hint, placeholder: shown.hint, oninput: search }),
-        h("button", { onclick: () => shown.make().catch(fail) }, icon("plus"), shown.name),
+        ...shown.tools,
       ),
       shown.table,
     ];

@@ -2,6 +2,7 @@
 
 import { h } from "../core/dom.js";
 import { count, size, when } from "../core/format.js";
+import { go } from "../core/route.js";
 import { signal } from "../core/signal.js";
 import { ask, user as me } from "../link/api.js";
 import { dialog, field } from "../ui/dialog.js";
@@ -67,6 +68,7 @@ export function tenants(changed) {
     };
     const all = /** @type {[string, import("../core/icons.js").IconName, () => Promise<unknown>, boolean?][]} */ ([
       ["Quota…", "drive", quota],
+      ["Policies and groups", "lock", () => Promise.resolve(go("~control", "people", "policies", one.name))],
       ...(one.name === "operators" || one.name === me.value?.tenant ? [] : [
         one.state === "disabled" ? ["Enable again", "check", () => turn("active")] : ["Disable…", "close", disable],
         ["Delete…", "bin", remove, true],

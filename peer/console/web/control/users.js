@@ -8,6 +8,7 @@ import { quoted } from "../core/shell.js";
 import { signal } from "../core/signal.js";
 import { ask, mails, user as me } from "../link/api.js";
 import { cannot, isOlder } from "../link/older.js";
+import { BUILT_IN } from "../link/policies.js";
 import { copyable, dialog, field } from "../ui/dialog.js";
 import { oneOf, only, pair, PLAIN } from "../ui/fields.js";
 import { menuButton } from "../ui/menu.js";
@@ -15,6 +16,7 @@ import { fail, toast } from "../ui/toast.js";
 import { choice } from "../you/choice.js";
 import { newPasswordField } from "../you/secret.js";
 import { paged, setQuota, stateOf, table } from "./accounts.js";
+import { setPolicies } from "./policies.js";
 
 /** @typedef {import("./accounts.js").One} One */
 
@@ -130,13 +132,23 @@ function userActs(one, changed) {
   };
   const move = async () => {
     const tenant = signal(one.tenant);
+    const policies = (one.policies ?? []).filter((/** @type {string} */ name) => Object.hasOwn(BUILT_IN, name));
+    const loses = policies.length < (one.policies?.length ?? 0) || one.groups?.length;
+    const rights = () => loses && tenant.value.trim() !== one.tenant ? { policies, groups: [], confined: true } : {};
     const now = await dialog(
       `Move ${one.name} to another tenant`,
       [
         h("p", {}, `${one.name} will see the drives of that tenant, and no longer those of ${one.tenant}, which stay.`),
+        loses
+          ? h(
+            "p",
+            {},
+            "Its groups and its own policies stay, too: what they allowed is refused until you give new ones.",
+          )
+          : "",
         field("Tenant", tenant, { autofocus: true, required: true, autocomplete: "off" }),
       ],
-      () => change({ tenant: tenant.value.trim() }),
+      () => change({ tenant: tenant.value.trim(), ...rights() }),
       { does: "Move" },
     );
     if (now) changed(now);
@@ -173,10 +185,18 @@ function userActs(one, changed) {
       const now = await setQuota("user", one, one.used);
       if (now) changed(now);
     }],
-    ...(one.password ? [] : [["Invite by link", "link", () => invite(one).finally(() => changed(one))]]),
-    ["New password…", "key", newPassword],
-    ...(one.email && mails.value ? [["Mail a code for a new password", "link", mailCode]] : []),
-    ["Link that signs in once", "link", link],
+    ["Policies and groups…", "lock", async () => {
+      const now = await setPolicies(one);
+      if (!now) return;
+      changed(now);
+      toast(`The policies of ${one.name} are saved`);
+    }],
+    ...(one.sso ? [] : [
+      ...(one.password ? [] : [["Invite by link", "link", () => invite(one).finally(() => changed(one))]]),
+      ["New password…", "key", newPassword],
+      ...(one.email && mails.value ? [["Mail a code for a new password", "link", mailCode]] : []),
+      ["Link that signs in once", "link", link],
+    ]),
     ...(one.factors.length
       ? [[
         "Switch off the codes…",
@@ -201,9 +221,9 @@ function userActs(one, changed) {
         `${one.name} is signed out everywhere`,
       ),
     ],
-    ["Another tenant…", "person", move],
+    ...(one.sso ? [] : [["Another tenant…", "person", move]]),
     ...(own ? [] : [
-      ["Role…", "atoll", role],
+      ...(one.sso ? [] : [["Role…", "atoll", role]]),
       one.state === "disabled" ? ["Enable again", "check", async () => changed(await change({ state: "active" }))] : [
         "Disable…",
         "close",
@@ -222,6 +242,11 @@ function userActs(one, changed) {
   return all.map(([name, drawn, run, danger]) => ({ name, icon: drawn, danger, run: () => void run().catch(fail) }));
 }
 
+/** The policies and groups of a user, in short. @param {One} one */
+const limitsOf = ({ policies = [], groups = [], confined }) =>
+  [...policies, ...groups.map((/** @type {string} */ name) => `group ${name}`)].join(", ") ||
+  (confined ? "no rights" : "");
+
 /** @param {One} one */
 const objects = ({ used, limits }) =>
   used
@@ -233,7 +258,8 @@ export function users(who, changed) {
   const list = paged("/v1/users", "users");
   const row = (/** @type {One} */ one) => {
     const put = (/** @type {One | null} */ now) => {
-      list.put(one.name, now);
+      // An answer leaves out the limits that the user no longer has.
+      list.put(one.name, now && { policies: [], groups: [], confined: false, ...now });
       changed();
     };
     return h(
@@ -247,7 +273,7 @@ export function users(who, changed) {
           { class: "bare link", title: "Show what this user did", onclick: () => (who.value = one.name) },
           one.name,
         ),
-        h("small", { class: "soft" }, one.email),
+        h("small", { class: "soft" }, one.sso ? "signs in through a provider" : one.email),
       ),
       h(
         "td",
@@ -255,6 +281,7 @@ export function users(who, changed) {
         one.role === "user" ? "" : ROLES.find(([name]) => name === one.role)?.[1] ?? one.role,
         " ",
         stateOf(one),
+        h("small", { class: "soft limits" }, limitsOf(one)),
       ),
       h("td", { class: "wide soft" }, one.tenant === one.name ? "" : one.tenant),
       h("td", { class: "number", title: objects(one) }, used(one.used, one.limits.bytes)),

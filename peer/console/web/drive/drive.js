@@ -118,9 +118,10 @@ function sheet() {
   if (!first) {
     const many = known.length > 1 && narrow.matches;
     if (drive) {
+      const [start = ""] = drive.folders?.length === 1 ? drive.folders : [];
       queueMicrotask(() => {
         const elsewhere = location.hash.length > 2; // the address was changed a moment ago
-        if (!elsewhere) location.replace(many ? to("~drives") : to(drive.name, ""));
+        if (!elsewhere) location.replace(many ? to("~drives") : to(drive.name, ...start.split("/")));
       });
       return untracked(() => waiting());
     }
@@ -129,7 +130,13 @@ function sheet() {
       { class: "empty" },
       icon("drive"),
       h("h2", {}, "No drive yet"),
-      h("p", { class: "soft" }, `A drive holds files and folders. What is deleted in it stays for ${KEPT_DAYS} days.`),
+      h(
+        "p",
+        { class: "soft" },
+        user.value?.limited
+          ? "Your policy shows you no drive. An operator can give you one."
+          : `A drive holds files and folders. What is deleted in it stays for ${KEPT_DAYS} days.`,
+      ),
       h("button", { class: "main", onclick: newDrive }, "Create a drive"),
     );
   }

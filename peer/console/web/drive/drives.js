@@ -7,7 +7,8 @@ import { ask, at, Problem, user } from "../link/api.js";
 import { setSetting } from "../link/settings.js";
 
 /** `versions`: it keeps what is deleted or replaced. `suspended`: it did so earlier, and still has those versions.
- * @typedef {{name: string, title: string, versions: boolean, suspended: boolean} & Partial<import("../buckets/public.js").Facts>} Drive */
+ * `folders`: a policy lets the user list only these.
+ * @typedef {{name: string, title: string, versions: boolean, suspended: boolean, folders?: string[]} & Partial<import("../buckets/public.js").Facts>} Drive */
 
 /** How long a drive that the page makes keeps old versions. Other drives have their own rules (`retention.js`). */
 export const KEPT_DAYS = 30;
@@ -23,18 +24,22 @@ export const driveOf = (bucket) => ({
   suspended: bucket.versioning === "suspended",
 });
 
-/** Loads the drives, sorted by title. A user without one gets a first drive, unless it is an operator or this
- * is only a look for changes. */
+/** Loads the drives, sorted by title. A user without one gets a first drive, unless it is an operator, is under a
+ * policy, or this is only a look for changes. */
 export async function loadDrives(looks = false) {
   /** @type {Drive[]} */
   const found = [];
   let after = "";
   do {
-    const page = await ask(`/v1/buckets?limit=1000${after ? `&after=${encodeURIComponent(after)}` : ""}`);
+    const page = await ask(`/v1/buckets?limit=1000${after ? `&after=${encodeURIComponent(after)}` : ""}`).catch((
+      error,
+    ) => error.status === 403 ? { buckets: [] } : Promise.reject(error));
     found.push(...page.buckets.map(driveOf));
     after = page.next ?? "";
   } while (after);
-  if (!looks && !found.length && user.value && !user.value.operator) found.push(await first(user.value.tenant));
+  if (!looks && !found.length && user.value && !user.value.operator && !user.value.limited) {
+    found.push(await first(user.value.tenant));
+  }
   found.sort((a, b) => a.title.localeCompare(b.title));
   if (JSON.stringify(found) !== JSON.stringify(drives.value)) drives.value = found;
 }
@@ -89,6 +94,12 @@ export async function make(title, end = random(4)) {
     await ask(at(name), { method: "DELETE" }).catch(() => {});
     throw error;
   }
+}
+
+/** The prefixes to list for all that the user may see below `prefix`. @param {string} bucket @param {string} prefix @returns {string[]} */
+export function within(bucket, prefix) {
+  const below = driveNamed(bucket)?.folders?.filter((/** @type {string} */ one) => one.startsWith(prefix));
+  return below?.length ? below : [prefix];
 }
 
 /** The drive of a bucket, if the page knows it. @param {string} bucket */

@@ -8,13 +8,13 @@ import { shortcut } from "../core/keys.js";
 import { go, to } from "../core/route.js";
 import { ended } from "../core/signal.js";
 import { joined } from "../core/visible.js";
-import { ask, at, query } from "../link/api.js";
 import { menu } from "../ui/menu.js";
 import { follow } from "./changes.js";
 import { drives } from "./drives.js";
 import { entryOf, folderAround, folderOf, plain } from "./names.js";
 import { order, sortItems } from "./columns.js";
 import { layoutButton } from "./layout.js";
+import { objectPage } from "./listing.js";
 import { listPage } from "./page.js";
 import { Reading } from "./reading.js";
 
@@ -110,8 +110,8 @@ export function foundPage(bucket, text, by) {
   const reading = new Reading(
     async (after, stop) => {
       if (!after) known.clear();
-      const { objects, next } = await ask(at(bucket, "objects") + query({ after, limit: 1000 }), { signal: stop });
-      return { entries: hitsIn(objects, words, known), next: next ?? "", looked: objects.length };
+      const { objects, next } = await objectPage(bucket, "", after, stop);
+      return { entries: hitsIn(objects, words, known), next, looked: objects.length };
     },
     order.value,
     text ? { most: HITS_MOST } : {},

@@ -199,7 +199,7 @@ export function folderPage(bucket, prefix) {
   const { reading, close } = openFolder(bucket, prefix, order.value);
   const isMissing = derived(() => {
     const { as_of, looked, entries } = reading.state.value;
-    return Boolean(prefix && as_of) && !looked && !entries.length;
+    return Boolean(prefix && as_of) && !drive?.folders?.includes(prefix) && !looked && !entries.length;
   });
   const from = left.startsWith(`${bucket}/`) ? left.slice(bucket.length + 1) : "";
   ended(() => {

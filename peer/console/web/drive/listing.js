@@ -2,6 +2,7 @@
 
 import { effect } from "../core/signal.js";
 import { ask, at, query, user } from "../link/api.js";
+import { within } from "./drives.js";
 import { entryOf, folderOf } from "./names.js";
 import { Reading } from "./reading.js";
 
@@ -20,17 +21,31 @@ effect(() => {
 
 /** All objects below a prefix, in pages. @param {string} bucket @param {string} prefix @param {AbortSignal} [ended] */
 export async function* everything(bucket, prefix, ended) {
-  let after = "";
+  let from = "";
   do {
-    const page = await ask(at(bucket, "objects") + query({ prefix, after, limit: PAGE }), { signal: ended });
-    yield /** @type {any[]} */ (page.objects);
-    after = page.next ?? "";
-  } while (after);
+    const page = await objectPage(bucket, prefix, from, ended);
+    yield page.objects;
+    from = page.next;
+  } while (from);
+}
+
+/** A page of the objects that the user may list below a prefix. `from`: "" or the `next` of the page before.
+ * @param {string} bucket @param {string} below @param {string} from @param {AbortSignal} [ended] @returns {Promise<{objects: any[], next: string}>} */
+export async function objectPage(bucket, below, from, ended) {
+  const [[prefix, ...others], after] = from ? JSON.parse(from) : [within(bucket, below), ""];
+  const { objects, next } = await ask(at(bucket, "objects") + query({ prefix, after, limit: PAGE }), { signal: ended });
+  const rest = next ? [prefix, ...others] : others;
+  return { objects, next: rest.length ? JSON.stringify([rest, next ?? ""]) : "" };
 }
 
 /** Returns a function that reads one page of a folder's names.
  * @param {string} bucket @param {string} prefix @returns {import("./reading.js").Read} */
 export const folderPages = (bucket, prefix) => async (after, ended) => {
+  const inner = within(bucket, prefix).filter((one) => one !== prefix);
+  if (inner.length) { // a policy refuses this folder, and allows some below it
+    const keys = new Set(inner.map((one) => one.slice(0, one.indexOf("/", prefix.length) + 1)));
+    return { entries: [...keys].map((key) => folderOf(key, prefix)), next: "", looked: keys.size };
+  }
   const path = at(bucket, "objects") + query({ prefix, delimiter: "/", after, limit: PAGE });
   const { prefixes, objects, next } = await ask(path, { signal: ended });
   const folders = prefixes.map((/** @type {string} */ key) => folderOf(key, prefix));

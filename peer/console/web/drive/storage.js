@@ -10,7 +10,7 @@ import { isBusy, rows } from "../upload/queue.js";
 import { reload } from "../upload/unfinished.js";
 import { each } from "./carry.js";
 import { follow } from "./changes.js";
-import { drives } from "./drives.js";
+import { drives, within } from "./drives.js";
 import { kindOf } from "./kinds.js";
 import { remove } from "./later.js";
 import { folderAround, folderOf } from "./names.js";
@@ -257,7 +257,7 @@ export function storage() {
           yield page.length;
         }
         if (tally.until.has(drive)) tally.until.set(drive, pasts.newest);
-        yield* weighUploads(drive, prefix, tally, ended);
+        for (const one of within(drive.name, prefix)) yield* weighUploads(drive, one, tally, ended);
         if (drive === scope.at(-1)) await askUsage();
       },
       found: () => ({ tally }),

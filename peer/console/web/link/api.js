@@ -9,8 +9,8 @@ import { answers } from "./health.js";
 import { addresses, home, setMembers, stranded, switchTo } from "./members.js";
 import { sentence } from "./words.js";
 
-/** `looks`: may see the control room.
- * @typedef {{name: string, operator: boolean, looks?: boolean, tenant: string, email: string | null, phone: string | null, factors: string[]}} User */
+/** `looks`: may see the control room. `limited`: is under a policy. `sso`: signs in through a provider.
+ * @typedef {{name: string, operator: boolean, looks?: boolean, tenant: string, email: string | null, phone: string | null, factors: string[], limited?: boolean, sso?: boolean}} User */
 /** `stream`: resolve before the body has arrived; the reader notices if it stops. `single`: the request works only
  * once, so a second peer would refuse it. Every peer therefore gets the longer timeout of SILENT_MS from the start.
  * @typedef {{method?: string, json?: unknown, headers?: Record<string, string>, signal?: AbortSignal, pause_ms?: number, stream?: boolean, single?: boolean}} Ask */
@@ -36,6 +36,8 @@ export const registration = signal("off");
 export const domains = signal(/** @type {string[]} */ ([]));
 /** Whether the cluster can send mails. */
 export const mails = signal(false);
+/** Where users can sign in without a password. */
+export const providers = signal(/** @type {{name: string, label: string}[]} */ ([]));
 export const version = signal("");
 /** How many files are being uploaded. They wait if the session ends. */
 export const uploading = signal(0);
@@ -190,6 +192,7 @@ export async function renewPass(token) {
   registration.value = told.registration;
   domains.value = told.domains ?? [];
   mails.value = told.mails ?? true;
+  if (JSON.stringify(providers.value) !== JSON.stringify(told.providers ?? [])) providers.value = told.providers ?? [];
   version.value = told.version;
   if (JSON.stringify(user.value) !== JSON.stringify(told.user)) user.value = told.user;
 }

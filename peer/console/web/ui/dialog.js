@@ -8,8 +8,8 @@ import { isFull, toStorage } from "./to-storage.js";
 
 /** @typedef {import("../core/dom.js").Child} Child */
 /** `does`: the label of the confirming button, which works only while `ready()`. `told`: the dialog only informs, so it
- * has no Cancel button.
- * @typedef {{does?: string, danger?: boolean, ready?: () => boolean, wide?: boolean, told?: boolean}} Look */
+ * has no Cancel button. `stays`: it stays open after `run`.
+ * @typedef {{does?: string, danger?: boolean, ready?: () => boolean, wide?: boolean, told?: boolean, stays?: boolean}} Look */
 
 /** Shows a dialog, and calls `run` when it is confirmed. The dialog stays open while `run` works, and shows its error.
  * Resolves to what `run` returned; undefined if the dialog was closed.
@@ -18,7 +18,7 @@ export function dialog(
   title,
   content,
   run,
-  { does = "OK", danger = false, ready = () => true, wide = false, told = false } = {},
+  { does = "OK", danger = false, ready = () => true, wide = false, told = false, stays = false } = {},
 ) {
   const busy = signal(false);
   const wrong = signal("");
@@ -33,7 +33,7 @@ export function dialog(
       wrong.value = "";
       try {
         result = await run();
-        box.close();
+        if (!stays) box.close();
       } catch (error) {
         wrong.value = error instanceof Error ? error.message : String(error);
         full.value = isFull(error);
@@ -64,7 +64,7 @@ export function dialog(
           h(
             "footer",
             {},
-            told ? "" : h("button", { type: "button", onclick: () => box.close() }, "Cancel"),
+            told ? "" : h("button", { type: "button", onclick: () => box.close() }, stays ? "Done" : "Cancel"),
             h(
               "button",
               { type: "submit", class: danger ? "main danger" : "main", disabled: () => busy.value || !ready() },

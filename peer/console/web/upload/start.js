@@ -64,7 +64,8 @@ export async function upload(bucket, prefix, picked, { resumed = false, replace 
 const filesIn = (picked) => picked.filter((one) => one.file).length;
 
 /** Asks for the usage, and for what is stored under the names of these files; `spelled` has the files under those names.
- * If the cluster cannot answer, nothing is found. The upload then waits in the list, and the peers refuse what would
+ * If the cluster cannot answer, or a policy refuses, nothing is found.
+ * The upload then waits in the list, and the peers refuse what would
  * replace a file or exceed a quota.
  * @param {string} bucket @param {string} prefix @param {Picked[]} picked */
 async function lookAround(bucket, prefix, picked) {
@@ -85,7 +86,7 @@ async function lookAround(bucket, prefix, picked) {
     return { spelled, there: await existing(keys, (after, limit) => page({ prefix, after, limit })) };
   };
   const unknown = (/** @type {unknown} */ error) => {
-    if (!(error instanceof Problem) || (error.status && error.status !== 503)) throw error;
+    if (!(error instanceof Problem) || ![0, 403, 503].includes(error.status)) throw error;
     return { spelled: picked, there: /** @type {Map<string, Found>} */ (new Map()) };
   };
   const looking = Promise.all([stored().catch(unknown), ask("/v1/usage", until).catch(() => null)]);

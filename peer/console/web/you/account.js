@@ -87,15 +87,20 @@ function who() {
       h(
         "tbody",
         {},
-        row(
+        me?.sso ? row("Sign-in", "Through your provider, which has your password and second factor") : row(
           "E-mail",
           me?.email ?? "None. Without one only an operator can help if you forget your password.",
           ...(mails.value && !me?.email ? [act("I have a code", () => confirmEmail())] : []),
           mails.value ? act(me?.email ? "Change" : "Add", changeEmail) : "",
         ),
-        row("Password", "At least 8 characters", act("Change", changePassword)),
+        me?.sso ? "" : row("Password", "At least 8 characters", act("Change", changePassword)),
         row("Light or dark", "For this browser", h("button", { onclick: changeTheme }, "Switch")),
-        me && me.tenant !== me.name ? row("Shared drives", `You share all drives of ${me.tenant}`) : "",
+        me?.limited
+          ? row("Your rights", "A policy limits what you and your keys may do. An operator can change it.")
+          : "",
+        me && me.tenant !== me.name
+          ? row("Shared drives", `You share ${me.limited ? "the" : "all"} drives of ${me.tenant}`)
+          : "",
       ),
     ),
   ];
@@ -108,7 +113,7 @@ export function account() {
     { class: "table-page account" },
     show(h("section", {}), who),
     ownDrives(),
-    factors(),
+    user.value?.sso ? "" : factors(),
     keys(),
     sessions(),
   );

@@ -1,14 +1,16 @@
 /** Access keys, with which programs act for the user: created, shown once, revoked. */
 
 import { h, show } from "../core/dom.js";
-import { DAY_MS, when } from "../core/format.js";
+import { DAY_MS, listed, when } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { signal } from "../core/signal.js";
 import { drives, loadDrives } from "../drive/drives.js";
 import { ask, request } from "../link/api.js";
 import { home, members } from "../link/members.js";
+import { allOf, BUILT_IN, explained } from "../link/policies.js";
 import { copyable, dialog, field } from "../ui/dialog.js";
 import { fail, toast } from "../ui/toast.js";
+import { check } from "./check.js";
 import { choice } from "./choice.js";
 import { lines } from "./lines.js";
 import { saveButton } from "./save.js";
@@ -82,6 +84,17 @@ async function tell(made) {
 /** Asks what a new key may do, creates it, and shows it. @param {() => void} changed */
 async function newKey(changed) {
   if (!drives.value) await loadDrives();
+  const policy = signal("");
+  const known = await allOf("policies").catch((error) => error.message);
+  const about = () => BUILT_IN[policy.value] ? `${BUILT_IN[policy.value]}.` : "";
+  const policies = typeof known === "string" ? [h("p", { class: "soft" }, known)] : [
+    choice("Policy", policy, [["", "None"], ...known.map((/** @type {any} */ one) => [one.name, one.name])]),
+    h(
+      "p",
+      { class: "soft", hidden: () => !policy.value },
+      () => `${about()} A policy only narrows what the key may do.`,
+    ),
+  ];
   const [label, days, may, where] = [signal(""), signal(""), signal("all"), signal("")];
   const places = /** @type {[string, string][]} */ ([
     ["", "in all drives"],
@@ -94,8 +107,11 @@ async function newKey(changed) {
       expires: days.value ? after(days.value) : undefined,
       grants: may.value === "all" ? undefined : [grant],
       unlock: may.value === "unlock" || undefined,
+      policies: policy.value ? [policy.value] : undefined,
     };
-    return ask("/v1/keys", { method: "POST", json });
+    return ask("/v1/keys", { method: "POST", json }).catch((error) =>
+      policy.value ? explained(error) : Promise.reject(error)
+    );
   };
   const made = await dialog(
     "New access key",
@@ -103,6 +119,7 @@ async function newKey(changed) {
       field("What is it for?", label, { autofocus: true, placeholder: "Laptop", maxlength: 100, autocomplete: "off" }),
       choice("It may", may, RIGHTS),
       h("div", { hidden: () => may.value === "all" }, choice("Where", where, places)),
+      ...policies,
       choice("It works", days, LIVES.map(([name, long]) => [long, long ? `for ${name}` : name])),
     ],
     make,
@@ -115,7 +132,17 @@ async function newKey(changed) {
 
 /** What a key may do, in short. @param {any} one */
 function rights(one) {
-  if (!one.grants) return "everything that you may do";
+  const limits = [
+    ...(one.policies ?? []).map((/** @type {string} */ name) => `the policy ${name}`),
+    ...(one.policy ? ["a policy of its own"] : []),
+    ...(one.layers?.length ? ["the policies of the key that made it"] : []),
+  ];
+  if (!limits.length) return one.grants ? granted(one) : "everything that you may do";
+  return `${one.grants ? `${granted(one)}; ` : ""}limited by ${listed(limits)}`;
+}
+
+/** @param {any} one */
+function granted(one) {
   const [first, ...more] = one.grants;
   const title = drives.value?.find((drive) => drive.name === first.bucket)?.title ?? first.bucket;
   const place = title ? `in ${title}${first.prefix && ` / ${first.prefix}`}` : "in all drives";
@@ -133,7 +160,7 @@ export function keys() {
     const done = await dialog(
       `Revoke “${name}”?`,
       [h("p", {}, "What uses it stops working within 5 seconds. This cannot be undone.")],
-      () => request(`/v1/keys/${one.access_key}`, { method: "DELETE" }),
+      () => request(`/v1/keys/${encodeURIComponent(one.access_key)}`, { method: "DELETE" }),
       { does: "Revoke", danger: true },
     );
     if (done) toast(`“${name}” no longer works`);
@@ -147,8 +174,17 @@ export function keys() {
       {},
       h("th", { scope: "row" }, one.label || "Without a name", h("small", { class: "soft" }, rights(one))),
       h("td", { class: "wide" }, h("code", {}, one.access_key)),
-      h("td", { class: over ? "mind number" : "soft number" }, life || `since ${when(Date.parse(one.created))}`),
-      h("td", { class: "number" }, h("button", { onclick: () => revoke(one).catch(fail) }, over ? "Remove" : "Revoke")),
+      h(
+        "td",
+        { class: over ? "mind number" : life ? "soft number" : "soft number wide" },
+        life || `since ${when(Date.parse(one.created))}`,
+      ),
+      h(
+        "td",
+        { class: "number" },
+        over ? "" : h("button", { onclick: () => check(one) }, "Check"),
+        h("button", { onclick: () => revoke(one).catch(fail) }, over ? "Remove" : "Revoke"),
+      ),
     );
   };
   return h(

@@ -14,7 +14,8 @@ export const linkResult = signal({});
 const VOID = "This link was used already, or is too old. Sign in here, or ask for another one.";
 let ticket = "";
 
-/** Signs in with the link in the address, if there is one. Throws Problem if no peer can check the link; the next call
+/** Signs in with the link in the address, if there is one, or shows why a provider did not sign in.
+ * Throws Problem if no peer can check the link; the next call
  * tries again. If the link is not valid, the present session goes on. */
 export async function useLink() {
   if (place.value[0] === "~in") {
@@ -22,6 +23,15 @@ export async function useLink() {
     history.replaceState(null, "", "#/");
     place.value = [];
     linkResult.value = {};
+  }
+  if (place.value[0] === "~sso") {
+    const [, reason = "", wanted = ""] = place.value;
+    place.value = [];
+    location.replace(`#/${wanted.replace(/^\//, "")}`);
+    const wrong = (await import("./providers.js")).failure(reason);
+    linkResult.value = { wrong };
+    if (user.value === undefined) await renewPass();
+    if (user.value) toast(`${wrong} You are still signed in as ${user.value.name}.`, { error: true });
   }
   if (!ticket) return;
   try {

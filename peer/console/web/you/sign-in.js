@@ -7,6 +7,7 @@ import { ask, domains, mails, Problem, registration, renewPass, user } from "../
 import { field } from "../ui/dialog.js";
 import { toast } from "../ui/toast.js";
 import { mailed } from "./mailed.js";
+import { providerButtons } from "./providers.js";
 import { newPasswordField, passwordField } from "./secret.js";
 
 /** @typedef {"in" | "code" | "new" | "confirm" | "forgotten" | "reset" | "invite"} Step */
@@ -197,6 +198,7 @@ export function signIn({ wrong: first = "", challenge = "", told = "" } = {}) {
   const FORMS = {
     in: () => [
       h("h1", {}, "Sign in"),
+      providerButtons(),
       nameField("Name or e-mail"),
       passwordField("Password", password, { name: "password", autocomplete: "current-password" }),
       ...end("Sign in"),

@@ -1,0 +1,20 @@
+import { lineAt, summary } from "./statements.js";
+
+/** @param {unknown} found @param {unknown} wanted */
+function check(found, wanted) {
+  if (found !== wanted) throw new Error(`${found}, not ${wanted}`);
+}
+
+Deno.test("a summary names what is allowed and denied", () => {
+  const Statement = [{ Effect: "Allow", Action: "s3:*" }, { Effect: "Deny", NotAction: ["s3:GetObject"] }];
+  check(summary(`\ufeff${JSON.stringify({ Statement })}`), "Allows every action. Denies all but GetObject.");
+  check(summary("{"), "");
+});
+
+Deno.test("the line that a message names is found", () => {
+  const text = '{\n  "a": 1,\n}';
+  const line = lineAt(text, "Line 2, statement 1, a: unknown");
+  check(text.slice(line?.from, line?.to), '"a": 1,');
+  check(lineAt(text, "Line 9"), null);
+  check(lineAt(text, "No peer answers."), null);
+});
