@@ -16,6 +16,7 @@ from peer.accounts.records import Group, Policy
 from peer.accounts.tables import Table, read_records
 from peer.accounts.tenants import Tenants
 from peer.errors import Conflict, Invalid, NotFound
+from peer.objects.callers import ID_BYTES
 from peer.replication.env import Env
 
 MOST: Final = 1000
@@ -30,7 +31,8 @@ R = TypeVar("R", Policy, Group)
 
 
 def row_of(tenant: bytes, name: str) -> bytes:
-    return tenant + name.encode()
+    """The operators' tenant has the empty id, which would be a prefix of all rows."""
+    return tenant.ljust(ID_BYTES, b"\0") + name.encode()
 
 
 class Shelf(Generic[R]):
@@ -71,7 +73,7 @@ class Shelf(Generic[R]):
 
     async def of(self, tenant: bytes) -> list[R]:
         """Those of a tenant, in the order of their names."""
-        return await self._table.all(tenant, 2 * MOST)
+        return await self._table.all(row_of(tenant, ""), 2 * MOST)
 
     async def checked(self, tenant: bytes | None, names: Sequence[str]) -> tuple[str, ...]:
         """The names as they are stored when attached: sorted, each once. Raises NotFound unless all exist. None as
