@@ -79,7 +79,7 @@ LISTS = {
     "versions": [OBJECT | one for one in ({"marker": True}, {"version": "2"}, {"version": "null"}, {"key": "folder/sub/c"})],
     "events": [],
     "providers": [RECORD | {"rules": [], "label": ""}],
-    "policies": [RECORD], "groups": [RECORD],
+    "policies": [RECORD], "groups": [RECORD | {"members": ["ann"]}],
 } | {name: [RECORD] for name in ("users", "tenants", "keys", "targets", "shares", "uploads")}  # fmt: skip
 BACKUP = dict.fromkeys(Backup.__annotations__, 0) | dict.fromkeys(("copied_up_to", "as_of"), LONG_AGO) | {
     "name": "box", "to": "/disk", "state": "complete", "buckets": [], "left_out": [],
@@ -323,6 +323,8 @@ def _answer(path: str, body: bytes | None) -> dict[str, Any]:
         return {"results": json.loads(body or b"")["objects"]}
     if route.startswith("/v1/backups"):
         return BACKUP | {"backups": [BACKUP]}
+    if route.startswith("/v1/groups/"):
+        return RECORD | {"members": []}
     if last == "moves":
         return {"shares": []}
     if last in ("workers", "views", "epochs"):

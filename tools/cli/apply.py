@@ -1,6 +1,6 @@
 """`atoll apply`, and what `atoll serve` calls for --apply and ATOLL_BUCKETS.
 
-apply_wishes    reads and checks the file, with apply_toml and apply_settings
+apply_wishes    reads and checks the file, with apply_toml, apply_settings and apply_providers
 apply_changes   compares its entries with a cluster, and makes the changes
 apply_rights    the policies and groups that entries refer to, and the order that leaves nobody unlimited
 """

@@ -28,10 +28,11 @@ from peer.client.people import GivenKey, TenantInfo, UserInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Denied, NotFound, Unavailable, UnknownArgument
 from peer.objects.levels import need
+from tools.cli.apply_providers import FIELDS
 from tools.cli.apply_rights import OF_USERS, Rights, found_by
 from tools.cli.apply_settings import DOCUMENTS
 from tools.cli.apply_toml import about, heading
-from tools.cli.apply_wishes import BUCKETS, GROUPS, KEYS, POLICIES, TENANTS, USERS, Wish, Wishes
+from tools.cli.apply_wishes import BUCKETS, GROUPS, KEYS, POLICIES, PROVIDERS, TENANTS, USERS, Wish, Wishes
 from tools.cli.aws_forms import Json
 from tools.cli.output import size_text
 
@@ -109,10 +110,14 @@ class Comparison:
     def _changes(self, wish: Wish) -> list[Change]:
         compare = {
             TENANTS: self._tenant, POLICIES: self._policy, GROUPS: self._group, USERS: self._user,
-            BUCKETS: self._bucket, KEYS: self._key,
+            PROVIDERS: self._provider, BUCKETS: self._bucket, KEYS: self._key,
         }[wish.kind]  # fmt: skip
         try:
-            return list(compare(wish))
+            changes = list(compare(wish))
+            if changes and self._rights.lifts(wish):
+                whose = "its user may" if wish.kind == KEYS else "its role allows in its tenant"
+                changes.append(Change(f"loses its last limit, and may do all that {whose}"))
+            return changes
         except UnknownArgument as error:
             advice = "this peer is of an earlier version; upgrade all peers first"
             raise AtollError(f"{error}; {advice}", code="NotImplemented", status=501) from None
@@ -204,6 +209,27 @@ class Comparison:
                 "move the user with confined = true, and lift that once the keys have their policies"
             )
         return True
+
+    def _provider(self, wish: Wish) -> Iterator[Change]:
+        listed = found_by(lambda _: self._client.providers(), wish.name) or ()
+        found = next((one for one in listed if one["name"] == wish.name), {})
+        wanted = {name: found[name] for name in FIELDS if name in found} | dict(wish.values)
+        put = partial(self._client.set_provider, wish.name, **wanted, secret=wish.secret)
+        tried = []  # the peer judges the rules, with a stand-in for each tenant that is yet to be created
+        for rule in wish.values.get("rules", ()):
+            tenant = self._tenant_name(rule["tenant"]) if "tenant" in rule else None
+            if tenant is not None:
+                self._rights.check(POLICIES, tenant, rule.get("policies", ()))
+            is_new = tenant is not None and found_by(self._client.tenant, tenant) is None
+            tried.append(rule | {"tenant": FOUNDERS.name} if is_new else rule)
+        if tried == wish.values.get("rules", []):
+            changes = put(plan=True)["changes"]
+        else:
+            changes = list(dict.fromkeys([*put(plan=True, rules=tried)["changes"], "rules"]))
+        if not found:
+            yield Change(_creation(_picked(wish, "issuer")), put)
+        elif changes:
+            yield Change(f"{', '.join(one.replace('_', '-') for one in changes)} changed", put)
 
     def _tenant_name(self, name: str, *, before_users: bool = False) -> str:
         """The name of a tenant that exists, or that an entry creates. `before_users`: not the entry of a user."""

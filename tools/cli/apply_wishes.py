@@ -28,7 +28,16 @@ from peer.bucketsettings.table import checked_title
 from peer.client.people import Grant
 from peer.errors import Invalid
 from peer.objects.names import check_bucket_name
-from tools.cli import apply_settings, bucket_settings, buckets, keys, policies, tenants, users
+from tools.cli import (
+    apply_providers,
+    apply_settings,
+    bucket_settings,
+    buckets,
+    keys,
+    policies,
+    tenants,
+    users,
+)
 from tools.cli.apply_toml import Table, about, called, heading, read_toml, suggestion
 from tools.cli.config_file import option_keys
 from tools.cli.policy_files import names_in, policy_in, read_policy
@@ -150,6 +159,10 @@ def _group(name: str, table: Table, values: dict[str, Any]) -> Wish:
     return Wish(GROUPS, Groups.check_name(name), {"tenant": records.FOUNDERS.name} | values)
 
 
+def _provider(name: str, table: Table, values: dict[str, Any]) -> Wish:
+    return Wish(PROVIDERS, name, apply_providers.provider_in(table), table.secret("secret"))
+
+
 def _names(values: dict[str, Any]) -> dict[str, Any]:
     """Split the lists of policies and groups. An empty name is refused, as it may come from a template."""
     for key in values.keys() & {"policies", "groups"}:
@@ -224,6 +237,7 @@ KINDS: Final = {
         | _options(users.set_, "confined"),
         ("password-file", "password-env"), _user,
     ),
+    PROVIDERS: Kind({}, apply_providers.KEYS, _provider),
     BUCKETS: Kind(
         _options(bucket_settings.set_, "tenant", "title", "encrypt") | _options(buckets.mb, "shards") | _LIMITS,
         apply_settings.KEYS, _bucket,

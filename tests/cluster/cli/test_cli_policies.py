@@ -212,7 +212,8 @@ def test_a_limit_moves_without_a_moment_in_which_none_holds(
     ):  # fmt: skip
         cached.clear()
         look()
-        assert desk.apply(text, "--dry-run").out
+        planned = desk.apply(text, "--dry-run")
+        assert planned.out and ("loses its last limit" in planned.err) == ('groups = ["' not in text)
         wanted = wishes(Path("store.toml"), "")
         assert wanted is not None
         apply_at_start(wanted, desk.root)
@@ -240,6 +241,12 @@ def test_an_unknown_name_changes_nothing(desk: Desk, text: str, said: str) -> No
         desk.root.tenant(desk.marked("team"))
 
 
+def test_below_the_format_level_nothing_changes(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Client, "ring", lambda _: {"format_level": 5})
+    ran = desk.apply('tenants.team = {}\nusers.ann = { policies = ["readonly"] }')
+    assert (ran.code, ran.out) == (exits.OTHER, "") and "atoll ring upgrade" in ran.err
+
+
 def test_the_text_of_a_policy_follows_the_file(desk: Desk) -> None:
     text = """
         tenants.team = {}
@@ -252,3 +259,31 @@ def test_the_text_of_a_policy_follows_the_file(desk: Desk) -> None:
     Path("reading.json").write_text(READING.replace("Get", "Put"))
     assert desk.apply(text).lines == ["policy p: changed", "key loki: policy changed"]
     assert "PutObject" in desk("policy show p --tenant team").out and desk.apply(text).out == ""
+
+
+def test_a_provider_follows_the_file_and_keeps_what_it_leaves_out(desk: Desk) -> None:
+    """Nothing contacts the provider."""
+    head = f'[providers.other]\nissuer = "https://{desk.mark}.invalid"\n'
+    text = f"""{head}
+        client-id = "atoll"
+        secret-file = "secret"
+        label = "Company"
+        rules = [{{ group = "staff", tenant = "team", policies = ["Home"] }}]
+        [tenants.team]
+        [policies.Home]
+        tenant = "team"
+        file = "home.json"
+    """
+    for wrong in (text.replace('["Home"]', '["nope"]'), text.replace('client-id = "atoll"', "")):
+        ran = desk.apply(wrong)
+        assert ran.code != 0 and ran.out == "" and "[providers.other]" in ran.err
+    planned, made = desk.apply(text, "--dry-run"), desk.apply(text)
+    assert made.code == 0 and made.lines == planned.lines and len(made.lines) == 3
+    try:
+        assert desk.apply(text).out == ""
+        Path("secret").write_text("another secret")
+        assert desk.apply(text).lines == ["provider other: secret changed"]
+        assert desk.apply(f'{head}label = "Work"').lines == ["provider other: label changed"]
+        assert desk.apply(text).lines == ["provider other: label changed"]
+    finally:
+        desk.root.delete_provider(desk.marked("other"))

@@ -11,7 +11,7 @@ import pytest
 
 from peer.bucketsettings.table import SETTINGS
 from peer.client import Grant, Invalid
-from tools.cli import bucket_settings, buckets, keys, policies, tenants, users
+from tools.cli import bucket_settings, buckets, keys, policies, providers, tenants, users
 from tools.cli.apply import Wishes, wishes
 from tools.cli.apply_wishes import KINDS
 from tools.cli.common_options import CLUSTER
@@ -186,11 +186,12 @@ def test_a_setting_may_be_short_a_table_a_json_text_or_in_the_form_of_aws(file: 
 
 def test_the_file_has_every_option_that_sets_something_and_every_setting_with_a_route() -> None:
     acts = {"reset-factors", "end-sessions", "no-password", "yes", "no-input", "output", "config"}
-    flag_of = {"enabled": "enable", "policies": "policy", "groups": "group"}
+    flag_of = {"enabled": "enable", "policies": "policy", "groups": "group", "ca-file": "provider-ca-file"}
+    flag_of |= {f"{flag}s": flag for flag in ("rule", "audience", "scope")}
     commands = {
         "tenants": (tenants.create, tenants.set_), "users": (users.create, users.set_),
         "buckets": (buckets.mb, bucket_settings.set_), "keys": (keys.create,),
-        "policies": (policies.set_policy,), "groups": (policies.set_group,),
+        "policies": (policies.set_policy,), "groups": (policies.set_group,), "providers": (providers.set_provider,),
     }  # fmt: skip
     for kind, (options, others, _) in KINDS.items():
         params = [
