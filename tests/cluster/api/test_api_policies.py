@@ -89,7 +89,14 @@ def test_a_user_takes_no_names_into_another_tenant_and_operators_do_not_limit_th
     before = root.create_user(team, tenant=team, policies=["all", "readonly"])
     with pytest.raises(Conflict, match=r"stay in its present tenant \(all\)"):
         root.change_user(team, tenant=other, email=f"{team}@example.org")
+    with pytest.raises(Conflict, match="stay in its present tenant"):
+        root.change_user(team, tenant="operators")
     assert root.user(team) == before
+    assert "all" not in [one.name for one in root.policies()]
+    root.set_policy(other, allowing("*"))
+    assert root.create_user(other, tenant="operators", policies=[other]).policies == (other,)
+    root.delete_user(other)
+    root.delete_policy(other)
     assert root.change_user(team, tenant=other, policies=["readonly"]).tenant == other
     assert root.change_user(team, tenant=team, role="operator").policies == ("readonly",)
 

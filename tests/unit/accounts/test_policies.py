@@ -96,6 +96,7 @@ def test_what_is_in_use_stays_and_a_name_that_is_missing_has_no_text() -> None:
             assert error.code == "PolicyInUse" and where in str(error)
         assert "user 'ann'" in str(await error_of(here.groups.delete(it.id, "staff")))
         await here.policies.set(OPERATORS, "a", "another tenant's")
+        assert [one.text for one in await here.policies.of(OPERATORS)] == ["another tenant's"]
         await here.policies.delete(OPERATORS, "a")
 
         await here.tables.policies.delete(it.id + b"a")  # as after a race
