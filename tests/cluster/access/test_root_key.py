@@ -6,6 +6,7 @@ import json
 import subprocess
 import sys
 from pathlib import Path
+from typing import Any
 from urllib.error import HTTPError
 from urllib.parse import urlsplit
 from urllib.request import urlopen
@@ -47,6 +48,19 @@ def status(world: ClusterWorld, keys: Keys, peer: int = 0) -> int:
     return world.call(
         "GET", "/v1/cluster/ring", headers={"Authorization": f"Bearer {':'.join(keys)}"}, peer=peer
     ).status
+
+
+def temporary_client(world: ClusterWorld, keys: Keys) -> Any:
+    """An S3 client with a temporary key of `keys`, which has worked once."""
+    place = {"endpoint_url": world.place(0).s3_url, "region_name": "us-east-1"}
+    sts = boto3.client("sts", aws_access_key_id=keys[0], aws_secret_access_key=keys[1], **place)
+    got = sts.assume_role(RoleArn="arn:aws:iam::0:role/any", RoleSessionName="test")["Credentials"]
+    s3 = boto3.client(
+        "s3", aws_access_key_id=got["AccessKeyId"], aws_secret_access_key=got["SecretAccessKey"],
+        aws_session_token=got["SessionToken"], **place,
+    )  # fmt: skip
+    s3.list_buckets()
+    return s3
 
 
 def test_the_root_key_is_replaced_switched_off_and_recovered(tmp_path: Path) -> None:
@@ -206,6 +220,7 @@ def test_a_lost_answer_loses_no_key_and_the_former_one_signs_nothing(tmp_path: P
             region_name="us-east-1",
         )  # fmt: skip
         s3.create_bucket(Bucket="box")
+        temporary = temporary_client(world, old)
         presigned = s3.generate_presigned_url("list_objects", {"Bucket": "box"})
         urlopen(presigned, timeout=60).close()
         relay.wanted = lambda verb, path: verb == "PUT" and not relay.lost
@@ -220,3 +235,13 @@ def test_a_lost_answer_loses_no_key_and_the_former_one_signs_nothing(tmp_path: P
         with pytest.raises(HTTPError, match="403") as refused:
             urlopen(presigned, timeout=60)
         refused.value.close()
+        with pytest.raises(ClientError):
+            temporary.list_buckets()
+
+        new = keys_in(replaced.stdout)
+        temporary = temporary_client(world, new)
+        with client_with(world.api_url(), new) as root:
+            root.create_user("bob", password=PASSWORD, role="operator")
+            root.switch_root_key_off()
+        with pytest.raises(ClientError):
+            temporary.list_buckets()
