@@ -90,6 +90,7 @@ TABLE: dict[str, tuple[Try, ...]] = {
             *("GET /v1/cluster/epochs", "GET /v1/cluster/workers", "POST /v1/cluster/workers/{worker}/{verb}"),
             *(f"POST /v1/cluster/nodes/{{node}}/{verb}" for verb in ("drain", "undrain", "remove", "set")),
             *(f"POST /v1/cluster/ring/{verb}" for verb in ("replicas", "code", "upgrade", "abort")),
+            *("PUT /v1/root-key", "DELETE /v1/root-key"),
             *("GET /v1/users", "POST /v1/users", "GET /v1/tenants", "POST /v1/tenants"),
             *(f"{method} /v1/users/{{user}}" for method in ("GET", "PATCH", "DELETE")),
             *(f"{method} /v1/tenants/{{tenant}}" for method in ("GET", "PATCH", "DELETE")),
