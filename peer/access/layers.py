@@ -89,6 +89,8 @@ class Layers:
     def __init__(self, limits: tuple[Layer, ...], name: str) -> None:
         self._layers = [(layer, tuple(_cited(layer, name))) for layer in limits]
         self._by_action: dict[str, tuple[_Bearing, ...]] = {}
+        self._unconditional: set[str] = set()
+        """The actions in `_by_action` whose statements have no conditions."""
         self.keys = frozenset(
             condition.key
             for _, cited in self._layers
@@ -108,9 +110,12 @@ class Layers:
         it are added to `allowing`."""
         resource = f"{ask.bucket}/{ask.key.decode('utf-8', 'replace')}" if ask.key else ask.bucket
         action, first = ask.action.in_policies(ask.version), None
-        for view in views(ask, self.keys, now_s, encrypted=encrypted) if self.keys else (no_facts,):
+        has_parts = ask.does.also or ask.does.tags or ask.action is Action.PutObjectAcl
+        if not has_parts and action in self._unconditional:
+            return self._refusal(action, resource, no_facts, undecided, allowing)
+        for view in views(ask, self.keys, now_s, encrypted=encrypted):
             found = self._refusal(action, resource, view, undecided, allowing)
-            if found is None and (ask.does.also or ask.does.tags or ask.action is Action.PutObjectAcl):
+            if found is None and has_parts:
                 found = self._of_parts(ask, resource, view, undecided)
             if found is None:
                 return None
@@ -148,6 +153,9 @@ class Layers:
                 _Bearing(layer, _naming(cited, action, DENY), _naming(cited, action, ALLOW))
                 for layer, cited in self._layers
             )
+            named = [one for each in self._by_action[action] for one in (*each.denying, *each.allowing)]
+            if not any(one.statement.conditions for one in named):
+                self._unconditional.add(action)
         return self._by_action[action]
 
     # --- names of buckets
