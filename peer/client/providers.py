@@ -36,7 +36,7 @@ class ProviderOperations:
         )
 
     @Operation
-    def set_provider(self, name: str, *, plan: bool = False, **settings: Any) -> Call[dict[str, Any]]:
+    def set_provider(self, /, name: str, *, plan: bool = False, **settings: Any) -> Call[dict[str, Any]]:
         """Create a provider, or replace all its settings; without `secret` that one stays. The result has the
         `redirect_urls` to register, and the `changes`. With `plan` nothing is changed."""
         path, repeat = _path(name) + "?plan=true" * plan, Repeat.FREELY if plan else Repeat.ONCE
