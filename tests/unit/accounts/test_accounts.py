@@ -17,7 +17,7 @@ from peer.accounts.names import check_name
 from peer.accounts.networks import Origin
 from peer.accounts.passes import PASS_S, VIEWS
 from peer.accounts.passwords import check_password
-from peer.accounts.principal import READ, ROOT, WRITE
+from peer.accounts.principal import READ, WRITE
 from peer.accounts.records import ACTIVE, DISABLED, OPERATOR, Grant
 from peer.accounts.signin import LINK_S
 from peer.accounts.users import NEW_FOR_S, SLACK_S, WANTED_FOR_S, NewUser
@@ -366,7 +366,7 @@ def test_a_session_ends_at_its_idle_limit_or_its_maximum_age() -> None:
         assert (await error_of(there.credentials.check(f"Bearer {left.token}"))).code == "SessionEnded"
         await a.env.sleep(30.0)
         assert (await error_of(there.credentials.check(f"Bearer {used.token}"))).code == "SessionEnded"
-        assert await here.credentials.check("Bearer :") == ROOT  # the root key of this world is empty
+        assert (await error_of(here.credentials.check("Bearer :"))).status == 403  # an empty root key is off
 
     simulate(scenario)
 
