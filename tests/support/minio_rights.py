@@ -13,6 +13,8 @@ from tests.support.s3_comparison import Account
 
 BUCKETS = ("home", "data", "data-logs")
 PLACES = ("home/ann/a", "home/ben/a", "data/a", "data/secret/a", "data-logs/a")
+REFUSALS = (b"<Code>AccessDenied", b"<Code>InvalidAccessKeyId")
+"""A deletion of many keys has them in an answer of status 200."""
 TAGS = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"
 VERSIONED = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 LIFECYCLE = (
@@ -34,9 +36,10 @@ class Request(NamedTuple):
     headers: Mapping[str, str] | None = None
 
     def is_allowed(self, key: Account) -> bool:
-        reply = key.send(*self[1:])
+        tries = (key.send(*self[1:]) for _ in range(9))
+        reply = next(one for one in tries if one.status != 503)  # as SDKs do, when writers of one key meet
         assert reply.status < 500, (self, reply)
-        return reply.status != 403 and b"<Code>AccessDenied" not in reply.body
+        return reply.status != 403 and not any(code in reply.body for code in REFUSALS)
 
 
 def fill(root: Account) -> list[Request]:

@@ -24,6 +24,9 @@ ROOT: Final = "minio-root"
 EVERYTHING: Final = {"Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]}
 OWN_CLAIMS: Final = {"accessKey", "parent", "exp", "sa-policy", "sessionPolicy", "sessionPolicy-extracted"}
 """The claims of a service account whose parent is not of LDAP or OpenID."""
+BLANK: Final = {"Version": "", "Statement": None}
+"""MinIO takes this embedded policy for none, unless the key expires: then it allows nothing. Its own import of an export
+leaves it."""
 ON: Final = ("enabled", "on")
 
 
@@ -155,7 +158,9 @@ class Accounts:
         if not self._can_be(f"key {id}", lambda: check_given(id, account.secret_key)):
             return None
         embedded, policy = account.session_policy or {}, None
-        if embedded.get("Statement") or (account.claims or {}).get("sa-policy") != "inherited-policy":
+        is_blank = embedded == BLANK and ends is None
+        inherits = is_blank or (account.claims or {}).get("sa-policy") == "inherited-policy"
+        if embedded.get("Statement") or not inherits:
             if not embedded.get("Statement"):
                 self._left(f"key {id}", "its own policy is empty, so it may do nothing")
             if (policy := self._rewritten(f"key {id}", embedded)) is None:

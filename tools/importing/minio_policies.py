@@ -160,6 +160,12 @@ class _Statement:
             found |= {"GetObjectVersionAttributes"} if self.names("GetObjectVersion") else set()
             if any(lists) and not all(lists):
                 self._left("listing versions, which this Deny refuses here even if another action allows it")
+            if "GetObject" in found and "GetObjectVersionAttributes" not in found:
+                self._left("attributes of versions, which a Deny of s3:GetObject also refuses here")
+            if "GetObject" in found and not (
+                "PutObjectAcl" in found and all(map(buckets_in, self.resources))
+            ):
+                self._left("setting an object's ACL, which a Deny of s3:GetObject also refuses here")
             if "PutObjectTagging" in found and "PutObject" not in found:
                 self._left("uploads with tags, which this Deny also refuses here")
         elif "GetObjectVersionAttributes" in found and not self.names("GetObjectVersion"):
@@ -208,6 +214,8 @@ class _Statement:
             for one in buckets
             if self._more_is_safe or _is_plain(one)
         }
+        if actions & OBJECT_ACLS and not all(map(_is_plain, buckets)):
+            self._left("ACLs of objects, in buckets that are named with a wildcard before the end")
         together = all(map(_is_plain, objects))  # then no pattern for one kind matches more of the other
         groups: dict[frozenset[str], set[str]] = {}
         for action in sorted(actions):

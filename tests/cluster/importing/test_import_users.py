@@ -246,5 +246,8 @@ def test_both_stores_answer_alike(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         )
     assert {key: names for key, names in wider.items() if names} == {}
     unlike = {key for key, names in narrower.items() if names}
-    assert unlike == {"u-odd-allow", "u-odd-deny", "u-odd-variable", "u-no-listing", "eve@example.org"}
+    assert unlike == {
+        "u-odd-allow", "u-odd-deny", "u-odd-variable", "u-no-listing", "u-no-deleting", "u-ending", "eve@example.org",
+        "staff", "staff-data", "mixed",
+    }  # fmt: skip
     assert all(_sources(key) & reported for key in unlike)

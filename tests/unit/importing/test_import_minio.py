@@ -17,7 +17,7 @@ from peer.access.policy import Pattern, Policy, RequestedAction
 from peer.errors import Invalid
 from tests.support.minio_rights import document, statement, zipped
 from tools.importing import minio_export
-from tools.importing.minio_accounts import Accounts
+from tools.importing.minio_accounts import BLANK, Accounts
 from tools.importing.minio_export import read_export
 from tools.importing.minio_policies import NOTHING, rewritten
 
@@ -77,7 +77,7 @@ def test_what_is_unknown_never_allows(odd: dict[str, Any]) -> None:
     for effect in ("Allow", "Deny"):
         said: list[str] = []
         rewritten({"Statement": [statement(effect, "*") | odd]}, said.append)
-        assert len(said) == 1
+        assert sum("the Allow" in one or "the Deny" in one for one in said) == 1
 
 
 def test_versions_follow_the_actions_of_minio() -> None:
@@ -126,12 +126,16 @@ def test_a_key_never_loses_its_limits(tmp_path: Path) -> None:
     keys = {
         "admin": service("ann", sessionPolicy=json.loads(document(statement("Allow", "admin:*")))),
         "empty": service("ann", claims={"sa-policy": "embedded-policy"}),
+        "blank": service("ann", claims={"sa-policy": "embedded-policy"}, sessionPolicy=BLANK),
+        "ends": service("ann", claims={}, sessionPolicy=BLANK, expiration="2999-01-01T00:00:00Z"),
         "odd": service("ann", sessionPolicy={"Statement": [statement("Deny", "*", Unless=1)]}),
         "over": service("ann", expiration="2020-01-01T00:00:00Z"),
     }
     found, _ = accounts(tmp_path, users=ANN, svcaccts=keys)
     assert {key.id: key.policy for key in found.users["ann"].keys} == {
         "ann": None,
+        "blank": None,
+        "ends": NOTHING,
         "admin": NOTHING,
         "empty": NOTHING,
     }
