@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from peer.access.actions import About, Action
 from peer.access.facts import ACL_KEY, Ask, Does, no_facts, views
@@ -42,7 +42,7 @@ _OWNERS: Final = {"user": "the user", "key": "the access key", "session": "the t
 class Cited(NamedTuple):
     """A statement of a policy in a layer. Number 0 stands for a policy that is missing or cannot be read."""
 
-    of: str
+    of: Literal["user", "key", "session"]
     policy: Named
     number: int
     sid: str

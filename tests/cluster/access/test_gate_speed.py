@@ -15,7 +15,6 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from tests.cluster.access.test_gate import Sender
 from tests.support.cluster_world import ClusterWorld
 from tools.bench.target import cpu_of_pid
 
@@ -38,11 +37,11 @@ def test_the_cheapest_request_under_a_policy_beside_one_with_a_plain_key(
     tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:
     with ClusterWorld(tmp_path, 1, replicas=1) as world:
-        root, s3_url = Sender(world, world.credentials, peer=0), world.place(0).s3_url
-        assert root.api("POST", "/v1/users", {"name": "ann"}) == 201
+        s3_url = world.place(0).s3_url
+        assert world.call("POST", "/v1/users", b'{"name": "ann"}').status == 201
         keys: dict[str, tuple[str, ...]] = {}
         for name, more in (("plain", {}), ("plain again", {}), ("policy", {"policy": POLICY})):
-            made = root.ask("POST", "/v1/keys", {"user": "ann", **more}).json
+            made = world.call("POST", "/v1/keys", json.dumps({"user": "ann", **more}).encode()).json
             keys[name] = made["access_key"], made["secret_key"]
         access, secret = keys["plain"]
         sts = boto3.client(
@@ -52,9 +51,9 @@ def test_the_cheapest_request_under_a_policy_beside_one_with_a_plain_key(
         keys["temporary"] = tuple(
             got["Credentials"][one] for one in ("AccessKeyId", "SecretAccessKey", "SessionToken")
         )
-        ann, url = Sender(world, keys["plain"], peer=0), f"{s3_url}/homes/ann/a"
-        assert ann.api("PUT", "/v1/buckets/homes", {}) == 201
-        assert ann.api("PUT", "/v1/buckets/homes/objects/ann/a", bytes(4096)) == 200
+        ann, url = {"Authorization": f"Bearer {access}:{secret}"}, f"{s3_url}/homes/ann/a"
+        assert world.call("PUT", "/v1/buckets/homes", b"{}", headers=ann).status == 201
+        assert world.call("PUT", "/v1/buckets/homes/objects/ann/a", bytes(4096), headers=ann).status == 200
 
         async def cost_s(key: tuple[str, ...]) -> float:
             request = AWSRequest("GET", url)
