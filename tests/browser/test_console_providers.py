@@ -132,18 +132,18 @@ FAULTS: dict[str, tuple[dict[str, Any], str]] = {
 
 
 @full
-@pytest.mark.parametrize("fault", FAULTS)
-def test_a_failure_is_shown_and_the_next_try_ends_where_one_wanted_to_go(
-    browser: Browser, site: Site, provider: Provider, fault: str
+def test_each_failure_is_shown_and_the_next_try_ends_where_one_wanted_to_go(
+    browser: Browser, site: Site, provider: Provider
 ) -> None:
-    switches, words = FAULTS[fault]
-    vars(provider).update(switches)
     with site.page(browser) as page:
-        site.sign_in(page, "Deny" if fault == "declined" else "Sign in")
-        until(page, words)
-        assert not site.has_account()
-        provider.reset()
-        provider.person(site.person, groups=["staff"])
+        for fault, (switches, words) in FAULTS.items():
+            vars(provider).update(switches)
+            site.sign_in(page, "Deny" if fault == "declined" else "Sign in")
+            page.wait_for_url(f"{site.world.api_url()}/**")
+            until(page, words)
+            assert not site.has_account(), fault
+            provider.reset()
+            provider.person(site.person, groups=["staff"])
         site.sign_in(page)
         arrived(page, site)
 

@@ -171,7 +171,7 @@ export async function setPolicies(user) {
         h(
           "a",
           {
-            class: "link",
+            class: "link onward",
             href: to("~control", "people", "policies", one.tenant),
             onclick: () => document.querySelector("dialog")?.close(),
           },

@@ -1,8 +1,10 @@
 /** Reads the text of a policy for display. Only the peers judge it. Pure. */
 
-import { listed } from "../core/format.js";
+import { counted, listed } from "../core/format.js";
 
-/** The actions that a policy allows and denies, in short. @param {string} text */
+const SHOWN = 3;
+
+/** What a policy allows and denies, in short. @param {string} text */
 export function summary(text) {
   let statements;
   try {
@@ -10,15 +12,22 @@ export function summary(text) {
   } catch {
     return "";
   }
-  const of = (/** @type {string} */ effect, /** @type {string} */ verb) => {
-    const actions = statements.filter((one) => one?.Effect === effect).flatMap((one) =>
-      one.Action ?? `all but ${[one.NotAction].flat().join(", ")}`
-    );
-    const names = [...new Set(actions)].map((one) => one.replaceAll("s3:", "").replace(/^\*$/, "every action"));
-    const shown = names.length > 4 ? [...names.slice(0, 3), `${names.length - 3} more`] : names;
-    return names.length ? `${verb} ${listed(shown)}.` : [];
-  };
-  return [of("Allow", "Allows"), of("Deny", "Denies")].flat().join(" ");
+  const told = statements.slice(0, SHOWN).map((one) =>
+    `${one.Effect === "Deny" ? "Denies" : "Allows"} ${names(one, "Action", "every action")} on ${
+      names(one, "Resource", "everything")
+    }${one.Condition ? ", under a condition" : ""}.`
+  );
+  const more = statements.length - SHOWN;
+  return [...told, ...(more > 0 ? [`And ${counted(more, "more statement")}.`] : [])].join(" ");
+}
+
+/** @param {any} statement @param {string} field @param {string} all What `*` stands for. */
+function names(statement, field, all) {
+  const found = [statement[field] ?? statement[`Not${field}`]].flat().map((one) =>
+    String(one).replace(/^(arn:aws:s3:::|s3:)/, "").replace(/^\*$/, all)
+  );
+  const shown = found.length > SHOWN + 1 ? [...found.slice(0, SHOWN), `${found.length - SHOWN} more`] : found;
+  return `${field in statement ? "" : "all but "}${listed(shown)}`;
 }
 
 /** The line of a text that a message names, without its indentation; `share` of the lines lie above it.

@@ -6,8 +6,15 @@ function check(found, wanted) {
 }
 
 Deno.test("a summary names what is allowed and denied", () => {
-  const Statement = [{ Effect: "Allow", Action: "s3:*" }, { Effect: "Deny", NotAction: ["s3:GetObject"] }];
-  check(summary(`\ufeff${JSON.stringify({ Statement })}`), "Allows every action. Denies all but GetObject.");
+  const Statement = [{ Effect: "Allow", Action: "s3:*", Resource: "arn:aws:s3:::a/*" }, {
+    Effect: "Deny",
+    NotAction: ["s3:GetObject"],
+    Resource: "*",
+  }];
+  check(
+    summary(`\ufeff${JSON.stringify({ Statement })}`),
+    "Allows every action on a/*. Denies all but GetObject on everything.",
+  );
   check(summary("{"), "");
 });
 

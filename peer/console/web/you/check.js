@@ -5,6 +5,7 @@ import { signal } from "../core/signal.js";
 import { drives } from "../drive/drives.js";
 import { ask } from "../link/api.js";
 import { cannot, isOlder } from "../link/older.js";
+import { sentence } from "../link/words.js";
 import { dialog, field } from "../ui/dialog.js";
 import { PLAIN } from "../ui/fields.js";
 
@@ -36,7 +37,7 @@ export function check({ access_key, label }) {
     const now = answer.value;
     if (now?.to !== asked()) return h("p", { class: "outcome idle" }, "Nothing is read or changed.");
     const look = now.allowed ? "outcome" : "outcome grave";
-    return h("div", { class: look }, h("b", {}, now.allowed ? "Allowed" : "Refused"), h("p", {}, now.reason));
+    return h("div", { class: look }, h("b", {}, now.allowed ? "Allowed" : "Refused"), h("p", {}, sentence(now.reason)));
   };
   const offered = Object.entries(ACTIONS).map(([value, name]) => h("option", { value }, name));
   return dialog(
