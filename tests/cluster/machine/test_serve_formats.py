@@ -4,6 +4,9 @@ tests/data/level-4.tar.xz is the directory of one disk of 0.9.0, without its bal
 was put, and the bucket "deleted" was removed by hand.
 
 tests/data/level-5.tar.xz has the three disks of a machine with the code 2+1, without their ballast. CODED was put.
+
+tests/data/level-6.tar.xz is one disk of 0.12.0. LIMITED was applied to it, "ann/a" and "bob/a" were put, and the root key
+was replaced by "second" with the secret GIVEN.
 """
 
 from __future__ import annotations
@@ -11,13 +14,44 @@ from __future__ import annotations
 import tarfile
 from pathlib import Path
 
+import pytest
+
 from peer.client import Client
+from peer.errors import Denied
 from peer.storage.offline import OfflineSegments
 from tests import FIXTURES
 from tests.support.cluster_world import PATIENCE_S
 from tests.support.machine_world import MachineWorld
 
 FILE = '[users.app]\n[buckets.kept]\ntenant = "app"\n[buckets.deleted]\n[keys.given]\nuser = "app"\nsecret-env = "GIVEN"\n'
+LIMITED = """
+[tenants.team]
+[policies.home]
+tenant = "team"
+text = '{"Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::kept/${aws:username}/*"}]}'
+[groups.staff]
+tenant = "team"
+policies = ["home"]
+[users.ann]
+tenant = "team"
+groups = ["staff"]
+[keys.given]
+user = "ann"
+secret-env = "GIVEN"
+policies = ["readonly"]
+[keys.filler]
+user = "bob"
+secret-env = "GIVEN"
+[users.bob]
+tenant = "team"
+[buckets.kept]
+tenant = "team"
+[providers.pods]
+issuer = "http://127.0.0.1:1"
+local = true
+audiences = ["atoll"]
+rules = [{subject = "job-*", tenant = "team", policies = ["readonly"]}]
+"""
 GIVEN = "secret-of-the-fixture"
 CODED = {f"key-{number}": b"chunk %d of the fixture " % number * (12_001 + number) for number in range(4)}
 
@@ -51,3 +85,20 @@ def test_disks_of_format_level_5_restore_their_objects_without_the_segments_of_o
         world.wait_healthy()
         with world.client() as client:
             assert {key: client.get("kept", key).read() for key in CODED} == CODED
+
+
+def test_a_disk_of_format_level_6_keeps_its_policies_provider_and_root_key(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, disks=1, start=False) as world:
+        machine = world.machines[0]
+        with tarfile.open(FIXTURES / "level-6.tar.xz") as archive:
+            archive.extractall(machine.disks[0], filter="data")
+        machine.start().wait_ready()
+        assert machine.call("GET", "/v1/buckets").status == 403, "the first root key stays replaced"
+        with Client(machine.url, access_key="second", secret_key=GIVEN, patience_s=PATIENCE_S) as root:
+            assert [one["name"] for one in root.providers()] == ["pods"]
+        with Client(machine.url, access_key="given", secret_key=GIVEN, patience_s=PATIENCE_S) as ann:
+            assert ann.get("kept", "ann/a").read() == b"ann"
+            with pytest.raises(Denied):
+                ann.get("kept", "bob/a")
+            with pytest.raises(Denied):
+                ann.put("kept", "ann/b", b"")
