@@ -17,7 +17,6 @@ from peer.accounts.sessions import NewSession
 from peer.api.context import Call
 from peer.api.declare import JSON, OPERATION, Answer, Reply, as_json, route
 from peer.api.objects import operation_of
-from peer.api.policies import Layer, layers_of_sender
 from peer.api.users import Factors, NewPassword
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
@@ -169,9 +168,7 @@ class Me(Struct):
     """Whether the user signs in through a provider, and so has no password."""
     factors: Factors
     limited: bool | UnsetType = UNSET
-    """Policies limit the sender. Missing if none do, like the next."""
-    layers: list[Layer] | UnsetType = UNSET
-    """Each must allow a request."""
+    """Policies limit the sender. Missing if none do."""
 
 
 class Session(Struct):
@@ -367,7 +364,6 @@ async def me(call: Call) -> Me:
         sso=user is not None and user.sso,
         factors=list(user.factors) if user else [],
         limited=bool(principal.limits) or UNSET,
-        layers=layers_of_sender(call) or UNSET,
     )
 
 

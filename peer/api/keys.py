@@ -16,7 +16,7 @@ from peer.api.arguments import time_us
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
-from peer.api.policies import Layer, Names, Text
+from peer.api.policies import Names, Text
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 from peer.errors import Conflict, Denied, Invalid, NotFound
@@ -34,6 +34,16 @@ class Grant(Struct):
     """What the keys begin with."""
     read: bool = False
     write: bool = False
+
+
+class Layer(Struct):
+    """Policies of which one must allow a request, and none may deny it."""
+
+    of: Annotated[str, about(enum=["key", "session"])]
+    policies: list[str]
+    """The names of some."""
+    texts: list[str]
+    """Those that have no name."""
 
 
 class AccessKey(Struct, kw_only=True):

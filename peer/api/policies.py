@@ -10,7 +10,6 @@ from peer.access.actions import Action
 from peer.access.identity import check_policy
 from peer.accounts import records
 from peer.accounts.builtin import BUILT_IN
-from peer.accounts.policies import OWN
 from peer.accounts.shelf import ATTACHED_MOST, NAME_BYTES
 from peer.api.context import Call
 from peer.api.declare import route
@@ -68,16 +67,6 @@ class Groups(Struct):
 class GroupToSet(Struct):
     policies: Names = []
     """Without any, being a member allows nothing."""
-
-
-class Layer(Struct):
-    """Policies of which one must allow a request, and none may deny it."""
-
-    of: Annotated[str, about(enum=["user", "key", "session"])]
-    policies: list[str]
-    """The names of some."""
-    texts: list[str]
-    """Those that have no name."""
 
 
 @route("GET /v1/policies", "view_account", Action.Authenticated, errors=[404])
@@ -146,17 +135,6 @@ async def delete_group(call: Call, name: Named, *, tenant: InTenant = None) -> N
     """Delete a group that has no members."""
     owner = await _audited(call, "group.delete", name, tenant)
     await call.context.accounts.groups.delete(owner.id, name)
-
-
-def layers_of_sender(call: Call) -> list[Layer]:
-    return [
-        Layer(
-            layer.of,
-            list(dict.fromkeys(one.name for one in layer.policies if one.name != OWN)),
-            [one.text for one in layer.policies if one.name == OWN],
-        )
-        for layer in call.principal.limits
-    ]
 
 
 async def _tenant(call: Call, name: str | None) -> records.Tenant:
