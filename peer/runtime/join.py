@@ -29,6 +29,7 @@ from peer.replication.messages import EPOCH_GET, FAILED, JOIN, OK, Join
 from peer.replication.replica import Replica
 from peer.rpc.peers import Peers
 from peer.runtime.settings import PeerConfig
+from peer.state.root import new_root_key
 from ring.changes import Arrival
 from ring.epoch import Epoch
 from ring.eviction import lost_majorities
@@ -100,12 +101,13 @@ def founding_epoch(config: PeerConfig, member: Member, *more: Member, grows: boo
     random one. With `grows`, it has no more replicas than members, and gets the others as members join."""
     members = (member, *more)
     replicas = min(config.replicas, len(members)) if grows else config.replicas
+    access_key, secret_key = new_root_key()
     return Epoch(
         generation=0, number=1, kind="final", cluster_id=secrets.token_hex(16), members=members,
         replicas=replicas, wanted_replicas=config.replicas if grows else 0, partition_power=config.partition_power,
         format_level=READS, chunk_bytes=config.chunk_bytes, table=place(None, members, replicas, config.partition_power),
-        previous=None, root_access_key=config.root_access_key or "AK" + secrets.token_hex(9).upper(),
-        root_secret_key=config.root_secret_key or secrets.token_hex(20),
+        previous=None, root_access_key=config.root_access_key or access_key,
+        root_secret_key=config.root_secret_key or secret_key,
     )  # fmt: skip
 
 

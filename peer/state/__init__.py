@@ -3,7 +3,7 @@
 records   what the API sends to clients
 report    what a peer tells other peers about itself
 backups   what a peer knows of each backup
-root      what root.json says while there is no root key
+root      a new root key, and what root.json says while there is none
 
 Records are TypedDicts: they are the JSON or msgpack that is sent, and the fields of a newer peer pass through. Fields are
 only ever added. Imports only the base.

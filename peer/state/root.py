@@ -1,6 +1,12 @@
-"""What DIR/root.json says while there is no root key."""
+"""A new root key, and what DIR/root.json says while there is none."""
 
+import secrets
 from typing import Final
 
 ROOT_OFF: Final = "(off)"
-"""Both of its fields. No key can have this id."""
+"""Both fields of that file. No key can have this id."""
+
+
+def new_root_key() -> tuple[str, str]:
+    """A random access key and secret."""
+    return "AK" + secrets.token_hex(9).upper(), secrets.token_hex(20)

@@ -169,7 +169,6 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         (
             *("tools", "tui", "peer.client", "peer.errors", "peer.base.remedies", "peer.runtime.settings"),
             "peer.runtime.examine",
-            "peer.state.root",
             *FOR_CLIENTS,
         ),
     ),
@@ -184,14 +183,14 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         *("peer.accounts.machine", "peer.accounts.sealing"),
     ),
     "tools.cli.serve_command": (
-        *("tools", "peer.client", "peer.errors", "peer.base.addresses"),
+        *("tools", "peer.errors"),
         *("peer.runtime.settings", "peer.machine.settings", "peer.machine.supervisor"),
     ),
     # They check a file by the peers' own rules, before a peer runs.
     **{f"tools.cli.apply_{name}": ("tools", "peer") for name in ("wishes", "settings", "changes", "rights")},
     "tools.cli.keys": ("tools", "peer.client", "peer.errors", "peer.access.actions"),
     "tools.container": ("tools.container",),  # probes run often, so they import nothing large
-    "tools.container.keys": ("tools.cli", "peer.errors", "peer.base.system", "peer.storage"),
+    "tools.container.keys": ("tools.cli", "peer.errors", "peer.base.system", "peer.state", "peer.storage"),
     **dict.fromkeys(
         ("tools.restoring", "tools.cli.backup_restore"),
         ("tools", "peer.client", "peer.offsite", "peer.errors", "peer.base.textfile"),

@@ -120,10 +120,10 @@ HANDED_TO: dict[str, dict[str, Any]] = {
     "recover export": {"Export": nullcontext(SimpleNamespace(objects=list, problems=[], peers=1))},
     "recover epoch": {"plan": OVERRIDE, "write": None},
     "recover root": {
-        "peer.runtime.settings.is_initialised": True, "_new_keys": ("new", "secret"),
+        "peer.runtime.settings.is_initialised": True, "new_root_key": ("new", "secret"),
         "tools.cli.local_peer.local_client": nullcontext(SimpleNamespace(members=list, set_root_key=lambda *_: 0)),
     },
-    "key root": {"_new_keys": ("new", "secret")},
+    "key root": {"new_root_key": ("new", "secret")},
     "login": {"tools.cli.login_sso.sign_in": "token"},
     "bench": {"tools.bench.run.run": Stopped},
     "chaos": {"Run": Stopped, "measure": ([], [])},

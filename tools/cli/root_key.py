@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import secrets
 from contextlib import suppress
 from pathlib import Path
 
@@ -12,6 +11,7 @@ import click
 from peer.client.profile import Profile, read_profiles
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Denied, Invalid, Unavailable
+from peer.state.root import new_root_key
 from tools.cli import profiles
 from tools.cli.common_options import confirms, connects, current, lists
 from tools.cli.exits import PARTLY
@@ -45,7 +45,7 @@ def key_root(replace: bool, off: bool) -> int:
             confirm(f"The root key will be switched off. {_ENDS}")
             return _switch_off(client)
         confirm(f"The root key will be replaced. {_ENDS}")
-        is_root, keys = _is_root(client), _new_keys()
+        is_root, keys = _is_root(client), new_root_key()
         try:
             ended = client.set_root_key(*keys)
         except Unavailable as problem:
@@ -76,7 +76,7 @@ def recover_root(data: Path) -> int:
 
     if not settings.is_initialised(data):
         raise Invalid(f"{data} is not the directory of a peer; give that of a running one")
-    keys = _new_keys()
+    keys = new_root_key()
     with local_client(
         settings.PeerConfig(data=data, **settings.merged({}, settings.remembered(data)))
     ) as client:
@@ -94,10 +94,6 @@ def recover_root(data: Path) -> int:
             return PARTLY
     _show(keys)
     return _report(ended)
-
-
-def _new_keys() -> Keys:
-    return "AK" + secrets.token_hex(9).upper(), secrets.token_hex(20)
 
 
 def _is_root(client: Client) -> bool:

@@ -18,6 +18,7 @@ from pathlib import Path
 
 from peer.base.system import exists
 from peer.errors import AtollError, Invalid
+from peer.state.root import new_root_key
 from peer.storage.datadir import KEY_FILE, ROOT_FILE
 from peer.storage.durable import write_file
 from tools.cli.exits import USAGE
@@ -41,9 +42,7 @@ def share(shared: Path, environment: Mapping[str, str]) -> dict[str, str]:
             if exists(own / name) and not exists(shared / name):
                 write_file(shared / name, (own / name).read_bytes())
         if not exists(shared / KEY_FILE):
-            access, secret = (
-                given if all(given) else ("AK" + secrets.token_hex(9).upper(), secrets.token_hex(20))
-            )
+            access, secret = given if all(given) else new_root_key()
             write_file(shared / ROOT_FILE, json.dumps({"access_key": access, "secret_key": secret}).encode())
             write_file(shared / KEY_FILE, secrets.token_hex(32).encode() + b"\n")
     finally:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from peer.client.profile import config_path
 from peer.errors import AtollError
+from peer.state.root import new_root_key
 from tools.dev.firstlink import ADMIN
 from tools.dev.layout import DevError, Layout, is_running, load
 
@@ -30,7 +31,7 @@ def root_keys(layout: Layout) -> Keys | None:
         return None
     if any(os.environ.get(f"ATOLL_ROOT_{name}") for name in ("ACCESS_KEY", "SECRET_KEY", "SECRET_KEY_FILE")):
         return None
-    return "AK" + secrets.token_hex(9).upper(), secrets.token_hex(20)
+    return new_root_key()
 
 
 def for_founder(keys: Keys | None, layout: Layout) -> dict[str, str]:
