@@ -21,7 +21,7 @@ import msgpack
 
 from peer.accounts.machine import is_machine_secret
 from peer.accounts.principal import Principal
-from peer.accounts.sealing import Sealer
+from peer.accounts.sealing import Sealer, url_text
 from peer.base.times import SECOND_US
 from peer.errors import Corrupt, Denied
 from peer.replication.env import Env
@@ -63,7 +63,7 @@ class Passes:
         life_s = PASS_S if path in ("", VIEWS) else SIGNED_S
         made = Pass(principal.caller.user, principal.session, self._env.wall_us() + life_s * SECOND_US, path)
         sealed = self._sealer.seal(bytes(msgpack.packb(tuple(made))), ABOUT)
-        return PREFIX + base64.urlsafe_b64encode(sealed).decode().rstrip("=")
+        return PREFIX + url_text(sealed)
 
     def is_of_machine(self, secret: str) -> bool:
         """Whether this is the secret of a valid pass of a machine (`machine`)."""

@@ -6,6 +6,7 @@ sessions are never needed in clear, and are stored as hashes instead.
 
 from __future__ import annotations
 
+import base64
 import hmac
 import os
 from typing import Final
@@ -20,6 +21,11 @@ from peer.errors import Corrupt
 LABEL: Final = b"atoll: secrets of accounts, AES-256-GCM, 1"
 FORMAT: Final = b"\1"
 NONCE_BYTES: Final = 12
+
+
+def url_text(raw: bytes) -> str:
+    """Bytes for an address or a header: base64url without padding."""
+    return base64.urlsafe_b64encode(raw).decode().rstrip("=")
 
 
 class Sealer:

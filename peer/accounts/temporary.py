@@ -28,7 +28,7 @@ from peer.accounts.policies import Policies, Sources, are_current
 from peer.accounts.principal import Layer, Named, Principal
 from peer.accounts.providers import Providers, WebIdentity, subject_key
 from peer.accounts.records import ACTIVE
-from peer.accounts.sealing import Sealer
+from peer.accounts.sealing import Sealer, url_text
 from peer.accounts.tables import IDENTITY_LEVEL
 from peer.accounts.tenants import Tenants
 from peer.accounts.users import Users
@@ -152,7 +152,7 @@ class TemporaryKeys:
         secret = base64.b32encode(secrets.token_bytes(25)).decode()
         until_s = self._replica.env.wall_us() // SECOND_US + life_s
         content = (secret, until_s, packed, isinstance(parent, WebIdentity), tuple(parent), person)
-        token = _text(self._sealer.seal(bytes(msgpack.packb(content)), self._about(access_key)))
+        token = url_text(self._sealer.seal(bytes(msgpack.packb(content)), self._about(access_key)))
         narrowed = _narrowed(principal, access_key, policy)
         return Issued(narrowed, secret, token, until_s * SECOND_US)
 
@@ -184,7 +184,7 @@ class TemporaryKeys:
             )
         try:
             sealed = base64.urlsafe_b64decode(token + "=" * (-len(token) % 4))
-            if not hmac.compare_digest(_text(sealed), token):
+            if not hmac.compare_digest(url_text(sealed), token):
                 raise ValueError("another spelling")
             content = self._sealer.open(sealed, self._about(access_key))
         except (ValueError, Corrupt):
@@ -269,7 +269,3 @@ def _narrowed(parent: Principal, access_key: str, policy: str | None) -> Princip
 
 def _mark(parent: Holder) -> bytes:
     return hashlib.sha256(parent.secret.encode()).digest()[:16]
-
-
-def _text(sealed: bytes) -> str:
-    return base64.urlsafe_b64encode(sealed).decode().rstrip("=")

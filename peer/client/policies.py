@@ -155,7 +155,7 @@ class PolicyOperations:
     def delete_policy(self, name: str, *, tenant: str | None = None) -> Call[None]:
         """Remove a policy. For operators. Raises Conflict, which says where, while it is attached."""
         return remove(
-            _path("policies", name, tenant), f"delete policy {name}", _listed("policies", name, tenant)
+            path_of("policies", name, tenant), f"delete policy {name}", _listed("policies", name, tenant)
         )
 
     @Operation
@@ -169,7 +169,7 @@ class PolicyOperations:
             "bucket": wire.text("a bucket", bucket),
             "key": wire.text("a key", key),
         }
-        path = f"{_path('keys', access_key, None)}/check"
+        path = f"{path_of('keys', access_key)}/check"
         return send(
             "POST", path, f"check access key {access_key}", body, AccessCheck.from_json, wire.Repeat.FREELY
         )
@@ -190,7 +190,9 @@ class PolicyOperations:
     @Operation
     def delete_group(self, name: str, *, tenant: str | None = None) -> Call[None]:
         """Remove a group. For operators. Raises Conflict while it has members."""
-        return remove(_path("groups", name, tenant), f"delete group {name}", _listed("groups", name, tenant))
+        return remove(
+            path_of("groups", name, tenant), f"delete group {name}", _listed("groups", name, tenant)
+        )
 
 
 def names(given: Iterable[str] | None) -> list[str] | None:
@@ -202,7 +204,8 @@ def names(given: Iterable[str] | None) -> list[str] | None:
     return None if given is None else sorted({wire.text("a name", name) for name in given})
 
 
-def _path(kind: str, name: str, tenant: str | None) -> str:
+def path_of(kind: str, name: str, tenant: str | None = None) -> str:
+    """The path of a record whose name needs a letter or digit."""
     if not wire.text("a name", name).strip(" ."):
         raise Invalid("a name has at least one letter or digit", code="InvalidArgument")
     return f"/v1/{kind}/{quote(name, safe='')}" + wire.query({"tenant": tenant})
@@ -220,7 +223,7 @@ def _set(
         """After a lost answer this gets the list."""
         return parse(answer if "name" in answer else _entry(answer[kind], name) or {})
 
-    return send("PUT", _path(kind, name, tenant), what, body, read, trace=_listed(kind, name, tenant, body))
+    return send("PUT", path_of(kind, name, tenant), what, body, read, trace=_listed(kind, name, tenant, body))
 
 
 def _entry(entries: Iterable[Mapping[str, Any]], name: str) -> Mapping[str, Any] | None:

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from typing import Any
-from urllib.parse import quote
 
 from peer.client import wire
 from peer.client.calls import Call, Trace, remove, send
 from peer.client.operations import Operation
+from peer.client.policies import path_of
 from peer.client.wire import Repeat
-from peer.errors import Invalid
 
 PROVIDERS = "/v1/providers"
 
@@ -39,7 +38,10 @@ class ProviderOperations:
     def set_provider(self, /, name: str, *, plan: bool = False, **settings: Any) -> Call[dict[str, Any]]:
         """Create a provider, or replace all its settings; without `secret` that one stays. The result has the
         `redirect_urls` to register, and the `changes`. With `plan` nothing is changed."""
-        path, repeat = _path(name) + "?plan=true" * plan, Repeat.FREELY if plan else Repeat.ONCE
+        path, repeat = (
+            path_of("providers", name) + "?plan=true" * plan,
+            Repeat.FREELY if plan else Repeat.ONCE,
+        )
         return send("PUT", path, f"set provider {name}", settings, dict, repeat)
 
     @Operation
@@ -49,10 +51,4 @@ class ProviderOperations:
         def lacks(found: Mapping[str, Any] | None) -> bool:
             return found is not None and all(one["name"] != name for one in found["providers"])
 
-        return remove(_path(name), f"delete provider {name}", Trace(PROVIDERS, lacks))
-
-
-def _path(name: str) -> str:
-    if not wire.text("a name", name).strip(" ."):
-        raise Invalid("a name has at least one letter or digit", code="InvalidArgument")
-    return f"{PROVIDERS}/{quote(name, safe='')}"
+        return remove(path_of("providers", name), f"delete provider {name}", Trace(PROVIDERS, lacks))

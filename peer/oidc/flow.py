@@ -18,6 +18,7 @@ import msgpack
 
 from peer.accounts.networks import Origin
 from peer.accounts.providers import Provider, rights_of
+from peer.accounts.sealing import url_text
 from peer.accounts.service import Accounts
 from peer.accounts.signin import UNKNOWN
 from peer.base.times import SECOND_US
@@ -75,10 +76,6 @@ def scopes_of(provider: Provider, document: Document) -> list[str]:
     return list(dict.fromkeys(["openid", *(provider.scopes or usual)]))
 
 
-def _text(raw: bytes) -> str:
-    return base64.urlsafe_b64encode(raw).decode().rstrip("=")
-
-
 class Flow:
     """Begins and finishes sign-ins. `browser` is the value of the cookie (OIDC-4)."""
 
@@ -113,9 +110,9 @@ class Flow:
             "client_id": provider.client_id,
             "redirect_uri": redirect_url,
             "scope": " ".join(scopes_of(provider, document)),
-            "state": _text(self._accounts.sealer.seal(msgpack.packb(state), _ABOUT + browser.encode())),
+            "state": url_text(self._accounts.sealer.seal(msgpack.packb(state), _ABOUT + browser.encode())),
             "nonce": state.nonce,
-            "code_challenge": _text(hashlib.sha256(state.verifier.encode()).digest()),
+            "code_challenge": url_text(hashlib.sha256(state.verifier.encode()).digest()),
             "code_challenge_method": "S256",
         }
         return f"{endpoint}{'&' if '?' in endpoint else '?'}{urlencode(query, quote_via=quote)}"
