@@ -164,7 +164,8 @@ class Gate:
         what = f"{ask.action.in_policies(ask.version)}{_object_of(ask)}"
         try:
             if ask.action.has_rules:
-                await self._fresh_if_there(bucket)
+                with suppress(NotFound):
+                    await self.look(bucket, fresh=True)
             with apart():  # and in a task of its own, which acts for the other sender
                 permit = await asyncio.ensure_future(self.permit(*ask))
         except Limited as error:
@@ -180,10 +181,6 @@ class Gate:
         except (Denied, NotFound) as error:
             return Explanation(False, str(error))
         return await self._allowed(permit, what)
-
-    async def _fresh_if_there(self, bucket: str) -> None:
-        with suppress(NotFound):
-            await self.look(bucket, fresh=True)
 
     async def _allowed(self, permit: Permit, what: str) -> Explanation:
         ask, cited = permit.ask, list[Cited]()

@@ -193,10 +193,8 @@ def _condition(operator: str, key: str, wanted: tuple[str, ...], name: str) -> C
     literal = LITERAL if "Like" in operator else {}
     if key.lower() == COPY_SOURCE:
         literal = {ord(sign): quote(sign) for sign in "*?%"}
-    if key.lower() != USERNAME:
-        wanted = tuple(_expanded(text, name, literal) for text in wanted)
-    else:
-        wanted = tuple(_expanded(text, name, literal, slash="/") for text in wanted)
+    slash = "/" if key.lower() == USERNAME else "%2F"
+    wanted = tuple(_expanded(text, name, literal, slash) for text in wanted)
     return Condition.parse(operator, key, wanted, of_identity=True)
 
 

@@ -8,13 +8,14 @@ LAYER-2  The names in a key or link mean the policies of the tenant in which it 
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from typing import Any, Final, Literal, TypeAlias
+from collections.abc import AsyncIterator, Iterable, Sequence
+from typing import Any, Final, TypeAlias
 
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.fresh import Fresh
 from peer.accounts.groups import Groups
 from peer.accounts.principal import Layer, Named, Principal
+from peer.accounts.providers import Providers
 from peer.accounts.records import AccessKey, Kept, Link, Narrowing, Policy, User
 from peer.accounts.shelf import R, Shelf, row_of
 from peer.accounts.tables import Tables, read_records
@@ -83,12 +84,13 @@ class Policies(Shelf[Policy]):
 
     word, words = "policy", "policies"
 
-    def __init__(self, env: Env, tables: Tables, tenants: Tenants, groups: Groups) -> None:
+    def __init__(
+        self, env: Env, tables: Tables, tenants: Tenants, groups: Groups, providers: Providers
+    ) -> None:
         super().__init__(env, tables.policies, tenants)
         self._keys = tables.keys
         self._groups = groups
-        self.other_uses: list[Callable[[bytes, str], AsyncIterator[str]]] = []
-        """Each says, in words, where else a tenant's policy is attached."""
+        self._providers = providers
 
     async def set(self, tenant: bytes, name: str, text: str) -> Policy:
         """Create or change a policy, whose text the caller has checked."""
@@ -98,15 +100,9 @@ class Policies(Shelf[Policy]):
     async def delete(self, tenant: bytes, name: str) -> None:
         await super().delete(tenant, self._check_own(name))
 
-    async def layer(
-        self,
-        tenant: bytes,
-        names: Sequence[str],
-        of: Literal["user", "key", "session"] = "user",
-        sources: Sources | None = None,
-    ) -> Layer:
-        """The layer of these policies. What it is made from is added to `sources`."""
-        return Layer(of, await self._named(tenant, names, [] if sources is None else sources))
+    async def layer(self, tenant: bytes, names: Sequence[str], sources: Sources | None = None) -> Layer:
+        """The layer of a user with these policies. What it is made from is added to `sources`."""
+        return Layer("user", await self._named(tenant, names, [] if sources is None else sources))
 
     async def limits(
         self, user: User, record: AccessKey | Link | None = None, sources: Sources | None = None
@@ -171,9 +167,9 @@ class Policies(Shelf[Policy]):
                 and any(name in one.names for one in narrowed.layers)
             ):
                 yield f"access key {key.id} of {users[key.user]!r}"
-        for uses in self.other_uses:
-            async for use in uses(tenant, name):
-                yield use
+        for provider in await self._providers.all():
+            if any(rule.tenant == tenant and name in rule.policies for rule in provider.rules):
+                yield f"provider {provider.name!r}"
 
 
 def _stored(names: Iterable[str]) -> list[str]:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import Collection, Sequence
 from fnmatch import fnmatchcase
 from typing import Any, Final, NamedTuple
 
@@ -21,7 +21,6 @@ from peer.replication.replica import Replica
 
 SPACE: Final = 23
 SUBJECTS_SPACE: Final = 24
-LEVEL: Final = IDENTITY_LEVEL
 MOST: Final = 32
 WHOLE_TENANT: Final = "readwrite"
 _ALL: Final = b"providers"
@@ -136,8 +135,8 @@ class Providers:
     def __init__(self, replica: Replica, sealer: Sealer) -> None:
         self._replica = replica
         self._sealer = sealer
-        self._table = Table(replica, SPACE, Provider, 0, LEVEL)
-        self.subjects = Table(replica, SUBJECTS_SPACE, Reference, None, LEVEL)
+        self._table = Table(replica, SPACE, Provider, 0, IDENTITY_LEVEL)
+        self.subjects = Table(replica, SUBJECTS_SPACE, Reference, None, IDENTITY_LEVEL)
         """The user of each issuer and subject."""
         self.fresh = Fresh(replica.env, self._by_name)
         self.last: Sequence[Provider] = ()
@@ -145,7 +144,7 @@ class Providers:
 
     async def all(self) -> list[Provider]:
         """The providers as they are now, in the order of their names."""
-        if self._replica.epoch.format_level < LEVEL:
+        if self._replica.epoch.format_level < IDENTITY_LEVEL:
             return []
         self.last = found = await self._table.all(b"", 2 * MOST)
         return found
@@ -166,12 +165,6 @@ class Providers:
         found = (await self.fresh.get(_ALL) or {}).get(name)
         return found or next((one for one in await self.all() if one.name == name), None)
 
-    async def uses(self, tenant: bytes, policy: str) -> AsyncIterator[str]:
-        """Where a tenant's policy is attached."""
-        for provider in await self.all():
-            if any(rule.tenant == tenant and policy in rule.policies for rule in provider.rules):
-                yield f"provider {provider.name!r}"
-
     def seal(self, name: str, secret: str) -> bytes:
         return self._sealer.seal(secret.encode(), sealed_about(name)) if secret else b""
 
@@ -181,7 +174,7 @@ class Providers:
 
     async def put(self, provider: Provider) -> None:
         """Store a provider that was checked. Raises Conflict if there are MOST others."""
-        need(self._replica.epoch, LEVEL)
+        need(self._replica.epoch, IDENTITY_LEVEL)
         if sum(one.name != provider.name for one in await self.all()) >= MOST:
             raise Conflict(
                 f"there are {MOST} providers; delete one first", code="TooManyProviders", status=409

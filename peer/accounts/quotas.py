@@ -173,9 +173,8 @@ class Quotas:
                 )
             )
         caller = CALLER.get()
-        has_record = user and (
-            caller.has_record or user != caller.user
-        )  # a missing one would be read each time
+        # A missing record would be read each time.
+        has_record = user and (caller.has_record or user != caller.user)
         limits = (
             await self._limits_in(self._users.fresh, user) if has_record and not only_bucket else UNLIMITED
         )

@@ -70,9 +70,8 @@ class Accounts:
         self.tenants = Tenants(env, self.tables)
         self.users = Users(env, self.tables, self.tenants, hasher)
         self.groups = Groups(env, self.tables, self.tenants)
-        self.policies = Policies(env, self.tables, self.tenants, self.groups)
         self.providers = Providers(replica, sealer)
-        self.policies.other_uses.append(self.providers.uses)
+        self.policies = Policies(env, self.tables, self.tenants, self.groups, self.providers)
         self.keys = AccessKeys(replica, self.tables, sealer)
         self.applied = AppliedFiles(self.tables, sealer)
         self.sessions = Sessions(

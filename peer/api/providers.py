@@ -10,6 +10,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType, field
 from peer.access.actions import Action
 from peer.accounts import providers as stored
 from peer.accounts.records import FOUNDERS, NO_USER, OPERATOR, USER, encode
+from peer.accounts.tables import IDENTITY_LEVEL
 from peer.accounts.users import check_role
 from peer.api.context import Call
 from peer.api.declare import route
@@ -114,7 +115,7 @@ async def set_provider(
     """Create a provider, or replace its settings. Other issuer, audiences or rules end its temporary keys."""
     if not plan:
         call.audit("provider.set", name)
-    need(call.context.replica.epoch, stored.LEVEL)
+    need(call.context.replica.epoch, IDENTITY_LEVEL)
     accounts, providers = call.context.accounts, call.context.accounts.providers
     others = {one.name: one for one in await providers.all()}
     old = others.pop(name, None)

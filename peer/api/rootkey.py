@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from peer.access.actions import Action
 from peer.accounts.keys import ID, SECRET_LEAST, SECRET_MOST
-from peer.accounts.records import ACTIVE, OPERATOR, ROOT_USER, SSO, User
+from peer.accounts.records import ACTIVE, OPERATOR, ROOT_USER, User
 from peer.accounts.service import Accounts
 from peer.accounts.tables import IDENTITY_LEVEL
 from peer.api.admin import noted
@@ -116,7 +116,7 @@ async def _gets_in(accounts: Accounts, user: User) -> bool:
     tenant = await accounts.tenants.get(user.tenant)
     if user.is_limited or tenant is None or tenant.state != ACTIVE:
         return False
-    if user.password or SSO in (user.more or {}):
+    if user.password or user.sso:
         return True
     lasting = [key.id for key in await accounts.keys.of(user.id) if not key.until_us]
     holders = [await accounts.credentials.of_key(one) for one in lasting]
