@@ -311,7 +311,7 @@ def _changed(key: AccessKey, given: Given) -> AccessKey:
     if given.policies is not None:
         narrowing = narrowing._replace(policies=given.policies, tenant=given.tenant)
     if given.policy is not None:
-        tenant = narrowing.tenant if narrowing.policies else given.tenant  # LAYER-2
+        tenant = narrowing.tenant if narrowing.policies else given.tenant  # INHERIT-2
         narrowing = narrowing._replace(policy=given.policy, tenant=tenant)
     return key._replace(more=narrowing.into(key.more))
 

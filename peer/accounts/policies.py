@@ -1,8 +1,8 @@
 """The policies of tenants, and the layers that they make for users, keys and links. `peer.access` reads their texts.
 
-LAYER-1  A key or link keeps the key and session layers of its maker. It keeps stored policies by name, so that it is
+INHERIT-1  A key or link keeps the key and session layers of its maker. It keeps stored policies by name, so that it is
     narrowed with them.
-LAYER-2  The names in a key or link mean the policies of the tenant in which it was made. Once its user is in another
+INHERIT-2  The names in a key or link mean the policies of the tenant in which it was made. Once its user is in another
     tenant they are missing, whatever that tenant calls so.
 """
 
@@ -40,7 +40,7 @@ def are_current(sources: Sources) -> bool:
 
 
 def inherited(maker: Principal) -> tuple[Kept, ...]:
-    """The layers that a key or link of this maker keeps (LAYER-1)."""
+    """The layers that a key or link of this maker keeps (INHERIT-1)."""
     kept = []
     for layer in maker.limits:
         if layer.of != "user":
@@ -56,7 +56,9 @@ def narrowing(maker: Principal, tenant: bytes, policies: tuple[str, ...] = (), t
         raise Denied("a temporary key makes no keys and links, which could outlast it; use another key")
     layers = inherited(maker)
     missing = any(not one.text for layer in maker.limits if layer.of != "user" for one in layer.policies)
-    if missing or (layers and maker.caller.tenant != tenant):  # else the names could gain a meaning (LAYER-2)
+    if missing or (
+        layers and maker.caller.tenant != tenant
+    ):  # else the names could gain a meaning (INHERIT-2)
         raise Denied("a policy of your access key is missing, or is another tenant's; sign in instead")
     size = len(text.encode()) + sum(len(one.encode()) for layer in layers for one in layer.texts)
     if len(layers) > LAYERS_MOST or size > KEPT_BYTES:
@@ -112,7 +114,7 @@ class Policies(Shelf[Policy]):
         layers = [await self._of_user(user, sources)] if user.is_limited else []
         if record is not None:
             narrowed = record.narrowing
-            tenant = user.tenant if narrowed.tenant == user.tenant else None  # LAYER-2
+            tenant = user.tenant if narrowed.tenant == user.tenant else None  # INHERIT-2
             for kept in narrowed.layers:
                 own = tuple(Named(OWN, text) for text in kept.texts)
                 layers.append(Layer(kept.of, await self._named(tenant, kept.names, sources) + own))

@@ -163,13 +163,13 @@ class Kept(NamedTuple):
 
 
 class Narrowing(NamedTuple):
-    """The policies of a key or link: its own, by name and as a text, and those of its maker (LAYER-1)."""
+    """The policies of a key or link: its own, by name and as a text, and those of its maker (INHERIT-1)."""
 
     policies: tuple[str, ...] = ()
     policy: str = ""
     inherited: tuple[Kept, ...] = ()
     tenant: bytes = b""
-    """Whose policies the names mean (LAYER-2)."""
+    """Whose policies the names mean (INHERIT-2)."""
 
     @property
     def layers(self) -> tuple[Kept, ...]:

@@ -96,7 +96,7 @@ class Comparison:
                 tell(wish, change)
 
         if wish is self._waits:
-            time.sleep(TRUSTED_S)  # RIGHTS-1
+            time.sleep(TRUSTED_S)  # APPLY-1
         with about(f"{self._wishes.source}: {wish.place}"):
             for pause_s in PAUSES_S:
                 try:

@@ -1,6 +1,6 @@
 """The policies and groups that users and keys will have once a file of `atoll apply` is applied.
 
-RIGHTS-1  An entry that lifts somebody's last limit is applied after all others, and after these hold on every peer. So a
+APPLY-1  An entry that lifts somebody's last limit is applied after all others, and after these hold on every peer. So a
     limit can move between a key, its user and a group without a moment in which none holds.
 """
 
@@ -67,7 +67,7 @@ class Rights:
         return user if demoted and found.tenant == FOUNDERS.name else found.tenant
 
     def lifts(self, wish: Wish) -> bool:
-        """Whether an entry lifts a last limit (RIGHTS-1). A group cannot: one without policies allows nothing."""
+        """Whether an entry lifts a last limit (APPLY-1). A group cannot: one without policies allows nothing."""
         limits = {USERS: OF_USERS, KEYS: OF_KEYS}.get(wish.kind, ())
         given = [wish.values[name] for name in limits if name in wish.values]
         if not given or any(given) or (wish.kind == KEYS and not self._wishes.needs_policies):

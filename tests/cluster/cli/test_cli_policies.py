@@ -183,7 +183,7 @@ def store(*, key: str = "[]", user: str = "[]", groups: str = "[]", a: str = "[]
 def test_a_limit_moves_without_a_moment_in_which_none_holds(
     desk: Desk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Goal: RIGHTS-1. After each request, no mixture of the records that peers may have cached leaves the key unlimited."""
+    """Goal: APPLY-1. After each request, no mixture of the records that peers may have cached leaves the key unlimited."""
     ann, team = desk.marked("ann team").split()
     cached: list[tuple[Any, Any]] = []
 
