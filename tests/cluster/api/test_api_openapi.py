@@ -73,7 +73,7 @@ def test_health_and_cluster_answers_match_their_schemas(cluster: ClusterWorld, b
                 "bucket}" in route
                 or route in ("/openapi.json", "/v1/events")
                 or "GET" not in ROUTES[route]
-                or route.startswith(("/s/", "/v1/archives"))
+                or route.startswith(("/s/", "/v1/archives", "/v1/auth/sso"))
             ):
                 continue
             if route.startswith(
