@@ -6,6 +6,7 @@ import inspect
 import json
 import re
 from contextlib import suppress
+from dataclasses import replace
 from datetime import datetime
 from functools import cache
 from types import NoneType, UnionType
@@ -18,7 +19,9 @@ from msgspec import inspect as types
 from peer.api.context import Call
 from peer.errors import Invalid, UnknownArgument
 from peer.http.bodies import Body
+from peer.http.context import SLOW_BODY_S, need_same
 from peer.http.urls import parse_int
+from peer.objects.callers import NOBODY
 
 
 async def read_body(call: Call, most: int) -> bytes:
@@ -39,8 +42,13 @@ async def read_body(call: Call, most: int) -> bytes:
 
 async def read_json(call: Call, most: int = 0) -> dict[str, Any]:
     """Return the body, which has to be a JSON object; {} if there is none. Its size is limited to `most` bytes or the
-    port's limit for JSON, whichever is larger. Raises Invalid."""
+    port's limit for JSON, whichever is larger. Raises Invalid, and Denied or Refused (SLOW_BODY_S)."""
+    env = call.context.replica.env
+    began_s = env.now()
     data = await read_body(call, max(most, call.context.limits.json_bytes))
+    if env.now() - began_s >= SLOW_BODY_S and (earlier := call.principal).caller != NOBODY:
+        now = await call.context.accounts.credentials.check(call.request.headers.get("Authorization"))
+        need_same(earlier, replace(now, caller=earlier.caller) if now.operator else now)  # as with ?tenant=
     if not data.strip():
         return {}
     try:

@@ -14,7 +14,7 @@ from peer.access.gate import Gate, Permit
 from peer.accounts.networks import Origin, network_of
 from peer.accounts.principal import STRANGER, Principal
 from peer.accounts.service import Accounts
-from peer.errors import UnknownArgument
+from peer.errors import Refused, UnknownArgument
 from peer.http.accounting import OTHER, Requests
 from peer.http.bodies import Transfers
 from peer.http.limits import HttpLimits
@@ -48,8 +48,17 @@ class Context:
         self.transfers = Transfers(self.objects, self.requests, self.limits)
 
 
+SLOW_BODY_S = 1.0
+"""After a JSON or XML body that took this long, the sender is authenticated again. Such a body can be dragged out for
+months, and the request would outlive a revoked key."""
 FROM_HEADERS = {"aws:referer": "Referer", "aws:useragent": "User-Agent"}
 ContextT_co = TypeVar("ContextT_co", bound=Context, covariant=True)
+
+
+def need_same(earlier: Principal, now: Principal) -> None:
+    """Raise Refused if a sender's rights have changed while its body came (SLOW_BODY_S)."""
+    if earlier != now:
+        raise Refused("your rights have changed while the request was on its way; send it again")
 
 
 @dataclass(slots=True)

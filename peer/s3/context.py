@@ -18,7 +18,8 @@ from peer.notifications.targets import Targets
 from peer.s3.checksums import HEADER_PREFIX
 from peer.s3.errors import S3Error
 from peer.s3.payload import S3Body
-from peer.s3.signature import Headers, Signed
+from peer.s3.senders import known_sender
+from peer.s3.signature import Headers, Signed, authenticate
 from peer.s3.xml import MAX_BYTES, Node, read
 
 REGION = "us-east-1"
@@ -114,11 +115,17 @@ class S3Call(context.Call[S3Context]):
         if not checked:
             others = [one for one in self.headers.items() if not one[0].lower().startswith(HEADER_PREFIX)]
             signed = replace(signed, headers=CIMultiDict(others))
-        body = S3Body(self, signed)
+        body, env = S3Body(self, signed), self.context.replica.env
+        began_s, then_s = env.now(), env.wall_us() / 1e6
         try:
-            return await body.whole(most)
+            whole = await body.whole(most)
         finally:
             body.done()
+        if env.now() - began_s >= context.SLOW_BODY_S and signed.access_key is not None:
+            earlier, bucket = self.principal, self.context.bucket_at(self.request.headers.get("Host", ""))
+            await known_sender(self, lambda secret_of: authenticate(self, secret_of, then_s, bucket))
+            context.need_same(earlier, self.principal)
+        return whole
 
     def flag(self, name: str) -> bool:
         """Return a query parameter or header as a boolean; False if it is missing or empty. Raises S3Error unless it is

@@ -7,8 +7,7 @@ from typing import TypeVar
 
 from peer.accounts.credentials import Holder
 from peer.accounts.keys import is_temporary
-from peer.http.context import Call
-from peer.s3.context import S3Context
+from peer.http.context import Call, Context
 from peer.s3.signature import SecretOf, session_token
 
 T = TypeVar("T")
@@ -22,7 +21,7 @@ class _NotCached(Exception):
         self.access_key = access_key
 
 
-async def known_sender(call: Call[S3Context], check: Callable[[SecretOf], T], token: str | None = None) -> T:
+async def known_sender(call: Call[Context], check: Callable[[SecretOf], T], token: str | None = None) -> T:
     """Check a signature, and let the call act for the holder of its access key. `check` gets a function from access
     keys to secrets, and may be called twice; its result is returned. If it asks for no secret, as for an unsigned
     request, the call's sender is unchanged. `token`: the session token of a form; None: that of the request. It counts
@@ -49,7 +48,7 @@ async def known_sender(call: Call[S3Context], check: Callable[[SecretOf], T], to
     return result
 
 
-async def holder_of(call: Call[S3Context], check: Callable[[SecretOf], None]) -> Holder:
+async def holder_of(call: Call[Context], check: Callable[[SecretOf], None]) -> Holder:
     """As `known_sender`, for a request that must be signed. Return the holder, whose secret is the one that was checked."""
 
     def not_cached(access_key: str) -> str:
@@ -65,7 +64,7 @@ async def holder_of(call: Call[S3Context], check: Callable[[SecretOf], None]) ->
 
 
 async def _looked_up(
-    call: Call[S3Context], check: Callable[[SecretOf], T], access_key: str, token: str | None
+    call: Call[Context], check: Callable[[SecretOf], T], access_key: str, token: str | None
 ) -> tuple[T, Holder]:
     accounts = call.context.accounts
     if is_temporary(access_key):

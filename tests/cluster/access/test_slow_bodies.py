@@ -1,0 +1,63 @@
+"""A request whose body comes slowly does not outlive the rights of its sender."""
+
+from __future__ import annotations
+
+import json
+import socket
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from peer.http.context import SLOW_BODY_S
+from tests.support.cluster_world import PATIENCE_S, ClusterWorld
+from tests.support.s3_world import boto
+
+
+def held(stack: ExitStack, method: str, url: str, body: bytes, key: str = "") -> Callable[[], int]:
+    """Send a request until the peer asks for its body. The result sends that, and returns the status."""
+    to = urlsplit(url)
+    link = stack.enter_context(socket.create_connection((to.hostname, to.port), PATIENCE_S))
+    lines = [f"{method} {to.path}?{to.query} HTTP/1.1", f"Host: {to.netloc}", "Expect: 100-continue"]
+    lines += [f"Content-Length: {len(body)}", *([f"Authorization: Bearer {key}"] if key else [])]
+    link.sendall("\r\n".join([*lines, "", ""]).encode())
+    answer = stack.enter_context(link.makefile("rb"))
+    assert b" 100 " in answer.readline() and answer.readline() == b"\r\n"
+
+    def finish() -> int:
+        link.sendall(body)
+        return int(answer.readline().split()[1])
+
+    return finish
+
+
+def test_the_sender_is_checked_again_after_a_slow_body(tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path, 1, replicas=1) as world, world.client() as root, ExitStack() as stack:
+        root.create_bucket("box")
+        statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
+        public = json.dumps({"Statement": [statement | {"Resource": "arn:aws:s3:::box/*"}]}).encode()
+        keys = {"root": world.credentials}
+        for name in ("revoked", "limited", "kept"):
+            root.create_user(name, role="operator")
+            root.give_access_key(name, "a-long-secret", user=name)
+            keys[name] = name, "a-long-secret"
+        requests = {}
+        for name, key in keys.items():
+            user = json.dumps({"name": f"by-{name}", "role": "operator"}).encode()
+            s3 = boto(world, key=key, signature_version="s3v4")
+            url = s3.generate_presigned_url("put_bucket_policy", {"Bucket": "box", "Policy": ""})
+            requests[name] = (
+                held(stack, "POST", f"{world.api_url()}/v1/users", user, ":".join(key)),
+                held(stack, "PUT", url, public),
+            )
+        root.revoke_access_key("revoked")
+        root.change_user("limited", policies=["readonly"])
+        root.set_root_key("another", "a-long-secret")
+        time.sleep(SLOW_BODY_S)
+        assert {name: [finish() for finish in both] for name, both in requests.items()} == {
+            "root": [403, 403],
+            "revoked": [403, 403],
+            "limited": [503, 503],
+            "kept": [201, 204],
+        }
