@@ -281,5 +281,7 @@ def _may_meet(pattern: Pattern, bucket: str) -> bool:
 
 
 def _includes(pattern: Pattern, other: str) -> bool:
-    """Whether a pattern surely matches all that the pattern `other` does. Only its own `*` can match one of `other`."""
-    return pattern.text == other or ("?" not in pattern.text and pattern.matches(other.replace("*", "\0")))
+    """Whether a pattern surely matches all that the pattern `other` does. Only its own `*` can match a wildcard of
+    `other`."""
+    unknown = other.replace("*", "\0").replace("?", "\0")
+    return pattern.text == other or ("?" not in pattern.text and pattern.matches(unknown))

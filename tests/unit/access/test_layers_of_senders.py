@@ -279,6 +279,7 @@ async def test_a_sender_opens_only_what_it_has(scene: Scene) -> None:
     assert not await opens(folder, "Get*", "box/d/*")
     assert not await opens(folder, acl="public-read")
     assert not await opens(under(sets, says("Allow", "GetObject", "box/d/?")), "GetObject", "box/d/*")
+    assert not await opens(under(sets, says("Allow", "GetObject", "box/d/${?}")), "GetObject", "box/d/?")
     assert not await opens(under(sets, says("Allow", "GetObject", "!box/secret")), "GetObject", "box/*")
     assert not await opens(
         under(sets, says("Allow", Bool={"aws:SecureTransport": True})), "GetObject", "box/*"
