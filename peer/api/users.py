@@ -81,7 +81,7 @@ class User(Struct):
     groups: list[str] | UnsetType = UNSET
     confined: bool | UnsetType = UNSET
     warning: str | UnsetType = UNSET
-    """Only after a change: that no policy limits the user any more."""
+    """Only after a change: that no policy limits the user any more, or that a provider's rules will undo it."""
 
 
 class Users(Struct):
@@ -221,9 +221,11 @@ async def change_user(call: Call, name: Named, body: UserChange) -> User:
     demoted = role != OPERATOR and (user.role, user.tenant, target) == (OPERATOR, OPERATORS, None)
     home = user.tenant if target is None else target
     limit = await _limiting(call, user, body, None if demoted else home)
-    was_limited = user.is_limited
+    was = user
     if email is not None:
         user = await accounts.users.set_email(user, email)
+    if state == DISABLED and (state != user.state or user.sso):  # before the user gains any right
+        user = await accounts.users.set_state(user.id, state)
     if demoted:
         user = await accounts.users.demote(user)
     wanted: dict[str, Any] = {"phone": phone, "role": role, "limits": limits, "factors": factors}
@@ -240,18 +242,23 @@ async def change_user(call: Call, name: Named, body: UserChange) -> User:
         user = await accounts.users.change(user.id, change)
     if state == ACTIVE and user.state == NEW:
         user = await accounts.users.activate(user.id)
-    elif state is not None and (state != user.state or user.sso):
+    elif state is not None and state != user.state:
         user = await accounts.users.set_state(user.id, state)
     if body.end_sessions:
         user = await accounts.users.sign_out_everywhere(user.id)
     if target is not None and target != before.tenant:
         await leave(accounts, call.objects.buckets, before)
     answer = await _answer(call, user)
-    if was_limited and not user.is_limited:
+    if was.is_limited and not user.is_limited:
         may = (
             "everything, as an operator" if user.role == OPERATOR else f"everything in tenant {answer.tenant}"
         )
         answer.warning = f"{user.name} has no policy or group any more, and may now do {may}"
+    elif user.sso and (was.role, was.tenant, was.policies) != (user.role, user.tenant, user.policies):
+        answer.warning = (
+            f"{user.name} signs in through a provider, whose rules replace role, tenant and policies at the next"
+            " sign-in; change the rules too, or disable the user"
+        )
     return answer
 
 

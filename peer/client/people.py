@@ -61,7 +61,9 @@ class UserInfo:
     confined: bool = False
     """Whether the user may do nothing, instead of everything in its tenant, without policies and groups."""
     warning: str = ""
-    """Only from `change_user`: that no policy limits the user any more."""
+    """Only from `change_user`: that no policy limits the user any more, or that a provider's rules will undo it."""
+    sso: bool = False
+    """Whether the user signs in through a provider."""
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> UserInfo:
@@ -83,6 +85,7 @@ class UserInfo:
             policies=tuple(entry.get("policies") or ()),
             groups=tuple(entry.get("groups") or ()),
             confined=bool(entry.get("confined")),
+            sso=bool(entry.get("sso")),
             warning=str(entry.get("warning") or ""),
         )
 
@@ -104,6 +107,7 @@ class UserInfo:
             policies=list(self.policies),
             groups=list(self.groups),
             confined=self.confined,
+            sso=self.sso,
             warning=self.warning,
         )
 

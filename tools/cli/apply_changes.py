@@ -160,6 +160,11 @@ class Comparison:
             if found is not None and found.state == NEW:  # another machine may be creating it
                 time.sleep(pause_s)
                 found = found_by(client.user, wish.name)
+        if found is not None and found.sso and wish.values != {"enabled": False}:  # OIDC-3
+            raise _refusal(
+                f"user {found.name} signs in through a provider, where anybody may have chosen this name; give it"
+                " rights by the provider's rules, or use another name"
+            )
         moves = self._check_rights(wish, found)
         if found is None:
             wanted = {name: value for name, value in wanted.items() if value or name not in OF_USERS}
