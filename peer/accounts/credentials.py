@@ -117,6 +117,11 @@ class Credentials:
             return await (self.of_pass if words.startswith(PREFIX) else self.of_token)(words)
         if access_key == MACHINE and self._passes.is_of_machine(secret):
             return ROOT
+        if access_key == ROOT_OFF and self._replica.epoch.root_access_key:
+            raise Denied(
+                "these credentials are from a time without a root key, and there is one again: it is in DIR/root.json"
+                " of the founding peer", code="InvalidCredentials", status=403,
+            )  # fmt: skip
         holder = await self.of_key(access_key)
         if holder is None or not hmac.compare_digest(holder.secret.encode(), secret.encode()):
             raise _wrong(access_key)

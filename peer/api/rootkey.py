@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from peer.access.actions import Action
 from peer.accounts.keys import ID, SECRET_LEAST, SECRET_MOST
+from peer.accounts.principal import ROOT
 from peer.accounts.records import ACTIVE, OPERATOR, ROOT_USER, User
 from peer.accounts.service import Accounts
 from peer.accounts.tables import IDENTITY_LEVEL
@@ -48,7 +49,9 @@ async def set_root_key(call: Call, body: RootKey) -> RootKeyChanged:
 
     The sender chooses the key, so that a lost answer does not lose it.
     """
-    call.audit("root.replace", body.access_key[:128])
+    header = call.request.headers.get("Authorization")
+    by_machine = call.principal is ROOT and not call.context.accounts.credentials.is_root(header)
+    call.audit("root.recover" if by_machine else "root.replace", body.access_key[:128])
     with noted(call, "root_key"):
         known, secret = await _known(call), body.secret_key
         if not ID.fullmatch(body.access_key):

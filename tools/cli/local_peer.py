@@ -23,12 +23,16 @@ def machine_pass(data: Path) -> tuple[str, str]:
     return MACHINE, machine_secret(Sealer(key), int(time.time()))
 
 
+def local_url(peer: settings.PeerConfig) -> str:
+    """The address of the peer's API on its own machine."""
+    host = peer.host if not settings.is_wildcard(peer.host) else "::1" if ":" in peer.host else "127.0.0.1"
+    return f"{'https' if peer.serves_tls else 'http'}://{address_text(host, peer.api_port)}"
+
+
 def local_client(peer: settings.PeerConfig) -> Client:
     """A client that acts as the root key, through this machine's own port."""
     access_key, secret_key = machine_pass(peer.data)
-    host = peer.host if not settings.is_wildcard(peer.host) else "::1" if ":" in peer.host else "127.0.0.1"
-    url = f"{'https' if peer.serves_tls else 'http'}://{address_text(host, peer.api_port)}"
-    return Client(url, access_key=access_key, secret_key=secret_key, pin=True, tls=_own(peer))
+    return Client(local_url(peer), access_key=access_key, secret_key=secret_key, pin=True, tls=_own(peer))
 
 
 def _own(peer: settings.PeerConfig) -> ssl.SSLContext | None:

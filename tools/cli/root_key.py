@@ -10,8 +10,8 @@ import click
 
 from peer.client.profile import Profile, read_profiles
 from peer.client.sync import Client
-from peer.errors import AtollError, Conflict, Denied, Invalid, Unavailable
-from peer.state.root import new_root_key
+from peer.errors import AtollError, Conflict, Denied, Invalid, NoPeerAnswers, Unavailable
+from peer.state.root import ROOT_OFF, new_root_key
 from tools.cli import profiles
 from tools.cli.common_options import confirms, connects, current, lists
 from tools.cli.exits import PARTLY
@@ -42,6 +42,7 @@ def key_root(replace: bool, off: bool) -> int:
     found = resolve(settings)
     with client_of(found, settings) as client:
         if off:
+            _warn_of_providers(client)
             confirm(f"The root key will be switched off. {_ENDS}")
             return _switch_off(client)
         confirm(f"The root key will be replaced. {_ENDS}")
@@ -72,15 +73,19 @@ def recover_root(data: Path) -> int:
     cannot take a new key now, it shows one for commands that lasts an hour, and ends with exit code 7.
     """
     from peer.runtime import settings
-    from tools.cli.local_peer import local_client, machine_pass
+    from tools.cli.local_peer import local_client, local_url, machine_pass
 
     if not settings.is_initialised(data):
         raise Invalid(f"{data} is not the directory of a peer; give that of a running one")
     keys = new_root_key()
-    with local_client(
-        settings.PeerConfig(data=data, **settings.merged({}, settings.remembered(data)))
-    ) as client:
-        client.members()  # a peer that is stopped shows here, before anything is asked
+    peer = settings.PeerConfig(data=data, **settings.merged({}, settings.remembered(data)))
+    with local_client(peer) as client:
+        try:
+            client.members()
+        except NoPeerAnswers:
+            raise Unavailable(
+                f"the peer of {data} does not answer at {local_url(peer)}; it must run, so start it first"
+            ) from None
         confirm(f"A new root key will replace the former one, if there is any. {_ENDS}")
         try:
             ended = client.set_root_key(*keys)
@@ -93,7 +98,35 @@ def recover_root(data: Path) -> int:
             )
             return PARTLY
     _show(keys)
+    _pass_on(local_url(peer), keys)
     return _report(ended)
+
+
+def _pass_on(url: str, keys: Keys) -> None:
+    """Give a recovered key to the profiles of this peer that were written while it was off, and say how others get it."""
+    with suppress(Invalid):  # the key is shown, also if the profiles cannot be read or changed
+        for one in read_profiles().usable.values():
+            if one.access_key == ROOT_OFF and url in one.endpoints:
+                _update_profile(one, keys)
+    note(
+        f"to put it into a profile: `atoll profile add NAME --endpoint {url} --credentials-file FILE`, with the founding"
+        " peer's root.json, or a JSON file with access_key and secret_key"
+    )
+
+
+def _warn_of_providers(client: Client) -> None:
+    with suppress(Unavailable):
+        operators = [
+            one
+            for one in client.users()
+            if (one.role, one.state) == ("operator", "active")
+            and not (one.policies or one.groups or one.confined)
+        ]
+        if any(one.sso for one in operators) and not any(one.password for one in operators):
+            note(
+                "warning: no active operator has a password, so none can sign in while the provider is down; make one"
+                " with `atoll user create NAME --role operator`"
+            )
 
 
 def _is_root(client: Client) -> bool:

@@ -6,16 +6,18 @@ import shutil
 import sys
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from peer.state.root import ROOT_OFF
 from tools.cli.output import clean
 from tools.dev.cluster import Peer
 from tools.dev.firstlink import ADMIN
-from tools.dev.layout import Layout, Place
+from tools.dev.layout import DevError, Layout, Place
 
 if TYPE_CHECKING:
     from peer.client import SignInLink
@@ -71,16 +73,33 @@ def browser_lines(layout: Layout, link: SignInLink | None) -> list[tuple[str, st
     return [("browser", link.url), ("", f"works once, until {until}; then `atoll dev link`{later}")]
 
 
+def _key_lines(layout: Layout, remark: str) -> list[tuple[str, str]]:
+    """Where the root key is, and commands that use it. While it is off: how to do without."""
+    atoll = atoll_command()
+    with suppress(DevError):
+        if layout.credentials()[0] == ROOT_OFF:
+            return [
+                (
+                    "credentials",
+                    f"the root key is off; `atoll recover root --data {layout.places[0].directory}` makes one",
+                ),
+                ("paste this", f"{atoll} login {ADMIN}"),
+            ]
+    first, *others = try_commands(atoll)
+    return [
+        ("credentials", f"{layout.credentials_file}{remark}"),
+        ("paste this", first),
+        *(("", line) for line in others),
+    ]
+
+
 def heading_lines(layout: Layout, link: SignInLink | None = None) -> list[tuple[str, str]]:
     """Endpoints, credentials and commands to paste, as (heading, words)."""
-    first, *others = try_commands(atoll_command())
     return [
         *browser_lines(layout, link),
         ("API", "  ".join(place.api_url for place in layout.places)),
         ("S3", "  ".join(place.s3_url for place in layout.places)),
-        ("credentials", f"{layout.credentials_file}  (profile dev, the default now)"),
-        ("paste this", first),
-        *(("", line) for line in others),
+        *_key_lines(layout, "  (profile dev, the default now)"),
     ]
 
 
@@ -88,16 +107,13 @@ def panel_lines(layout: Layout, peers: list[Peer], link: SignInLink | None = Non
     """The lines of `heading_lines` for the live view, which has less room. Dead peers come first, with the command that
     brings each back."""
     places = layout.places
-    first, *others = try_commands(atoll_command())
     api = " ".join([places[0].api_url, *(f":{place.api_port}" for place in places[1:])])
     dead = [peer for peer in peers if peer.failed]
     return [
         *((peer.place.name, f"{peer.detail}: {start_command('atoll', layout, peer.place)}") for peer in dead),
         *browser_lines(layout, link),
         ("API", f"{api}   S3 {' '.join(f':{place.port}' for place in places)}"),
-        ("credentials", f"{layout.credentials_file} (profile dev)"),
-        ("paste this", first),
-        *(("", line) for line in others),
+        *_key_lines(layout, " (profile dev)"),
     ]
 
 

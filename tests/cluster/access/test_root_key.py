@@ -16,12 +16,17 @@ import pytest
 from botocore.exceptions import ClientError
 
 from peer.client import Client
+from peer.client.profile import read_profiles
 from peer.errors import AtollError, Denied
+from peer.state.root import ROOT_OFF
 from tests.support.cluster_world import PATIENCE_S, ClusterWorld
 from tests.support.losing_relay import losing_relay
 from tests.support.machine_world import ACCESS, SECRET, MachineWorld
+from tests.support.provider import Provider
 from tests.support.waiting import wait_until
-from tools.dev.layout import peer_environment
+from tools.cli.profiles import write_profile
+from tools.dev.layout import Layout, peer_environment
+from tools.dev.view import heading_lines, panel_lines
 
 PASSWORD = "a long password"
 Keys = tuple[str, str]
@@ -63,7 +68,9 @@ def temporary_client(world: ClusterWorld, keys: Keys) -> Any:
     return s3
 
 
-def test_the_root_key_is_replaced_switched_off_and_recovered(tmp_path: Path) -> None:
+def test_the_root_key_is_replaced_switched_off_and_recovered(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with ClusterWorld(tmp_path / "peers", 1, replicas=1) as world, world.client() as root:
         old, url, data = world.credentials, world.api_url(), world.place(0).directory
         root.create_bucket("box")
@@ -110,7 +117,7 @@ def test_the_root_key_is_replaced_switched_off_and_recovered(tmp_path: Path) -> 
                     attempt()
             eve.create_bucket("hers")
         off = atoll(tmp_path, "key", "root", "--off", "--yes", "--profile", "p")
-        assert off.returncode == 0, off.stderr
+        assert off.returncode == 0 and "warning" not in off.stderr, off.stderr
         for keys in (old, new, ("", ""), ("(machine)", "1.00"), keys_in((data / "root.json").read_text())):
             assert status(world, keys) == 403
 
@@ -132,13 +139,55 @@ def test_the_root_key_is_replaced_switched_off_and_recovered(tmp_path: Path) -> 
             assert world.call("PUT", "/v1/buckets/hers/policy?tenant=eve", policy, signed).status == 200
             assert world.call("DELETE", "/v1/buckets/hers/policy?tenant=eve", None, signed).status == 204
 
+        monkeypatch.setenv("ATOLL_CONFIG_HOME", str(tmp_path))
+        write_profile("here", [url], ROOT_OFF, ROOT_OFF)
+        write_profile("elsewhere", ["http://elsewhere.invalid:7401"], ROOT_OFF, ROOT_OFF)
         recovered = atoll(tmp_path, "recover", "root", "--data", str(data), "--yes", "-o", "json")
-        assert recovered.returncode == 0, recovered.stderr
+        assert recovered.returncode == 0 and "atoll profile add" in recovered.stderr, recovered.stderr
         third = keys_in(recovered.stdout)
+        stored = {name: one.access_key for name, one in read_profiles().usable.items()}
+        assert stored == {"p": new[0], "here": third[0], "elsewhere": ROOT_OFF}
+        stale = world.call("GET", "/v1/buckets", None, {"Authorization": f"Bearer {ROOT_OFF}:{ROOT_OFF}"})
+        assert stale.status == 403 and "there is one again" in stale.message
         assert (status(world, new), status(world, third)) == (403, 200)
         headers = {"Authorization": f"Bearer {':'.join(third)}"}
-        wait_until(lambda: b"root.off" in world.call("GET", "/v1/audit", None, headers).body, "it is audited")
+
+        def audited() -> set[tuple[str, str]]:
+            rows = world.call("GET", "/v1/audit", None, headers).json["events"]
+            return {(row["kind"], row["about"]) for row in rows}
+
+        wanted = {("root.replace", new[0]), ("root.off", "root"), ("root.recover", third[0])}
+        wait_until(lambda: audited() >= wanted, "it is audited")
         assert new[1].encode() not in world.call("GET", "/v1/audit", None, headers).body
+
+        world.kill(0)
+        stopped = atoll(tmp_path, "recover", "root", "--data", str(data), "--yes")
+        assert stopped.returncode == 5 and "start it" in stopped.stderr and "profile" not in stopped.stderr
+
+
+def test_dev_offers_no_root_key_while_it_is_off(tmp_path: Path) -> None:
+    layout = Layout(tmp_path, 1, 7400, 1)
+    layout.credentials_file.parent.mkdir()
+    for key, offered in (("AK1", True), (ROOT_OFF, False)):
+        layout.credentials_file.write_text(json.dumps({"access_key": key, "secret_key": key}))
+        for text in (str(heading_lines(layout)), str(panel_lines(layout, []))):
+            assert ("mb demo" in text, "root.json" in text, "login admin" not in text) == (offered,) * 3
+
+
+@pytest.mark.full
+def test_switching_off_warns_if_only_a_provider_lets_operators_in(tmp_path: Path) -> None:
+    with (
+        Provider() as provider,
+        ClusterWorld(tmp_path / "peers", 1, replicas=1) as world,
+        world.client() as root,
+    ):
+        root.set_provider("id", **provider.settings(rules=[{"subject": "boss", "role": "operator"}]))
+        provider.sign_in(world.api_url(), "id", "boss")
+        root.create_user("admin", password=PASSWORD, role="operator")
+        assert "warning" not in world.atoll("key", "root", "--off", "--no-input").stderr
+        root.change_user("admin", state="disabled")
+        off = world.atoll("key", "root", "--off", "--yes")
+        assert off.returncode == 0 and "while the provider is down" in off.stderr, off.stderr
 
 
 @pytest.mark.full
