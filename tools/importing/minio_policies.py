@@ -15,7 +15,17 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from peer.access.identity import check_policy
-from peer.access.policy import ALLOW, ARN, DENY, ON_OBJECTS, Condition, Pattern, malformed, written_conditions
+from peer.access.policy import (
+    ALLOW,
+    ARN,
+    DENY,
+    ON_OBJECTS,
+    USERNAME,
+    Condition,
+    Pattern,
+    malformed,
+    written_conditions,
+)
 from peer.errors import Invalid
 
 Json = dict[str, Any]
@@ -79,12 +89,36 @@ def rewritten(policy: Json, left: Left) -> str:
         differences: list[str] = []
         kept += _Statement(one, differences.append).rewritten()
         for text in differences:
-            left(f"statement {number}: {text}")
+            left(f"left out of statement {number}: {text}")
+    if text := _text(kept):
+        check_policy(text)
+    return text
+
+
+def for_user(text: str, name: str) -> str:
+    """A rewritten policy with the meaning that it has for the user `name`, whatever its holder is called; "" if no
+    statement remains. The name has no wildcard, slash, `$` or sign that JSON escapes."""
+    kept: list[Json] = []
+    for one in json.loads(text.replace(NAME, name))["Statement"]:
+        others: Json = {}
+        for operator, key, values in written_conditions(one.pop("Condition", {})):
+            if key.lower() != USERNAME:
+                others.setdefault(operator, {})[key] = values
+            elif not Condition.parse(operator, key, values, of_identity=True).holds(lambda _: name):
+                break
+        else:
+            kept.append(one | ({"Condition": others} if others else {}))
+    return _text(kept)
+
+
+def depends_on_name(text: str) -> bool:
+    return USERNAME in text.lower()
+
+
+def _text(kept: list[Json]) -> str:
     if not kept:
         return ""
-    text = json.dumps({"Version": "2012-10-17", "Statement": kept}, separators=(",", ":"), ensure_ascii=False)
-    check_policy(text)
-    return text
+    return json.dumps({"Version": "2012-10-17", "Statement": kept}, separators=(",", ":"), ensure_ascii=False)
 
 
 def _values(statement: Json, field: str) -> tuple[list[str], bool]:

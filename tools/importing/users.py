@@ -10,32 +10,37 @@ IMPORT-10  Nothing that exists is changed. A user that exists gets keys only if 
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from peer.accounts.keys import MOST as KEYS_MOST
 from peer.accounts.shelf import ATTACHED_MOST
 from peer.client import Client, KeyInfo, UserInfo
 from peer.client.people import GivenKey
 from peer.errors import Conflict, Invalid, NotFound
-from tools.importing.minio_accounts import Accounts, Key, Person
+from tools.importing.minio_accounts import ON, Accounts, Key, Person
 from tools.importing.minio_export import Export
 
 EARLY_S: Final = 60
 """A key's lifetime counts from its creation, so it is shortened by more than that request can take."""
 PROGRESS_EVERY: Final = 200
-NEW, SAME, LEFT = "new", "there already", "not imported"
-T = TypeVar("T")
+NEW, SAME, DIFFERS, LEFT = "new", "there already", "differs", "not imported"
+PLURAL: Final = {"policy": "policies", "group": "groups"}
 
 
 class Outcome(NamedTuple):
     kind: str
     name: str
     state: str
+
+
+class _Differs(Exception):
+    """A record is here, and stays in force, but is not as the export has it."""
 
 
 class UserImport:
@@ -46,128 +51,139 @@ class UserImport:
         self._client = client
         self._say = say
         self._dry = dry
-        self._policies = client.policies(tenant=tenant)
+        try:
+            self._policies = client.policies(tenant=tenant)
+        except NotFound as error:
+            raise NotFound(str(error).removeprefix("policies: "), code=error.code) from None
         self._tenant = self._policies[0].tenant  # every tenant has the built-in ones
-        self._outcomes: list[Outcome] = []
-        self._kept: set[tuple[str, str]] = set()
+        self._states: dict[tuple[str, str], str] = {}
         self._names: set[str] = set()
 
     def run(self, export: Export) -> list[Outcome]:
         client, tenant = self._client, self._tenant
         groups = {one.name: sorted(one.policies) for one in client.groups(tenant=tenant)}
         policies = {one.name: one.text for one in self._policies}
-        wanted = Accounts(export, datetime.now(UTC), self._left)
+        wanted = Accounts(export, datetime.now(UTC), self._tell)
+        for line in wanted.notes:
+            self._say(line)
+        within = ("--tenant", tenant)
         for name, text in wanted.policies.items():
             with self._reported("policy", name):
-                self._add(
-                    "policy", name, text, policies, partial(client.set_policy, name, text, tenant=tenant)
-                )
+                if policies.get(name, text) != text:
+                    raise _Differs(
+                        f"it has another text here: see {_command('policy', 'show', name, *within)}"
+                    )
+                self._add("policy", name, policies, partial(client.set_policy, name, text, tenant=tenant))
         for name, its in wanted.groups.items():
             with self._reported("group", name):
-                self._need("policy", its)
-                self._add("group", name, its, groups, partial(client.set_group, name, its, tenant=tenant))
+                if groups.get(name, its) != its:
+                    raise _Differs(_unlike("policy", its, groups[name], "group", "set", name, *within))
+                self._need("policy", its, exists=name in groups)
+                self._add("group", name, groups, partial(client.set_group, name, its, tenant=tenant))
         for number, (name, person) in enumerate(wanted.users.items(), 1):
-            self._take(name, person)
+            self._take(name, person, export)
             if number % PROGRESS_EVERY == 0:
                 self._say(f"{number:,} of {len(wanted.users):,} users")
-        return self._outcomes
+        return [Outcome(*about, state) for about, state in self._states.items()]
 
     def summary(self) -> str:
-        new = Counter(one.kind for one in self._outcomes if one.state == NEW)
-        same = sum(one.state == SAME for one in self._outcomes)
+        new = Counter(kind for (kind, _), state in self._states.items() if state == NEW)
+        states = Counter(self._states.values())
         counts = f"users {new['user']}, keys {new['key']}, groups {new['group']}, policies {new['policy']}"
         did = "would import" if self._dry else "imported"
-        return f"{did} into tenant {self._tenant}: {counts}" + (f"; {same} there already" if same else "")
+        others = (f"; {states[SAME]} there already" if states[SAME] else "") + (
+            f"; {states[DIFFERS]} here with differences, and not changed" if states[DIFFERS] else ""
+        )
+        return f"{did} into tenant {self._tenant}: {counts}{others}"
 
-    def _left(self, about: str, why: str) -> None:
+    def _tell(self, about: str, what: str) -> None:
         self.differs = True
-        self._say(f"{about}: not imported: {why}")
+        self._say(f"{about}: {what}")
 
     @contextmanager
     def _reported(self, kind: str, name: str) -> Iterator[None]:
         try:
             yield
-        except (Conflict, Invalid, NotFound) as error:
-            self._left(f"{kind} {name}", str(error))
-            self._outcomes.append(Outcome(kind, name, LEFT))
+        except (_Differs, Conflict, Invalid, NotFound) as error:
+            state = self._states[kind, name] = DIFFERS if isinstance(error, _Differs) else LEFT
+            self._tell(f"{kind} {name}", f"{state}: {error}")
 
     def _done(self, kind: str, name: str, *, new: bool) -> None:
-        self._kept.add((kind, name))
-        self._outcomes.append(Outcome(kind, name, NEW if new else SAME))
+        self._states[kind, name] = NEW if new else SAME
 
-    def _need(self, kind: str, names: list[str]) -> None:
+    def _need(self, kind: str, names: list[str], *, exists: bool) -> None:
+        """Raise unless all these are as the export has them. `exists`: whether their holder is here already."""
         if len(names) > ATTACHED_MOST:
-            raise Conflict(f"it has more than {ATTACHED_MOST} {'policies' if kind == 'policy' else 'groups'}")
+            raise Conflict(f"it has more than {ATTACHED_MOST} {PLURAL[kind]}")
         for name in names:
-            if (kind, name) not in self._kept:
-                raise Conflict(f"its {kind} {name} is not imported")
+            if (state := self._states.get((kind, name), LEFT)) not in (NEW, SAME):
+                why = f"its {kind} {name} {DIFFERS if state == DIFFERS else 'is not imported'}"
+                raise _Differs(f"{why}, so it keeps the rights that it has here") if exists else Conflict(why)
 
-    def _add(
-        self, kind: str, name: str, wanted: T, present: Mapping[str, T], create: Callable[[], object]
-    ) -> None:
-        if present.get(name, wanted) != wanted:
-            raise Conflict(f"tenant {self._tenant} has another {kind} of this name")
+    def _add(self, kind: str, name: str, present: Container[str], create: Callable[[], object]) -> None:
         if name not in present and not self._dry:
             create()
         self._done(kind, name, new=name not in present)
 
-    def _take(self, name: str, person: Person) -> None:
+    def _take(self, name: str, person: Person, export: Export) -> None:
         present: dict[str, KeyInfo] = {}
         with self._reported("user", name):
-            self._need("policy", person.policies)
-            self._need("group", person.groups)
             if name.casefold() in self._names:
                 raise Conflict("another user of the export has this name, with other capitals")
             self._names.add(name.casefold())
-            present = self._user(name, person)
+            try:
+                found = self._client.user(name)
+            except NotFound:
+                found = None
+            if found is not None:
+                keys = {one.access_key: one for one in self._client.access_keys(user=name)}
+                present = keys if (found.name, found.tenant) == (name, self._tenant) else {}
+                self._check_imported(name, person, found, present)
+            self._user(name, person, found)
         for number, key in enumerate(person.keys):
             with self._reported("key", key.id):
-                self._need("user", [name])
+                if key.id in present:
+                    self._check_key(name, key, present[key.id])
+                self._need("user", [name], exists=key.id in present)
                 if number >= KEYS_MOST:
                     raise Conflict(f"a user has at most {KEYS_MOST} keys")
-                self._key(name, key, present.get(key.id))
+                if key.id not in present:
+                    self._give(name, key)
+                self._done("key", key.id, new=key.id not in present)
+        for id in sorted(present.keys() - {key.id for key in person.keys}):
+            if id in export.service_accounts and export.service_accounts[id].status not in ON:
+                with self._reported("key", id):
+                    raise _Differs(
+                        f"it is disabled in the export, and exists here: {_command('key', 'revoke', id)}"
+                    )
 
-    def _user(self, name: str, person: Person) -> dict[str, KeyInfo]:
-        """Create the user, or find that an earlier run did. Return the keys that it has."""
-        client = self._client
-        try:
-            found = client.user(name)
-        except NotFound:
-            found = None
-        keys = {} if found is None else {one.access_key: one for one in client.access_keys(user=name)}
-        if found is not None:
-            self._check_imported(name, person, found, keys)
+    def _user(self, name: str, person: Person, found: UserInfo | None) -> None:
+        """Create the user, or finish what an earlier run began."""
+        self._need("policy", person.policies, exists=found is not None)
+        self._need("group", person.groups, exists=found is not None)
         if not self._dry:
-            user = found or client.create_user(
+            user = found or self._client.create_user(
                 name, tenant=self._tenant, policies=person.policies, groups=person.groups, confined=True
             )
             if not person.enabled and user.state != "disabled":
-                client.change_user(name, state="disabled")
+                self._client.change_user(name, state="disabled")
         self._done("user", name, new=found is None)
-        return keys
 
     def _check_imported(
         self, name: str, person: Person, found: UserInfo, keys: Mapping[str, KeyInfo]
     ) -> None:
-        """Raise Conflict unless an earlier run has made this user, and its rights are still the same (IMPORT-10)."""
+        """Raise unless an earlier run has made this user, and its rights are still the same (IMPORT-10)."""
         is_bare = not (keys or found.password or found.email or found.signed_in)
-        states = ("active",) if person.enabled else ("disabled", "active") if is_bare else ("disabled",)
-        has = (
-            found.name,
-            found.tenant,
-            found.role,
-            found.confined,
-            sorted(found.policies),
-            sorted(found.groups),
-        )
-        if (
-            has != (name, self._tenant, "user", True, person.policies, person.groups)
-            or found.state not in states
-            or not (is_bare or any(key.id in keys and self._has_secret(name, key) for key in person.keys))
-        ):
+        known = [key for key in person.keys if key.id in keys]
+        unlike = list(_differences(person, found, is_bare=is_bare))
+        if (found.name, found.tenant) != (name, self._tenant) or not (known or (is_bare and not unlike)):
             raise Conflict(
-                f"a user of this name exists in tenant {found.tenant}, and differs; it stays as it is"
+                f"tenant {found.tenant} has a user {found.name} with none of its keys, who stays as it is"
             )
+        if known and not any(self._has_secret(name, key) for key in known):
+            unlike.append("none of its keys has the export's secret")
+        if unlike:
+            raise _Differs("; ".join(unlike))
 
     def _has_secret(self, user: str, key: Key) -> bool:
         return not self._plan(user, key).changed
@@ -175,16 +191,19 @@ class UserImport:
     def _plan(self, user: str, key: Key) -> GivenKey:
         return self._client.give_access_key(key.id, key.secret, user=user, replace=True, plan=True)
 
-    def _key(self, user: str, key: Key, present: KeyInfo | None) -> None:
-        if present is not None:
-            limits = present.policy or None, present.grants, present.policies
-            if (
-                limits != (key.policy, None, ())
-                or not _end_alike(key, present)
-                or not self._has_secret(user, key)
-            ):
-                raise Conflict("it exists, and differs; it stays as it is")
-        elif self._dry:
+    def _check_key(self, user: str, key: Key, present: KeyInfo) -> None:
+        unlike = []
+        if (present.policy or None, present.grants, present.policies) != (key.policy, None, ()):
+            unlike.append("other limits")
+        if not _end_alike(key, present):
+            unlike.append("another expiry")
+        if not self._has_secret(user, key):
+            unlike.append("another secret")
+        if unlike:
+            raise _Differs(f"it has {' and '.join(unlike)} here; `atoll apply` can change a given key")
+
+    def _give(self, user: str, key: Key) -> None:
+        if self._dry:
             with suppress(NotFound):  # the id is free, and only the user is missing
                 self._plan(user, key)
         else:
@@ -196,7 +215,36 @@ class UserImport:
             self._client.give_access_key(
                 key.id, key.secret, user=user, label=key.label, lifetime_s=lifetime_s, policy=key.policy
             )
-        self._done("key", key.id, new=present is None)
+
+
+def _differences(person: Person, found: UserInfo, *, is_bare: bool) -> Iterator[str]:
+    """How a user here is unlike the export's, each with the command that would make it alike."""
+    name = found.name
+    state, verb = ("active", "enable") if person.enabled else ("disabled", "disable")
+    if found.state != state and not (is_bare and found.state == "active"):
+        yield f"it is {state} in the export, and {found.state} here: {_command('user', verb, name)}"
+    if found.role != "user":
+        yield f"it has the role {found.role} here: {_command('user', 'set', name, '--role', 'user')}"
+    if not found.confined:
+        yield f"it is not confined here: {_command('user', 'set', name, '--confined')}"
+    for kind, there, here in (
+        ("policy", person.policies, found.policies),
+        ("group", person.groups, found.groups),
+    ):
+        if there != sorted(here):
+            yield _unlike(kind, there, sorted(here), "user", "set", name)
+
+
+def _unlike(kind: str, there: list[str], here: list[str], *command: str) -> str:
+    options = [word for one in there or [""] for word in (f"--{kind}", one)]
+    return (
+        f"its {PLURAL[kind]} are {', '.join(there) or 'none'} in the export, and {', '.join(here) or 'none'} here:"
+        f" {_command(*command, *options)}"
+    )
+
+
+def _command(*words: str) -> str:
+    return f"`atoll {shlex.join(words)}`"
 
 
 def _end_alike(key: Key, present: KeyInfo) -> bool:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import re
 import secrets
+import shlex
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
@@ -88,14 +90,16 @@ def test_a_stored_export_gives_old_keys_their_rights(cluster: ClusterWorld, atol
         tenant = client.create_tenant("from-minio").name
         ran = atoll("import", "--users", str(EXPORT), "--tenant", tenant)
     assert ran.code == PARTLY and "secret-of" not in ran.out + ran.err, ran.err
-    for about in (
-        "user eve@example.org",
-        "key ann-off",
-        "group closed",
-        "policy odd-deny",
-        "policy consoleAdmin",
+    for line in (
+        "user eve@example.org is called eve-example.org-",
+        "key ann-off: not imported",
+        "group closed: not imported",
+        "policy odd-deny: left out of statement 2: the condition",
+        "policy consoleAdmin: left out of statement",
+        " is taken for MinIO's root",
     ):
-        assert f"{about}: not imported" in ran.err
+        assert line in ran.err
+    assert "policy consoleAdmin: not imported" not in ran.err
     root, ben, service, idle, gone = (
         Account(cluster.place(0).s3_url, key, secret_of(key))
         for key in ("root-all", "ben", "ben-home", "idle", "gone")
@@ -105,6 +109,7 @@ def test_a_stored_export_gives_old_keys_their_rights(cluster: ClusterWorld, atol
         root.do("PUT", "home/ann/a")
         service.do("PUT", "home/ben/a")
         ben.do("GET", "home/ann/a")
+        Account(root.url, "eve@example.org", secret_of("eve@example.org")).do("GET", "home/ann/a")
         refused = [
             ben.send("GET", "home"),  # MinIO's readonly does not list
             ben.send("PUT", "home/ann/b"),
@@ -185,9 +190,30 @@ def test_a_second_run_undoes_no_revocation(small: Small) -> None:
     assert small.take().code == PARTLY and small.client.user(small.user).state == "disabled"
 
 
+def test_a_later_export_says_what_differs(small: Small, atoll: Atoll) -> None:
+    """Goal: what is here with older rights is not called "not imported", and the commands that are named mend it."""
+    assert small.take().code == 0
+    small.files["users"][small.user]["status"] = "disabled"
+    small.files["svcaccts"][small.service]["status"] = "off"
+    small.files["user_mappings"] = {}
+    small.files["group_mappings"]["staff"]["policy"] = "own,readonly"
+    ran = small.take()
+    assert ran.code == PARTLY and "not imported" not in ran.out and ran.out.count("differs") == 4, ran.out
+    assert f"user {small.user}: differs: it is disabled in the export, and active here" in ran.err
+    for command in re.findall("`atoll (.*?)`", ran.err):
+        assert atoll(*shlex.split(command)).code == 0, command
+    assert "differs" not in small.take().err
+    small.files["users"][small.off]["secretKey"] = secret_of("another")
+    small.files["policies"]["own"] = json.loads(document(statement("Allow", "GetObject", "less/*")))
+    ran = small.take()
+    assert f"key {small.off}: differs: it has another secret" in ran.err
+    assert f"user {small.user}: differs: its group staff differs" in ran.err
+
+
 def test_it_needs_an_operator_and_a_tenant(small: Small, atoll: Atoll) -> None:
     """Goal: errors that concern all records end the run with their own code."""
-    assert small.take("--tenant", "nobody-has-this").code == NOT_FOUND
+    ran = small.take("--tenant", "nobody-has-this")
+    assert ran.code == NOT_FOUND and ran.err.startswith("atoll: there is no tenant"), ran.err
     plain = small.client.create_user(f"{small.tenant}-plain", tenant=small.tenant)
     (atoll.home / "key.json").write_text(
         json.dumps(small.client.create_access_key(user=plain.name).to_json())
@@ -226,7 +252,7 @@ def test_both_stores_answer_alike(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         here = Account(world.place(0).s3_url, *world.credentials)
         here.do("HEAD", "other")
         requests = list(zip(minio_rights.fill(root), minio_rights.fill(here), strict=True))
-        reported = {line.partition(": not imported")[0] for line in ran.err.splitlines()}
+        reported = {line.partition(": ")[0] for line in ran.err.splitlines()}
         wider, narrower, allowed = {}, {}, 0
 
         def ask(key: str) -> tuple[str, dict[str, tuple[bool, bool]]]:
@@ -247,7 +273,7 @@ def test_both_stores_answer_alike(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     assert {key: names for key, names in wider.items() if names} == {}
     unlike = {key for key, names in narrower.items() if names}
     assert unlike == {
-        "u-odd-allow", "u-odd-deny", "u-odd-variable", "u-no-listing", "u-no-deleting", "u-ending", "eve@example.org",
+        "u-odd-allow", "u-odd-deny", "u-odd-variable", "u-no-listing", "u-no-deleting", "u-ending",
         "staff", "staff-data", "mixed",
     }  # fmt: skip
     assert all(_sources(key) & reported for key in unlike)

@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from peer.access.identity import read
 from peer.access.policy import Pattern, Policy, RequestedAction
+from peer.accounts.names import check_name
 from peer.errors import Invalid
 from tests.support.minio_rights import document, statement, zipped
 from tools.importing import minio_export
@@ -117,8 +118,55 @@ def test_only_the_one_local_parent_is_the_root(tmp_path: Path) -> None:
     assert {name: [key.id for key in one.keys] for name, one in found.users.items()} == {
         "minio-root": ["own"]
     }
+    assert found.notes[0].startswith("boss is taken for MinIO's root")
     assert said == {"key ldap", "key oidc", "key mapped", "mapping of sts"}
     assert not accounts(tmp_path, svcaccts={"one": service("boss"), "two": service("former")})[0].users
+
+
+@pytest.mark.parametrize("name", ["bob@example.org", "root", "ann", "a" * 100, "dot."])
+def test_a_renamed_user_keeps_its_key_and_the_meaning_of_its_name(tmp_path: Path, name: str) -> None:
+    """Goal: variable and condition key mean the old name, by a group, directly and in a key; no name is given twice."""
+    users = {name: ANN["ann"], "Ann": ANN["ann"]}
+    (squatter,) = accounts(tmp_path, users=users)[0].users.keys() - {"Ann"}
+    homes = [statement("Allow", "*", "home/${aws:username}/* open/* mine/* theirs/*")]
+    named = [
+        statement("Deny", "*", "open/*", Condition={"StringEquals": {"aws:username": name}}),
+        statement("Deny", "*", "mine/*", Condition={"StringNotLike": {"aws:username": name}}),
+    ]
+    others = [statement("Allow", "*", "more/*", Condition={"StringNotEquals": {"aws:username": name}})]
+    found, said = accounts(
+        tmp_path,
+        users=users | {squatter: ANN["ann"]},
+        policies={
+            "homes": {"Statement": homes},
+            "named": {"Statement": named},
+            "others": {"Statement": others},
+        },
+        groups={one: {"status": "enabled", "members": [name]} for one in ("staff", "plain")},
+        group_mappings={"staff": {"policy": "homes"}},
+        user_mappings={name: {"policy": "named,others"}},
+        svcaccts={
+            "home": service(name, sessionPolicy={"Statement": homes}),
+            "none": service(name, sessionPolicy={"Statement": others}),
+        },
+    )
+    (here,) = found.users.keys() - {"Ann", squatter}
+    person = found.users[check_name(here)]
+    assert (
+        not said and person.groups == ["plain"] and [key.id for key in person.keys] == [name, "home", "none"]
+    )
+
+    def reached(*texts: str | None) -> set[str]:
+        policy = Policy(tuple(one.statement for text in texts for one in read(text or "", here)))
+        asked = {
+            one: RequestedAction("s3:GetObject", f"{one}/a", frozenset(), lambda _: here)
+            for one in (f"home/{name}", f"home/{here}", "open", "mine", "more")
+        }
+        return {one for one, action in asked.items() if policy.judge(action) == "Allow"}
+
+    assert reached(*(found.policies[one] for one in person.policies)) == {f"home/{name}", "mine"}
+    assert reached(person.keys[1].policy) == {f"home/{name}", "mine", "open"}
+    assert person.keys[2].policy == NOTHING
 
 
 def test_a_key_never_loses_its_limits(tmp_path: Path) -> None:
