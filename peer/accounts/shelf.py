@@ -7,6 +7,7 @@ SHELF-1  A record that is in use is not deleted. If a use is added during the de
 from __future__ import annotations
 
 import re
+import shlex
 import unicodedata
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import ClassVar, Final, Generic, TypeVar
@@ -64,9 +65,10 @@ class Shelf(Generic[R]):
         found = await self._table.get(row_of(tenant, self.check_name(name)))
         if found is None:
             known = await self._tenants.get(tenant)
+            owner = known.name if known else ""
             raise NotFound(
-                f"tenant {known.name if known else ''!r} has no {self.word} {name!r};"
-                f" `atoll {self.word} list` shows all",
+                f"tenant {owner!r} has no {self.word} {name!r};"
+                f" `atoll {self.word} list --tenant {shlex.quote(owner)}` shows all",
                 code=f"NoSuch{self.word.title()}",
             )
         return found

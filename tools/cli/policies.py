@@ -104,6 +104,7 @@ def list_policies(tenant: str | None) -> None:
         Column("TENANT", lambda row: "(built in)" if row["built_in"] else row["tenant"]),
     ]
     emit((one.to_json() for one in found), columns, lambda row: str(row["name"]))
+    _hint_at_others(tenant)
 
 
 @policy.command("delete")
@@ -156,6 +157,7 @@ def list_groups(tenant: str | None) -> None:
         Column("MEMBERS", lambda row: ", ".join(row.get("members", ())) or "none"),
     ]
     emit((one.to_json() for one in found), columns, lambda row: str(row["name"]))
+    _hint_at_others(tenant)
 
 
 @group.command("delete")
@@ -166,6 +168,11 @@ def list_groups(tenant: str | None) -> None:
 def delete_groups(names: tuple[str, ...], tenant: str | None) -> None:
     """Delete groups. One that has members is refused."""
     _delete("group", names, tenant, Client.groups, Client.delete_group)
+
+
+def _hint_at_others(tenant: str | None) -> None:
+    if tenant is None and current().output == "table":
+        note("this is only your own tenant; operators see another with --tenant NAME, of `atoll tenant list`")
 
 
 def _delete(

@@ -110,8 +110,18 @@ def set_provider(name: str, secret_file: str | None, provider_ca_file: str | Non
         if not known and "issuer" not in changes:
             raise Invalid(f"there is no provider {name!r} yet; give its --issuer")
         kept = {field: value for field, value in known.items() if field not in SHOWN_ONLY}
-        made = client.set_provider(name, **kept | changes)
+        try:
+            made = client.set_provider(name, **kept | changes)
+        except Invalid as problem:
+            if str(problem).endswith("another issuer; give it again"):
+                raise Invalid(f"{problem}, with --secret-file", code=problem.code) from None
+            raise
     lines = [("provider", made["name"]), ("issuer", made["issuer"])]
+    lines += [
+        ("client id", made["client_id"] or "none"),
+        ("secret", "is set" if made["has_secret"] else "none"),
+    ]
+    lines += [("label", made["label"] or "none: no button on the sign-in page")]
     lines += [("audience", one) for one in made["audiences"]] + [
         ("rule", rule_text(one)) for one in made["rules"]
     ]

@@ -278,6 +278,8 @@ def _policies(info: UserInfo) -> str:
 
 def _ways(info: UserInfo) -> list[str]:
     """What a user needs to sign in, in words."""
+    if info.sso:
+        return ["single sign-on, through a provider"]
     if not info.password:
         return ["nothing; there is no password"]
     return ["a password", *([f"a second factor ({', '.join(info.factors)})"] if info.factors else [])]

@@ -256,11 +256,15 @@ def test_commands_set_a_provider_and_the_doctor_tries_it(
     rule = "group=cn=staff,ou=people,tenant=acme,policy=readonly"
     done = world.atoll("provider", "set", "id", "--secret-file", str(tmp_path / "secret"), "--rule", rule)
     assert rule in done.stdout and f"{world.api_url(1)}/v1/auth/sso/callback" in done.stdout, done.stderr
+    assert CLIENT in done.stdout and "is set" in done.stdout and "wrong words" not in done.stdout
+    assert "with --secret-file" in world.atoll("provider", "set", "id", "--issuer", provider.url).stderr
     done = world.atoll("doctor")
     assert done.returncode == 11 and "id: it refuses the client's id or secret" in done.stdout
     provider.secret = "wrong words"
     provider.person("lea", groups=["cn=staff,ou=people"])
     assert enter(world, provider, "lea")[1]["policies"] == ["readonly"]
+    done = world.atoll("user", "set", "lea", "--policy", "readwrite")
+    assert "single sign-on" in done.stdout and "at the next sign-in" in done.stderr
 
 
 def test_the_check_names_what_is_wrong_with_a_provider(world: ClusterWorld, provider: Provider) -> None:

@@ -98,6 +98,13 @@ def test_the_examples_of_the_manual(desk: Desk, cluster: ClusterWorld) -> None:
     assert is_refused(s3.list_objects_v2, Bucket=homes)
     in_a_file = desk.apply(example("In a file", "toml"))
     assert (in_a_file.code, in_a_file.out) == (0, "") and "nothing to change" in in_a_file.err
+    assert is_refused(boto(cluster).put_object, Bucket=homes, Key="a", Body=b"")
+    assert is_refused(s3.list_buckets) and "homes" in desk("ls --credentials-file ann.json").out
+    locating = {"Effect": "Allow", "Action": "s3:GetBucketLocation", "Resource": f"arn:aws:s3:::{homes}"}
+    Path("locating.json").write_text(json.dumps({"Statement": [locating]}))
+    desk.script("policy set locating locating.json --tenant team\nuser set ann --policy locating")
+    assert [one["Name"] for one in s3.list_buckets()["Buckets"]] == [homes]
+    desk.script("user set ann --policy ''")
 
     key = key_in("ann.json")[0]
     desk.script(example("What is allowed", "sh").replace("KEY", key))
@@ -143,6 +150,9 @@ def test_policies_and_groups_are_set_shown_completed_and_deleted(
     assert desk("policy show copy --tenant team").out == Path("home.json").read_text()
     assert "did you mean home?" in desk("policy show hom --tenant team").err
     assert {"home", "copy", "backup"} <= set(desk("policy list --tenant team -o name").lines)
+    for kind in ("policy", "group"):
+        assert "--tenant NAME" in desk(f"{kind} list").err and not desk(f"{kind} list -o json").err
+        assert f"`atoll {kind} list --tenant team`" in desk(f"user set ann --{kind} Readonly").err
     assert re.search("backup +.built in", desk("policy list --tenant team").out)
     assert desk("group list --tenant team").lines[1].split() == ["staff", "team", "home,", "readonly", "ann"]
     assert "copy, group staff" in desk("user list --tenant team").out
