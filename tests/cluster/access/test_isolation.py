@@ -246,6 +246,7 @@ class Scene:
             "worker": "hints",
             "verb": "start",
             "backup": "offsite",
+            "provider": "company",
         }
         body = one.body if isinstance(one.body, str | None) else json.dumps(one.body)
         answer = self.ask(method, _filled(path + one.query, known), body and _filled(body, known), sender)
