@@ -25,6 +25,8 @@ BATCH, BATCH_BYTES = 200, 1 << 20
 PAUSES_S = (1.0, 4.0)
 """Before further attempts, when the client or the store has given up."""
 NOTES_MOST, NAMED_MOST = 100, 20
+IDENTITY_LEVEL = 6
+"""From this format level on, a ring takes every kind of account."""
 BEFORE_BUCKETS, AFTER_BUCKETS = (b"1", b"2", b"3"), (b"4",)
 """The first bytes of the keys of `.accounts`, in the order in which they must be restored."""
 
@@ -94,6 +96,13 @@ class Restore:
         }
         (outcome,) = self._step("begin", [], dry=dry, note=note | {"about": str(self._source.address)})
         self._note(outcome.why)
+        if dry and self._client.ring().get("format_level", 0) < IDENTITY_LEVEL:
+            self._try_accounts()
+
+    def _try_accounts(self) -> None:
+        """Raise if the ring's format level is too low for one of them. Damage is left for the restore to report."""
+        quiet = Restore(self._plan, self._client, self._jobs, lambda _: None, self._claimed_us)
+        quiet._accounts((*BEFORE_BUCKETS, *AFTER_BUCKETS), dry=True)
 
     def preview(self, *, every: bool) -> Iterator[tuple[Version, Outcome]]:
         """What the cluster would do with each version; without `every`, only in buckets that it has. Changes nothing."""
@@ -117,14 +126,14 @@ class Restore:
             if not self.tally.failed:
                 self._step("end", [], note={"backup": backup_id})
 
-    def _accounts(self, turns: Sequence[bytes]) -> None:
+    def _accounts(self, turns: Sequence[bytes], *, dry: bool = False) -> None:
         for turn in turns:
             for batch in _batches(self._found(self._source.folders(prefix_of(ACCOUNTS, turn + b"/")))):
                 versions = [
                     Version(one, described, _entry(described))
                     for one, described in self._described(batch, None)
                 ]
-                for version, outcome in self._ask(versions, step="account"):
+                for version, outcome in self._ask(versions, step="account", dry=dry):
                     if outcome.outcome == "left":
                         self._doubt(f"{version.name} is not restored: {outcome.why}")
                     else:

@@ -13,13 +13,14 @@ from peer.accounts.providers import Provider
 from peer.accounts.records import ROOT_USER, AccessKey, Group, Link, Policy, Proof, Reference, Tenant, User
 from peer.accounts.service import Accounts
 from peer.accounts.shelf import row_of
-from peer.accounts.tables import Table
+from peer.accounts.tables import IDENTITY_LEVEL, Table
 from peer.backup.catalog.accounts import ENCRYPTION, SUBJECTS, Kind, creation_of, kind_of, rebound
 from peer.backup.catalog.states import Reading, State, from_json, typed, understanding
 from peer.backup.restore.steps import Outcome
 from peer.errors import Conflict
 from peer.notifications.targets import Target
 from peer.objects.callers import OPERATORS
+from peer.objects.levels import need
 from peer.objects.masters import MissingMaster
 from peer.objects.store import Objects
 from peer.replication.replica import Replica
@@ -92,6 +93,10 @@ class AccountsRestore:
         return Outcome("missing" if dry else "restored")
 
     async def _put(self, kind: Kind, column: bytes, record: Any, dry: bool) -> Outcome:
+        if isinstance(record, Policy | Group | Provider) or getattr(record, "is_limited", False):
+            need(
+                self._replica.epoch, IDENTITY_LEVEL
+            )  # also if dry, so that a restore can ask before it begins
         table = kind.table(self._replica)
         before = await table.get(column)
         if dry:

@@ -14,6 +14,7 @@ from peer.client.sync import Client
 from peer.errors import AtollError
 from tests.support.cluster_world import ClusterWorld
 from tests.support.drills import PASSWORD, Target, claimed_at_target, s3_of, site, succeed
+from tests.support.earlier import BEFORE_IDENTITY, earlier_code, replace_code
 from tests.support.s3_comparison import Account
 
 pytestmark = pytest.mark.full
@@ -89,6 +90,22 @@ def test_factors_policies_and_links_work_after_the_first_operator_has_restored(t
         assert kinds == ["key", "link", "proof", "user"], (
             "only the first operator, its key, and what was used"
         )
+
+
+def test_a_ring_that_is_too_old_for_the_accounts_is_refused_at_the_start(tmp_path: Path) -> None:
+    target = Target.folder(tmp_path / "target")
+    with site(tmp_path / "old") as old, old.client() as client:
+        client.create_user("ann")
+        client.create_user("ben", policies=["readonly"])
+        succeed(old, *target.add)
+        claimed_at_target(old, target)
+    code = earlier_code(tmp_path / "code", BEFORE_IDENTITY)
+    with ClusterWorld(tmp_path / "new", 1, replicas=1, code=code) as new:
+        replace_code(new, 0, None)
+        done = new.atoll(*target.restore)
+        assert done.returncode and "needs format level 6" in done.stderr, done.stderr
+        with new.client() as client:
+            assert not {"ann", "ben"} & {one.name for one in (*client.users(), *client.tenants())}
 
 
 def test_a_plain_backup_has_no_secret_and_the_restore_says_what_users_need(tmp_path: Path) -> None:
