@@ -149,7 +149,7 @@ def test_the_restore_of_a_bucket_is_audited_once_and_warns_of_lifecycle_rules(
     with cluster.client() as client:
         for step, dry in (("bucket", True), ("bucket", False), ("bucket-done", False)):
             answer = client.restore_step(step, [{"area": ".buckets", "key": bucket, "state": state}], dry=dry)
-            assert ("lifecycle rules" in answer[0].why) == (step == "bucket")
+            assert ("lifecycle rule" in answer[0].why) == (step == "bucket")
             send(client, entry(bucket))
 
     def rows() -> list[str]:
