@@ -276,8 +276,8 @@ def _request(found: Surface, name: str, body: dict[str, Any], fields: Callable[.
             told = list(fields(form))
             for path, _, types in told:
                 found.has.update(f"route {name} takes {path or 'a body'} as {one}" for one in types)
-            # A map may be empty.
-            needed.append({path for path, always, _ in told if path and always and not path.endswith(".*")})
+            # A map or a list may be empty.
+            needed.append({at for at, always, _ in told if at and always and not at.endswith((".*", "[]"))})
         found.bound(f"route {name} needs", *set.intersection(*needed))
 
 
