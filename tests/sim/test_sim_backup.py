@@ -8,13 +8,13 @@ import pytest
 from click.testing import CliRunner
 
 from tests.support.sim_repeats import digests_elsewhere
-from tools.sim.backup_controls import BACKUP_CONTROLS, SCHEDULED, removal_overtaken
+from tools.sim.backup_controls import BACKUP_CONTROLS, SCHEDULED, hunt, removal_overtaken
 from tools.sim.backup_world import ENOUGH_BACKUP_SEEDS, BackupOptions, backup_totals, run_backup_seed
 from tools.sim.batch import run_seeds
 from tools.sim.command import sim
 
 CAUGHT_BY = 1
-"""The seed that notices each missing safeguard."""
+"""The first seed that is tried without a safeguard. Which one notices shifts with the schedules."""
 
 
 def test_a_short_run_under_faults() -> None:
@@ -37,8 +37,9 @@ def test_many_runs_under_faults() -> None:
 def test_a_missing_safeguard_is_caught(name: str) -> None:
     """Goal (negative controls): the judge notices its absence. With it the same seed passes."""
     control = BACKUP_CONTROLS[name]
-    assert any(one.startswith("BACKUP-") for one in control.run(CAUGHT_BY, unsafe=True).problems)
-    assert control.run(CAUGHT_BY, unsafe=False).problems == []
+    caught = hunt(control, CAUGHT_BY)
+    assert caught is not None
+    assert control.run(caught[0], unsafe=False).problems == []
 
 
 def test_a_slow_peer_does_not_record_a_removal_after_the_next_version() -> None:

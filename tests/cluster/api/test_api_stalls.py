@@ -268,7 +268,7 @@ def test_slow_reader_gives_its_buffer_back(clock: Clock) -> None:
         while await reader.readline() != b"\r\n":
             pass
         transfer = next(iter(context.transfers.moving))
-        body = b""
+        body = bytearray()
         while transfer.lease is None:  # until it is known to be slow
             clock.now_s += 1
             body += await reader.read(65536)

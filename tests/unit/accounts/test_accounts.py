@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 import tests
+from peer.accounts import providers
 from peer.accounts.factors import SecondFactorRequired
 from peer.accounts.fresh import TRUSTED_S
 from peer.accounts.names import check_name
@@ -18,7 +19,7 @@ from peer.accounts.networks import Origin
 from peer.accounts.passes import PASS_S, VIEWS
 from peer.accounts.passwords import check_password
 from peer.accounts.principal import READ, WRITE
-from peer.accounts.records import ACTIVE, DISABLED, OPERATOR, Grant
+from peer.accounts.records import ACTIVE, DISABLED, OPERATOR, Grant, Reference
 from peer.accounts.signin import LINK_S
 from peer.accounts.users import NEW_FOR_S, SLACK_S, WANTED_FOR_S, NewUser
 from peer.errors import Conflict, Denied, Invalid, NotFound
@@ -382,7 +383,8 @@ def test_the_page_on_formats_lists_the_fields_of_every_record_in_order() -> None
             str(int.from_bytes(table.space.bucket, "big")): ", ".join(table.kind._fields)
             for table in tables.values()
         }
-        assert stored | {str(TARGETS): ", ".join(Target._fields)} == told
+        apart = {TARGETS: Target, providers.SPACE: providers.Provider, providers.SUBJECTS_SPACE: Reference}
+        assert stored | {str(space): ", ".join(kind._fields) for space, kind in apart.items()} == told
 
     simulate(scenario)
 

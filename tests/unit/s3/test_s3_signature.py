@@ -213,9 +213,8 @@ def test_a_signature_is_accepted_with_any_key_query_metadata_and_region(
     if query:
         target += "?" + "&".join(f"{quote(name, safe='')}={quote(value, safe='')}" for name, value in query)
     headers = {f"x-amz-meta-{number}": value for number, value in enumerate(metadata) if value}
-    wire = sign(
-        "PUT", target, headers, url=url, region=region.replace("/", "").replace(",", "").strip() or "r"
-    )
+    region = "".join(one for one in region if one not in "/,=")  # these divide the header
+    wire = sign("PUT", target, headers, url=url, region=region.strip() or "r")
     signed = authenticate(call_of("PUT", wire.target, wire.headers), secret_of, time.time())
     assert signed.access_key == ACCESS_KEY
 
