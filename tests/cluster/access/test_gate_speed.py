@@ -18,7 +18,7 @@ from botocore.credentials import Credentials
 from tests.support.cluster_world import ClusterWorld
 from tools.bench.target import cpu_of_pid
 
-ROUNDS, REQUESTS, CLIENTS = 8, 320, 16
+ROUNDS, REQUESTS, CLIENTS = 32, 320, 16
 HOME = "arn:aws:s3:::homes/${aws:username}/*"
 POLICY = json.dumps(
     {
