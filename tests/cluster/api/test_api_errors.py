@@ -140,6 +140,8 @@ def test_a_method_that_a_route_lacks_gets_405_with_allow(
         "?types=none" if route == "/v1/events" else ""
     )  # a valid request would never end
     for method in METHODS:
+        if (method, route) == ("DELETE", "/v1/root-key"):
+            continue  # other tests need the key
         answer = cluster.call(method, path, b"" if method in ("PUT", "POST") else None)
         if method in ROUTES[route]:
             assert answer.status != 405, method
