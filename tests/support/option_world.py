@@ -69,7 +69,7 @@ RECORD = OBJECT | {
     "name": "box", "id": "1", "bucket": "box", "url": "http://link.invalid", "access_key": "k", "upload": "1", "token": "t",
     "created": LONG_AGO, "expires": LONG_AGO, "begun": LONG_AGO, "bytes": 1, "objects": 1, "removed": True, "sealed": 1,
     "tags": {"a": "1"}, "rules": RULES, "versioning": "suspended", "encrypted": True, "change": "a change",
-    "issuer": "https://id.invalid", "audiences": [], "redirect_urls": [],
+    "issuer": "https://id.invalid", "audiences": [], "redirect_urls": [], "client_id": "", "has_secret": False, "label": "",
     "tenant": "box", "built_in": False, "policies": [], "allowed": True, "reason": "it may", "statements": [],
     "due": [], "policy": "", "members": [{"url": "http://one.invalid", "s3_url": "http://one.invalid", "alive": True}],
 }  # fmt: skip

@@ -114,10 +114,8 @@ def test_a_rename_between_buckets_is_undone_from_either_side(cluster: ClusterWor
     assert other.rewind(then) == {"a": "returns", "b": "goes"}
     assert other.rewind(as_of) == {"a": "goes", "b": "returns"}
     page = drive.ok("POST", "/rewind", {"prefix": "", "to": then, "as_of": now()})
-    assert (
-        told(page["changes"]) == {"a": "returns", "p": "returns"}
-        and "keeps no versions" in page["warnings"][0]
-    )
+    assert told(page["changes"]) == {"a": "returns", "p": "returns"}
+    assert any("keeps no versions" in one for one in page["warnings"])
     assert (drive.contents(), plain.contents()) == ({"a": b"a", "p": b"p"}, {"q": b"p"})
 
 
