@@ -12,6 +12,7 @@ from typing import TypeVar
 import pytest
 
 from peer.accounts.fresh import TRUSTED_S
+from peer.accounts.networks import Origin
 from peer.accounts.records import ACTIVE, DISABLED, NEW, User
 from peer.accounts.service import Accounts
 from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser
@@ -109,7 +110,7 @@ class Clients:
 
     async def sign_in(self) -> None:
         user = await self.any_user()
-        begun = None if user is None else await self.ask(lambda one: one.sessions.begin(user))
+        begun = None if user is None else await self.ask(lambda one: one.signin.admit(user, Origin()))
         if begun is not None:
             self.sessions.append(Credential(begun.session.user, begun.session.id, f"Bearer {begun.token}"))
 
@@ -194,7 +195,7 @@ class Clients:
             assert tenant is not None and await here.tenants.find(tenant.name) == tenant
         for peer in self.world.peers:
             peer.env.skew_s += NEW_FOR_S + SLACK_S + 60
-        for login in {*NAMES, *EMAILS} - set(logins):
+        for login in sorted({*NAMES, *EMAILS} - set(logins)):
             name, email = (f"new {login[0]}", login) if "@" in login else (login, "")
             await here.users.create(NewUser(name, email))
 

@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 from typing import Any
+from unittest.mock import patch
 
 from peer.errors import AtollError, Conflict, Corrupt, Unavailable
 from peer.objects.callers import as_system
@@ -341,7 +342,8 @@ def simulate(scenario: Scenario, peers: int = 3, *, founded: bool = True, disks:
             await world.found()
         await scenario(world, *world.peers)
 
-    with as_system():
+    # Ids and tokens decide which peers own a row, so the same scenario repeats only with the same ones.
+    with as_system(), patch("secrets.token_bytes", random.Random(0).randbytes):
         world.loop.run(main())
     assert world.failures == []
     return world
