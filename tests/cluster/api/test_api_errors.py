@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
 from pathlib import Path
@@ -26,6 +27,13 @@ def check_error(answer: Answer, status: int, code: str) -> None:
     assert error["request_id"] == answer.headers["x-request-id"]
     assert error["message"] and error["retry"] is False
     assert answer.headers["content-type"].startswith("application/json")
+
+
+def plain_user(cluster: ClusterWorld, name: str) -> dict[str, str]:
+    """The header of a new user who is no operator."""
+    assert cluster.call("POST", "/v1/users", json.dumps({"name": name}).encode()).status == 201
+    key = cluster.call("POST", "/v1/keys", json.dumps({"user": name}).encode()).json
+    return {"Authorization": f"Bearer {key['access_key']}:{key['secret_key']}"}
 
 
 def concrete(route: str, bucket: str) -> str:
@@ -140,9 +148,9 @@ def test_a_method_that_a_route_lacks_gets_405_with_allow(
         "?types=none" if route == "/v1/events" else ""
     )  # a valid request would never end
     for method in METHODS:
-        if (method, route) == ("DELETE", "/v1/root-key"):
-            continue  # other tests need the key
-        answer = cluster.call(method, path, b"" if method in ("PUT", "POST") else None)
+        # Other tests need the root key, so somebody asks who may not switch it off.
+        sender = plain_user(cluster, bucket) if (method, route) == ("DELETE", "/v1/root-key") else None
+        answer = cluster.call(method, path, b"" if method in ("PUT", "POST") else None, sender)
         if method in ROUTES[route]:
             assert answer.status != 405, method
         else:
