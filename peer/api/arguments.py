@@ -40,15 +40,22 @@ async def read_body(call: Call, most: int) -> bytes:
     return data
 
 
+async def check_again_if_slow(call: Call, began_s: float) -> None:
+    """Authenticate the sender again if its JSON took SLOW_BODY_S to arrive. Raises Denied or Refused."""
+    if (
+        call.context.replica.env.now() - began_s >= SLOW_BODY_S
+        and (earlier := call.principal).caller != NOBODY
+    ):
+        now = await call.context.accounts.credentials.check(call.request.headers.get("Authorization"))
+        need_same(earlier, replace(now, caller=earlier.caller) if now.operator else now)  # as with ?tenant=
+
+
 async def read_json(call: Call, most: int = 0) -> dict[str, Any]:
     """Return the body, which has to be a JSON object; {} if there is none. Its size is limited to `most` bytes or the
     port's limit for JSON, whichever is larger. Raises Invalid, and Denied or Refused (SLOW_BODY_S)."""
-    env = call.context.replica.env
-    began_s = env.now()
+    began_s = call.context.replica.env.now()
     data = await read_body(call, max(most, call.context.limits.json_bytes))
-    if env.now() - began_s >= SLOW_BODY_S and (earlier := call.principal).caller != NOBODY:
-        now = await call.context.accounts.credentials.check(call.request.headers.get("Authorization"))
-        need_same(earlier, replace(now, caller=earlier.caller) if now.operator else now)  # as with ?tenant=
+    await check_again_if_slow(call, began_s)
     if not data.strip():
         return {}
     try:

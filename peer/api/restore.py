@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final
 
 from peer.access.actions import Action
-from peer.api.arguments import decode
+from peer.api.arguments import check_again_if_slow, decode
 from peer.api.context import Call
 from peer.api.declare import Raw, route
 from peer.api.encryption import need_masters
@@ -35,8 +35,9 @@ async def restore(call: Call) -> Outcomes:
     sent, and no quota applies."""
     body = Body(call.request, call.context.transfers)
     try:
-        rest = _Rest(body)
+        rest, began_s = _Rest(body), call.context.replica.env.now()
         step = await rest.step()
+        await check_again_if_slow(call, began_s)
         _audit(call, step)
         with call.permit.everywhere():
             outcomes = await (_versions(call, step, rest) if step.step == "version" else _catalog(call, step))

@@ -48,6 +48,7 @@ def test_the_sender_is_checked_again_after_a_slow_body(tmp_path: Path) -> None:
             s3 = boto(world, key=key, signature_version="s3v4")
             url = s3.generate_presigned_url("put_bucket_policy", {"Bucket": "box", "Policy": ""})
             requests[name] = (
+                held(stack, "POST", f"{world.api_url()}/v1/restore", b'{"step": "version"}', ":".join(key)),
                 held(stack, "POST", f"{world.api_url()}/v1/users", user, ":".join(key)),
                 held(stack, "PUT", url, public),
             )
@@ -56,8 +57,8 @@ def test_the_sender_is_checked_again_after_a_slow_body(tmp_path: Path) -> None:
         root.set_root_key("another", "a-long-secret")
         time.sleep(SLOW_BODY_S)
         assert {name: [finish() for finish in both] for name, both in requests.items()} == {
-            "root": [403, 403],
-            "revoked": [403, 403],
-            "limited": [503, 503],
-            "kept": [201, 204],
+            "root": [403, 403, 403],
+            "revoked": [403, 403, 403],
+            "limited": [503, 503, 503],
+            "kept": [200, 201, 204],
         }
