@@ -256,6 +256,10 @@ class _SignedRequest:
             )
 
 
+_SIGNATURE_FIELD = re.compile(r"(^\S+ +|,\s*)Signature=")
+"""Where the field begins. A region or a key's id may contain its name, too."""
+
+
 def _by_header(
     signed: _SignedRequest,
     authorization: str,
@@ -267,6 +271,8 @@ def _by_header(
     """Check a request with an Authorization header, which must be of version 4. Raises S3Error, also if its date is
     more than MAX_SKEW_S from `now`. `sha256` takes the place of x-amz-content-sha256."""
     said, _, rest = authorization.partition("Signature=")
+    if not said.endswith((", ", ",")) and (field := _SIGNATURE_FIELD.search(authorization)):
+        said, rest = authorization[: field.end(1)], authorization[field.end() :]
     signature, _, more = rest.partition(",")
     claim = _claim(said + more, service)
     if not signature:

@@ -6,6 +6,7 @@ import base64
 import json
 import time
 from datetime import UTC, datetime
+from itertools import permutations
 from typing import Any
 from urllib.parse import quote, urlsplit
 
@@ -13,7 +14,7 @@ import pytest
 from botocore.auth import S3SigV4Auth, S3SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from peer.s3.errors import S3Error
@@ -205,6 +206,9 @@ values = st.text(st.characters(min_codepoint=32, max_codepoint=126), max_size=20
 @given(
     texts, st.lists(st.tuples(texts, texts), max_size=4), st.lists(values, max_size=3), st.booleans(), texts
 )
+@example("a", [], [], False, "Signature=")
+@example("a", [], [], False, "a Signature=b")
+@example("a", [], [], True, "&Signature=")
 def test_a_signature_is_accepted_with_any_key_query_metadata_and_region(
     key: str, query: list[tuple[str, str]], metadata: list[str], url: bool, region: str
 ) -> None:
@@ -213,10 +217,23 @@ def test_a_signature_is_accepted_with_any_key_query_metadata_and_region(
     if query:
         target += "?" + "&".join(f"{quote(name, safe='')}={quote(value, safe='')}" for name, value in query)
     headers = {f"x-amz-meta-{number}": value for number, value in enumerate(metadata) if value}
-    region = "".join(one for one in region if one not in "/,=")  # these divide the header
-    wire = sign("PUT", target, headers, url=url, region=region.strip() or "r")
+    wire = sign(
+        "PUT", target, headers, url=url, region=region.replace("/", "").replace(",", "").strip() or "r"
+    )
     signed = authenticate(call_of("PUT", wire.target, wire.headers), secret_of, time.time())
     assert signed.access_key == ACCESS_KEY
+
+
+@pytest.mark.parametrize("comma", [",", ", ", " ,  "])
+def test_the_fields_of_the_header_may_come_in_any_order(comma: str) -> None:
+    wire = sign("PUT", "/photos/a", region="a Signature=b")
+    scheme, _, fields = wire.headers["Authorization"].partition(" ")
+    for order in permutations(fields.split(", ")):
+        headers = wire.headers | {"Authorization": f"{scheme} {comma.join(order)}"}
+        assert (
+            authenticate(call_of("PUT", wire.target, headers), secret_of, time.time()).access_key
+            == ACCESS_KEY
+        )
 
 
 # --- what is refused
