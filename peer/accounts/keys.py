@@ -26,6 +26,7 @@ from peer.accounts.records import (
     Grant,
     Narrowing,
     Reference,
+    has_policies,
     key_in,
 )
 from peer.accounts.sealing import Sealer
@@ -218,7 +219,7 @@ class AccessKeys:
         if before is None:
             return Outcome(stands, True, [])
         return Outcome(
-            stands, False, _differences(before, stands), before.is_limited and not stands.is_limited
+            stands, False, _differences(before, stands), has_policies(before) and not has_policies(stands)
         )
 
     async def of(self, user: bytes) -> list[AccessKey]:

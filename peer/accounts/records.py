@@ -253,10 +253,6 @@ class AccessKey(NamedTuple):
         return Narrowing.of(self.more)
 
     @property
-    def is_limited(self) -> bool:
-        return bool(self.narrowing.layers)
-
-    @property
     def unlock(self) -> bool:
         """Whether it may lift legal holds and bypass governance. A key without grants always may."""
         return self.grants is None or bool(self.more and self.more.get(UNLOCK))
@@ -393,10 +389,6 @@ class Link(NamedTuple):
         return Narrowing.of(self.more)
 
     @property
-    def is_limited(self) -> bool:
-        return bool(self.narrowing.layers)
-
-    @property
     def moving(self) -> Moving | None:
         fields = self.more.get(MOVING) if self.more else None
         return None if fields is None else Moving(*fields[: len(Moving._fields)])
@@ -419,6 +411,13 @@ class Link(NamedTuple):
     def revived(self) -> Link:
         assert self.moving is not None
         return self.noting(None)._replace(until_us=self.moving.until_us or 0)
+
+
+def has_policies(record: object) -> bool:
+    """Whether a record is that of a user, key or link which policies limit."""
+    if isinstance(record, AccessKey | Link):
+        return bool(record.narrowing.layers)
+    return isinstance(record, User) and record.is_limited
 
 
 class Applied(NamedTuple):

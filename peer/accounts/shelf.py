@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 import shlex
 import unicodedata
+from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import ClassVar, Final, Generic, TypeVar
 
@@ -36,7 +37,7 @@ def row_of(tenant: bytes, name: str) -> bytes:
     return tenant.ljust(ID_BYTES, b"\0") + name.encode()
 
 
-class Shelf(Generic[R]):
+class Shelf(ABC, Generic[R]):
     """The records of one kind, of all tenants."""
 
     word: ClassVar[str]
@@ -140,5 +141,6 @@ class Shelf(Generic[R]):
     def _is_built_in(self, name: str) -> bool:
         return False
 
+    @abstractmethod
     def _uses(self, tenant: bytes, name: str) -> AsyncIterator[str]:
-        raise NotImplementedError
+        """Yield what refers to a record, in words."""

@@ -45,6 +45,7 @@ from peer.accounts.records import (
     User,
     decode,
     encode,
+    has_policies,
 )
 from peer.errors import AtollError
 from peer.objects.callers import ID_BYTES
@@ -116,7 +117,7 @@ class Table(Generic[R]):
             wanted = change(known)
             if isinstance(wanted, AtollError):
                 return wanted
-            if getattr(wanted, "is_limited", False):
+            if has_policies(wanted):
                 try:
                     need(self._replica.epoch, IDENTITY_LEVEL)
                 except AtollError as error:

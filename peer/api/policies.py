@@ -87,7 +87,7 @@ async def list_policies(call: Call, *, tenant: InTenant = None) -> Policies:
 )  # fmt: skip
 async def set_tenant_policy(call: Call, name: Named, body: PolicyToSet, *, tenant: InTenant = None) -> Policy:
     """Create a policy, or replace its text. Within 5 s every peer goes by it."""
-    owner = await _audited(call, "policy.set", name, tenant)
+    owner = await _owner(call, tenant)
     check_policy(body.policy)
     return _policy(await call.context.accounts.policies.set(owner.id, name, body.policy), owner)
 
@@ -98,8 +98,7 @@ async def set_tenant_policy(call: Call, name: Named, body: PolicyToSet, *, tenan
 )  # fmt: skip
 async def delete_tenant_policy(call: Call, name: Named, *, tenant: InTenant = None) -> None:
     """Delete a policy that no user, group, access key or rule of a provider has."""
-    owner = await _audited(call, "policy.delete", name, tenant)
-    await call.context.accounts.policies.delete(owner.id, name)
+    await call.context.accounts.policies.delete((await _owner(call, tenant)).id, name)
 
 
 @route("GET /v1/groups", "view_account", Action.Operate, errors=[404])
@@ -122,7 +121,7 @@ async def list_groups(call: Call, *, tenant: InTenant = None) -> Groups:
 )  # fmt: skip
 async def set_group(call: Call, name: Named, body: GroupToSet, *, tenant: InTenant = None) -> Group:
     """Create a group, or replace its policies. A user joins by a change of that user."""
-    accounts, owner = call.context.accounts, await _audited(call, "group.set", name, tenant)
+    accounts, owner = call.context.accounts, await _owner(call, tenant)
     policies = await accounts.policies.checked(owner.id, body.policies)
     return _group(await accounts.groups.set(owner.id, name, policies), owner)
 
@@ -133,8 +132,7 @@ async def set_group(call: Call, name: Named, body: GroupToSet, *, tenant: InTena
 )  # fmt: skip
 async def delete_group(call: Call, name: Named, *, tenant: InTenant = None) -> None:
     """Delete a group that has no members."""
-    owner = await _audited(call, "group.delete", name, tenant)
-    await call.context.accounts.groups.delete(owner.id, name)
+    await call.context.accounts.groups.delete((await _owner(call, tenant)).id, name)
 
 
 async def _tenant(call: Call, name: str | None) -> records.Tenant:
@@ -148,8 +146,11 @@ async def _tenant(call: Call, name: str | None) -> records.Tenant:
     return await tenants.find(name)
 
 
-async def _audited(call: Call, kind: str, name: str, tenant: str | None) -> records.Tenant:
+async def _owner(call: Call, tenant: str | None) -> records.Tenant:
+    """The tenant in which a change is made. Its name is added to the route's entry in the audit log."""
     owner = await _tenant(call, tenant)
+    assert call.audited is not None
+    kind, name = call.audited
     call.audit(kind, f"{name} of {owner.name}")
     return owner
 

@@ -10,7 +10,18 @@ from peer.accounts import tenants, users
 from peer.accounts.names import MOST_CHARACTERS, claim, folded
 from peer.accounts.proofs import MARKING
 from peer.accounts.providers import Provider
-from peer.accounts.records import ROOT_USER, AccessKey, Group, Link, Policy, Proof, Reference, Tenant, User
+from peer.accounts.records import (
+    ROOT_USER,
+    AccessKey,
+    Group,
+    Link,
+    Policy,
+    Proof,
+    Reference,
+    Tenant,
+    User,
+    has_policies,
+)
 from peer.accounts.service import Accounts
 from peer.accounts.shelf import row_of
 from peer.accounts.tables import IDENTITY_LEVEL, Table
@@ -93,7 +104,7 @@ class AccountsRestore:
         return Outcome("missing" if dry else "restored")
 
     async def _put(self, kind: Kind, column: bytes, record: Any, dry: bool) -> Outcome:
-        if isinstance(record, Policy | Group | Provider) or getattr(record, "is_limited", False):
+        if isinstance(record, Policy | Group | Provider) or has_policies(record):
             need(
                 self._replica.epoch, IDENTITY_LEVEL
             )  # also if dry, so that a restore can ask before it begins
