@@ -19,6 +19,7 @@ from peer.client import Client
 from peer.client.profile import read_profiles
 from peer.errors import AtollError, Denied
 from peer.state.root import ROOT_OFF
+from tests.support import forked
 from tests.support.cluster_world import PATIENCE_S, ClusterWorld
 from tests.support.losing_relay import losing_relay
 from tests.support.machine_world import ACCESS, SECRET, MachineWorld
@@ -34,7 +35,7 @@ Keys = tuple[str, str]
 
 def atoll(home: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     """Run a command that has only the profiles in `home`."""
-    return subprocess.run(
+    return forked.run(
         [sys.executable, "-m", "tools.cli", *arguments], env=peer_environment() | {"ATOLL_CONFIG_HOME": str(home)},
         stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=120, check=False,
     )  # fmt: skip

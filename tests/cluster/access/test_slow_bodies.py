@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import socket
-import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
@@ -13,6 +12,7 @@ from urllib.parse import urlsplit
 from peer.http.context import SLOW_BODY_S
 from tests.support.cluster_world import PATIENCE_S, ClusterWorld
 from tests.support.s3_world import boto
+from tests.support.waiting import wait_until
 
 
 def held(stack: ExitStack, method: str, url: str, body: bytes, key: str = "") -> Callable[[], int]:
@@ -52,10 +52,16 @@ def test_the_sender_is_checked_again_after_a_slow_body(tmp_path: Path) -> None:
                 held(stack, "POST", f"{world.api_url()}/v1/users", user, ":".join(key)),
                 held(stack, "PUT", url, public),
             )
+
+        def uptime_s() -> float:
+            asked = world.call("GET", "/v1/cluster", headers={"Authorization": "Bearer kept:a-long-secret"})
+            return float(asked.json["peer"]["uptime_s"])
+
+        slow_s = uptime_s() + SLOW_BODY_S + 0.01  # the peer's timers are rounded to milliseconds
         root.revoke_access_key("revoked")
         root.change_user("limited", policies=["readonly"])
         root.set_root_key("another", "a-long-secret")
-        time.sleep(SLOW_BODY_S)
+        wait_until(lambda: uptime_s() >= slow_s, "the bodies are late by the peer's clock")
         assert {name: [finish() for finish in both] for name, both in requests.items()} == {
             "root": [403, 403, 403],
             "revoked": [403, 403, 403],
