@@ -48,7 +48,7 @@ class Forbidden(Denied):
 class Limited(Forbidden):
     """The sender's own policies refuse a request."""
 
-    denied_by: Cited | None = None
+    refusal: Refusal | None = None
 
 
 def limited(ask: Ask, refusal: Refusal) -> Limited:
@@ -57,7 +57,7 @@ def limited(ask: Ask, refusal: Refusal) -> Limited:
     if sender.grants is not None and not sender.access_key:
         return Limited("whoever has made this link may not read this")
     error = Limited(refusal.sentence(_object_of(ask)))
-    error.denied_by = refusal.denied_by
+    error.refusal = refusal
     return error
 
 
@@ -76,6 +76,13 @@ def forbidden(action: Action, bucket: str, key: bytes, version: str | None, does
         f"the policy of bucket {bucket!r} denies {' or '.join(names)} for {what};"
         f" see `atoll bucket policy {bucket}`"
     )
+
+
+def restated(error: Forbidden, ask: Ask) -> Forbidden:
+    """The same refusal, naming only what `ask` does. For one about a key that the sender may not know of."""
+    if isinstance(error, Limited) and error.refusal is not None:
+        return limited(ask, error.refusal)
+    return forbidden(ask.action, ask.bucket, ask.key, ask.version, ask.does)
 
 
 def need_to_open(bucket: str, opened: Iterable[tuple[str, str]]) -> None:
@@ -169,7 +176,8 @@ class Gate:
             with apart():  # and in a task of its own, which acts for the other sender
                 permit = await asyncio.ensure_future(self.permit(*ask))
         except Limited as error:
-            return Explanation(False, str(error), (error.denied_by,) if error.denied_by else ())
+            denied_by = error.refusal and error.refusal.denied_by
+            return Explanation(False, str(error), (denied_by,) if denied_by else ())
         except Forbidden:
             judge = await self._judge(bucket)
             await judge.verdict(ask)

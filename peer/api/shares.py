@@ -10,8 +10,8 @@ from typing import Annotated, Final, Literal, TypeVar
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from peer.access.actions import Action
-from peer.access.facts import Does
-from peer.access.gate import Forbidden, Sight, forbidden
+from peer.access.facts import PLAIN, Ask, Does
+from peer.access.gate import Forbidden, Sight, restated
 from peer.accounts.links import ID_CHARACTERS, LinkTarget, id_text
 from peer.accounts.policies import is_within, narrowing, need_within
 from peer.accounts.principal import ROOT
@@ -275,9 +275,10 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
     for one in found:
         try:
             await call.need(Action.DeleteObject, source.name, one.link.key)
-        except Forbidden:  # its message names what is shared
-            named = _step(steps, one.link) or Step("")
-            raise forbidden(Action.DeleteObject, source.name, named.key.encode(), None) from None
+        except Forbidden as error:  # its message names what is shared
+            named = (_step(steps, one.link) or Step("")).key.encode()
+            ask = Ask(call.principal, Action.DeleteObject, source.name, named, None, call, PLAIN)
+            raise restated(error, ask) from None
     sight = Sight(call.context.gate, call.principal, call)
     seen = {key for key in {one.link.key for one in found} if await sight.has(source.name, key)}
 
