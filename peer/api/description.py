@@ -26,6 +26,7 @@ from peer.access.actions import Action
 from peer.api.arguments import Parameter, bare
 from peer.api.declare import JSON, Answer, Header, Media, Reply, Route
 from peer.api.errors import Error
+from peer.api.headers import REFUSAL
 from peer.base.shapes import about
 
 INTRODUCTION: Final = """\
@@ -98,6 +99,7 @@ ERRORS: Final = {
 }
 """The text of an error's status, unless a route has its own."""
 ERROR_HEADERS: Final = {
+    403: [REFUSAL],
     416: [Header("Content-Range", "bytes */SIZE.", r"^bytes \*/[0-9]+$")],
     **{status: [Header("Retry-After", "Seconds.")] for status in (409, 500, 503)},
 }

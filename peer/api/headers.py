@@ -115,3 +115,14 @@ def tags_header(tags: dict[str, str] | None) -> dict[str, str]:
 def version_header(head: Head) -> dict[str, str]:
     """Empty for an object without a version id, as in a bucket that keeps no versions."""
     return {} if head.is_null else {VERSION.name: head.version}
+
+
+# --- errors
+
+REFUSAL: Final = Header("x-atoll-refusal", "For a HEAD, which gets no body: the message, percent-encoded.")
+REFUSAL_BYTES: Final = 800
+"""Encoded, these fit into the 4 KiB that nginx has for the headers of an answer."""
+
+
+def refusal_header(message: str) -> str:
+    return quote(message.encode(errors="replace")[:REFUSAL_BYTES], safe=" '`(),:;/")

@@ -12,6 +12,7 @@ from peer.api.context import VIEW, ApiContext, Call
 from peer.api.declare import LINKS, encode
 from peer.api.dev import TICKET, holder
 from peer.api.errors import Error, Problem, error_fields, member_names
+from peer.api.headers import REFUSAL, refusal_header
 from peer.api.routes import BUCKETS, OPEN_PATHS, elsewhere, in_bucket, is_view, of_link, route_of
 from peer.api.strayed import WrongPort, as_xml, is_of_s3, strayed
 from peer.errors import AtollError, Invalid, Unavailable
@@ -101,6 +102,8 @@ class ApiServer(Server[ApiContext]):
             # Basic is accepted too, but not offered: a browser would ask for the key, and then send it with every request
             # that any page makes to this address.
             headers.setdefault("WWW-Authenticate", 'Bearer realm="atoll"')
+        if method == "HEAD" and error.status == 403:
+            headers[REFUSAL.name] = refusal_header(str(error))
         body = b"" if method == "HEAD" else error_body(error, request_id, member_names(self.context.replica))
         return web.Response(status=error.status, body=body, headers=headers)
 

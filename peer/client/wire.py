@@ -12,7 +12,7 @@ import secrets
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
-from urllib.parse import quote, urlencode
+from urllib.parse import quote, unquote, urlencode
 
 from peer.client.model import META_PREFIX, TAGS
 from peer.errors import (
@@ -349,7 +349,7 @@ def error_of(status: int, headers: Mapping[str, str], body: bytes, what: str) ->
         request_id = str(details.get("request_id") or request_id)
         unknown = str(details.get("unknown") or "")
     except (ValueError, KeyError, TypeError):
-        message = words or f"the answer was HTTP {status}"
+        message = unquote(headers.get("x-atoll-refusal", "")) or words or f"the answer was HTTP {status}"
         if status in _OF_PROXY and (body or not request_id) and not body.startswith(b"<?xml"):
             code, message = PROXY, f"a proxy in between answered HTTP {status}: it {_OF_PROXY[status]}"
         elif body:  # the answer to a HEAD has no body; all other errors of peers are JSON

@@ -12,7 +12,7 @@ import click
 
 from peer.client.model import ShareInfo, parse_time
 from peer.client.sync import Client
-from peer.errors import AtollError, Conflict, NotFound
+from peer.errors import AtollError, Conflict, Denied, NotFound
 from tools.cli.candidates import objects
 from tools.cli.common_options import DAY_S, LIFETIME, connects, current, lists
 from tools.cli.describing import of_version
@@ -125,11 +125,19 @@ def _meant(client: Client, bucket: str, key: str, version: str | None) -> dict[s
         try:
             client.stat(bucket, key)
         except NotFound:
-            page = client.list(bucket, f"{key}/", page_limit=1)
-            if next(iter(page), None) is None:
+            if not _has_objects(client, bucket, f"{key}/"):
                 raise
             return {"prefix": f"{key}/"}
+        except Denied:  # the rights may begin at the folder
+            with suppress(Denied):
+                if _has_objects(client, bucket, f"{key}/"):
+                    return {"prefix": f"{key}/"}
+            raise
     return {"key": key}
+
+
+def _has_objects(client: Client, bucket: str, prefix: str) -> bool:
+    return next(iter(client.list(bucket, prefix, page_limit=1)), None) is not None
 
 
 @share.command("list")
