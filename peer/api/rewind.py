@@ -43,6 +43,9 @@ _OVERTAKEN: Final = ("ChangedMeanwhile", Conflict.code, "NoSuchKey")
 _PRIVATE: Final = "Some objects were public by their own ACL. They come back private."
 _UNVERSIONED: Final = "Some objects were moved to a bucket that keeps no versions. They also stay there."
 _EDITED: Final = "Some renamed objects have been changed under their new names. Those stay, too."
+_TWICE: Final = (
+    "Some renamed objects also stay under their new names, which a rewind or a client has written since."
+)
 
 Kind: TypeAlias = Literal["returns", "changes", "goes"]
 
@@ -280,7 +283,7 @@ class _Page:
                 await self._hide(line, paired)
             else:
                 await self._restore(line, then, paired)
-                await self._warn_if_it_stays(then.name)
+                await self._warn_if_it_stays(then)
         except AtollError as error:
             is_overtaken = error.code in _OVERTAKEN
             if (is_overtaken or error.code == undecided().code) and await self._is_back(line.name):
@@ -288,11 +291,15 @@ class _Page:
             change.error = self._problem(_changed() if is_overtaken else error)
         return change
 
-    async def _warn_if_it_stays(self, source: Name) -> None:
-        if not self._covers(source):
-            with contextlib.suppress(AtollError):
-                if (line := await self._line(source)).was_written and line.now is not None:
-                    self._past.warn(_EDITED)
+    async def _warn_if_it_stays(self, source: Lying) -> None:
+        """Warn if a renamed file keeps its new name, too. An earlier rewind writes as a client does, so judge by content."""
+        if self._covers(source.name):
+            return
+        with contextlib.suppress(AtollError):
+            line = await self._line(source.name)
+            is_as_then = isinstance(line.then, Head) and is_same(line.now, line.then)
+            if line.was_written and line.now is not None and not is_as_then:
+                self._past.warn(_TWICE if is_same(line.now, source.head) else _EDITED)
 
     async def _is_back(self, name: Name) -> bool:
         """Whether a name equals its past by now. The request of an interrupted rewind may still be at work on it."""

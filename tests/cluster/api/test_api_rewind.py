@@ -149,6 +149,22 @@ def test_a_name_outside_the_range_that_was_written_since_is_not_touched(drive: D
     assert drive.contents() == {"in/a": b"a", "in/b": b"b", "out/a": b"edited", "out/b": b"another"}
 
 
+def test_a_name_that_an_earlier_rewind_has_written_is_not_called_changed(drive: Drive) -> None:
+    for key in ("in/a", "in/b", "out/b"):
+        drive.put(key, key.encode())
+    then = now()
+    drive.rename("in/a", "out/a")
+    drive.rename("in/b", "out/b")
+    renamed = now()
+    drive.rewind(then)
+    drive.delete("in/b")
+    page = drive.ok("POST", "/rewind", {"key": "in/b", "to": then})
+    assert (told(page["changes"]), page["warnings"]) == ({"in/b": "returns"}, []), "out/b is as it was"
+    drive.rewind(renamed)
+    (warning,) = drive.ok("POST", "/rewind", {"key": "in/a", "to": then})["warnings"]
+    assert "also stay under their new names" in warning and "changed" not in warning
+
+
 def test_a_version_that_was_removed_after_its_rename_is_reported(drive: Drive) -> None:
     drive.put("a", b"a")
     then = now()
