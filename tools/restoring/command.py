@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterator
 from datetime import datetime
 
+from peer.client.restoring import Outcome
 from peer.client.sync import Client
 from peer.errors import AtollError, Invalid
 from peer.offsite.ciphers import Cipher
@@ -27,7 +28,7 @@ from tools.restoring.plan import (
     us_of,
     when,
 )
-from tools.restoring.sending import Restore
+from tools.restoring.sending import Restore, Version
 from tools.restoring.source import Source
 
 NAMED = 5
@@ -76,15 +77,27 @@ class Command:
         with Steps("compared") as steps:
             client.on_trouble(steps.say)
             preview = Restore(plan, client, jobs, steps.say if dry_run else lambda text: None, claimed_us)
-            if plan.everything:
-                preview.begin(backup_id, salt, dry=True)
-            due = _compare(preview, steps, dry_run) if dry_run or not may_replace else None
+            outcomes, refusal = preview.preview(every=dry_run), ""
+            try:
+                if plan.everything:
+                    preview.begin(backup_id, salt, dry=True)
+            except AtollError as error:
+                if not dry_run or error.code != "ClusterNotEmpty":
+                    raise
+                outcomes, refusal = preview.contents(), str(error).removeprefix("restore: ")
+            due = _compare(outcomes, steps, dry_run) if dry_run or not may_replace else None
         if due is not None:
             sys.stdout.flush()
             for line in due.lines(dry_run):
                 note(clean(line))
             if dry_run:
                 _tell_notes(preview)
+                if refusal:
+                    note(
+                        clean(
+                            f"this is what an empty cluster would get; a real run is refused here: {refusal}"
+                        )
+                    )
                 return (
                     PARTLY
                     if preview.tally.failed or preview.doubts or due.counts["stays"] or self._doubts
@@ -214,10 +227,10 @@ class Due:
                     yield f"  and {counts['replace'] - NAMED:,} more; --dry-run lists all"
 
 
-def _compare(preview: Restore, steps: Steps, dry_run: bool) -> Due:
-    """Ask the cluster what it lacks. A dry run prints each version."""
+def _compare(outcomes: Iterator[tuple[Version, Outcome]], steps: Steps, dry_run: bool) -> Due:
+    """Count what the cluster lacks. A dry run prints each version."""
     due, records = Due(), Records(steps.write)
-    for version, outcome in preview.preview(every=dry_run):
+    for version, outcome in outcomes:
         change, why = {"missing": "restore", "left": "stays"}.get(outcome.outcome, "there"), outcome.why
         if outcome.wants_content and not version.found.held:
             change, why = "stays", "the target has lost its content, or a part of it"

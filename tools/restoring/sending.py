@@ -111,6 +111,14 @@ class Restore:
                 for batch in self._versions(part, None):
                     yield from self._ask(batch, dry=True)
 
+    def contents(self) -> Iterator[tuple[Version, Outcome]]:
+        """As `preview` would be in an empty cluster. It asks none."""
+        for part in self._plan.parts:
+            if not isinstance(part.bucket, Described):
+                self._fail(part.scope.bucket, part.bucket)
+            for batch in self._versions(part, None):
+                yield from ((one, Outcome("missing", wants_content=bool(one.size))) for one in batch)
+
     def run(self, backup_id: str, progress: Transfers, *, may_replace: bool) -> None:
         """Restore all that can be. After any failure it is not noted as finished (BACKUP-3)."""
         for part in self._plan.parts:

@@ -80,16 +80,18 @@ class CatalogRestore:
     async def _begin(
         self, backup_id: str, at_us: int, salt: bytes, encrypted: Sequence[str], dry: bool
     ) -> Outcome:
-        need(self._replica.epoch, GIVEN_LEVEL)
-        await self._buckets.need_masters(encrypted)
         before = await self._table.restored()
         is_same = before is not None and (before.backup_id, before.at_us) == (backup_id, at_us)
-        if is_same and before is not None and not before.complete:
-            return Outcome("there")
-        if found := await self._content():
-            if is_same:
-                return Outcome("there", "this restore has ended before; accounts stay as they are now")
+        goes_on = is_same and before is not None and not before.complete
+        found = "" if goes_on else await self._content()
+        if found and not is_same:  # first, as nothing else would help
             raise _not_empty(found, before)
+        need(self._replica.epoch, GIVEN_LEVEL)
+        await self._buckets.need_masters(encrypted)
+        if goes_on:
+            return Outcome("there")
+        if found:
+            return Outcome("there", "this restore has ended before; accounts stay as they are now")
         if dry:
             return Outcome("missing")
         note = Restored(backup_id, at_us, seal(self._sealer, backup_id, Secrets(None, salt)))

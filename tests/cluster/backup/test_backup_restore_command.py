@@ -288,6 +288,22 @@ def test_wrong_keys_and_addresses_are_named(made: Made, atoll: Atoll, tmp_path: 
         assert ran.code == code and cause in ran.err.splitlines()[-1], (line, ran.err)
 
 
+def test_a_dry_run_lists_everything_also_in_a_cluster_that_is_not_empty(made: Made, atoll: Atoll) -> None:
+    ran = atoll(*made.target.restore, "--dry-run", "-o", "json")
+    assert ran.code == 0 and "only into an empty cluster" in ran.err.splitlines()[-1], ran.err
+    expected = [("docs", key) for key in DOCS] + [("many", key) for key in MANY]
+    assert sorted((row["bucket"], row["key"]) for row in ran.json) == sorted(expected)
+
+
+def test_the_lost_record_of_a_replaced_object_is_named_at_its_time(
+    made: Made, atoll: Atoll, tmp_path: Path
+) -> None:
+    made = made.copied(tmp_path)
+    made.files("docs/2026/a", "record")[0].unlink()
+    ran = atoll(*made.target.restore, "docs", "--into", "unrecorded", "--at", made.then)
+    assert ran.code == 7 and "docs/2026/a: " in ran.err and "has no record" in ran.err, ran.err
+
+
 def cut(file: Path) -> None:
     file.write_bytes(file.read_bytes()[:-9])
 
