@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple, Protocol
 from zlib import crc32
 
 from peer.backup.backlog import Backlog
+from peer.backup.copier import lacks_an_earlier_state
 from peer.backup.options import Options
 from peer.backup.target import Target
 from peer.backup.worker import Order, lane_of
@@ -235,8 +236,9 @@ class Comparison:
             summand, group = folder.summand(), self._group(folder.name)
             sums[group] = (sums[group] - summand) & MASK
             total -= summand
-            self._draw(folder)
-            if self.plan.reads_all or (pruning is not None and _may_prune(folder, pruning)):
+            if not (reads := self._must_read(folder)):
+                self._draw(folder)
+            if reads or (pruning is not None and _may_prune(folder, pruning)):
                 batch.append(folder)
             if len(batch) >= BATCH:
                 await self._tend(batch, pruning)
@@ -257,7 +259,7 @@ class Comparison:
 
     async def _tend(self, batch: list[Folder], pruning: Pruning | None) -> None:
         async def tend(folder: Folder) -> None:
-            if self.plan.reads_all:
+            if self._must_read(folder):
                 await self._read_back(folder)
             if pruning is not None and not self._target.held and _may_prune(folder, pruning):
                 await self._target.guard(self._options.guard_s)
@@ -358,9 +360,13 @@ class Comparison:
 
     # --- reading back
 
+    def _must_read(self, folder: Folder) -> bool:
+        """The sums cover only the latest states, and the sample may miss what a listing shows of earlier ones."""
+        return self.plan.reads_all or (self.plan.why == "check" and lacks_an_earlier_state(folder))
+
     def _draw(self, folder: Folder) -> None:
         """Keep an even sample of the folders that are not too large for it."""
-        if self.plan.why != "check" or self.plan.reads_all:
+        if self.plan.why != "check":
             return
         if sum(entry.size for entry in folder.entries.values()) > self._options.sample_bytes:
             return

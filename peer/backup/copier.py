@@ -416,6 +416,16 @@ def _shares_content(job: _Job, folder: Folder, last: Record, item: Item) -> bool
     )
 
 
+def lacks_an_earlier_state(folder: Folder) -> bool:
+    """Whether the listing shows a superseded record that is cut short, or whose content is missing or cut short."""
+    if all(len(files) == 1 for files in folder.slots.values()):
+        return False
+    return any(
+        record is not folder.slots[record.slot][-1] and not folder.holds(record)
+        for record in _unrepeated(folder)
+    )
+
+
 def _unrepeated(folder: Folder) -> Iterable[Record]:
     """All records but those that are followed by one of the same state."""
     for files in folder.slots.values():
