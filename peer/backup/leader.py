@@ -50,6 +50,7 @@ DAMAGED_MOST: Final = 20
 FORMER_MOST: Final = 10_000
 """How many ids of deleted buckets are remembered."""
 _GONE: Final = ("marker", "writer", "no-bucket")
+_OUT_OF_ORDER: Final = ("unreachable", "unavailable")
 
 
 class Deposed(Unavailable):
@@ -133,7 +134,8 @@ class Leader:
         order, failure = failing
         if not failure.own:
             return failure
-        return Failure(failure.cause, f"{label_of(order)} is not copied: {failure.message}", failure.since_us)
+        cause = "one-key" if failure.cause in _OUT_OF_ORDER else failure.cause
+        return Failure(cause, f"{label_of(order)} is not copied: {failure.message}", failure.since_us)
 
     def follow(self, stored: Progress) -> None:
         """Learn of a request for a check, or of another leader, from a reading that began after `take_lead`."""

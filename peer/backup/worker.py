@@ -30,7 +30,10 @@ UNKNOWN, RUNS, DONE, LARGER, FAILED = range(5)
 and perhaps how many files its folder had. LARGER: the lane that it needs. FAILED: cause, message, and any file that may
 still arrive. UNKNOWN: it was not tried."""
 OF_ALL_KEYS: Final = frozenset(
-    {"unreachable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "marker", "writer", "paused"}
+    {
+        "unreachable", "unavailable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "marker",
+        "writer", "paused",
+    }
 )  # fmt: skip
 """Causes for which the next key will probably fail, too."""
 ANSWER_S: Final = 0.5

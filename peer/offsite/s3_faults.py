@@ -95,7 +95,7 @@ class Refusal(NamedTuple):
                 False,
             )
         if self.status in (502, 503, 504):
-            return "unreachable", "the store is out of service; check it", True
+            return "unavailable", "the store cannot do this, or is out of service; see its log", True
         if self.code in _ON_THE_WAY or self.status in (408, 500):
             return "other", "the store failed; see its log", True
         if self.status == 413:

@@ -13,7 +13,8 @@ from urllib.parse import quote, unquote, urlsplit
 from peer.errors import AtollError, Invalid
 
 Cause = Literal[
-    "unreachable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "missing", "damaged", "other"
+    "unreachable", "unavailable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "missing",
+    "damaged", "other",
 ]  # fmt: skip
 PREFIX_BYTES: Final = 64
 """The longest prefix of an address. S3 allows 1,024 bytes for it and a name together."""
@@ -21,8 +22,8 @@ _PORTS: Final = {"http": 80, "https": 443}
 
 
 class TargetError(AtollError):
-    """The target did not do what it was asked. `no-bucket` is also a folder that is not there, `missing` one name, and
-    `damaged` bytes that are not those that were written."""
+    """The target did not do what it was asked. `unavailable` is an answer of 502 to 504, `no-bucket` also a folder that is
+    not there, `missing` one name, and `damaged` bytes that are not those that were written."""
 
     code = "BackupTargetFailed"
     status = 424

@@ -25,6 +25,14 @@ FIRST_LATE_S: Final = 86_400
 _AGAIN: Final = "`atoll backup add {name}"
 CAUSES: Final = {
     "unreachable": ("its target cannot be reached", "Check that the target runs, and the network to it."),
+    "unavailable": (
+        "its target answers with a server error",
+        "`atoll backup status {name}` shows the request and the answer. See the target's log.",
+    ),
+    "one-key": (
+        "its target fails for one object, but not for others",
+        "`atoll backup status {name}` names the object. See the target's log, or rename the object.",
+    ),
     "tls": (
         "its target's certificate is not trusted",
         f"Renew the target's certificate, or give its authority: {_AGAIN} --to-ca-file FILE`.",
@@ -86,7 +94,9 @@ class Standing:
         report = self.report
         found: dict[BackupState, tuple[str, str]] = {}
         if self.problem:
-            why, todo = CAUSES.get(self._cause, ("its target refuses it", remedy("backup_failing")))
+            why, todo = CAUSES.get(
+                self._cause, ("its target answers with an error", remedy("backup_failing"))
+            )
             found["failing"] = why, todo.format(name=self.name)
         if report["held"]:
             todo = f"Restore what the cluster has lost, then run {_AGAIN} --confirm`."

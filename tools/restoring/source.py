@@ -24,7 +24,7 @@ FOLDERS_A_PAGE = 100
 _KINDS: dict[str, type[AtollError]] = {
     **dict.fromkeys(("keys", "forbidden"), Denied),
     **dict.fromkeys(("no-bucket", "missing"), NotFound),
-    **dict.fromkeys(("unreachable", "slow", "throttled"), Unavailable),
+    **dict.fromkeys(("unreachable", "unavailable", "slow", "throttled"), Unavailable),
 }
 
 

@@ -86,7 +86,7 @@ def outcome(act: Act, *steps: Step, **options: Any) -> tuple[Any, list[Heard]]:
         (refusal(507, "XMinioStorageFull"), "full", "make room", 1),
         (refusal(503, "SlowDown"), "throttled", "fewer requests", 4),
         (reply(429), "throttled", "fewer requests", 4),
-        (reply(502, "<html>"), "unreachable", "out of service", 4),
+        (reply(502, "<html>"), "unavailable", "out of service", 4),
         (refusal(500, "InternalError", "x" * 100_000), "other", "the store failed", 4),
         (refusal(400, "BadDigest"), "other", "BadDigest", 4),
         (reply(413), "other", "proxy", 1),
