@@ -8,13 +8,10 @@ import pytest
 from click.testing import CliRunner
 
 from tests.support.sim_repeats import digests_elsewhere
-from tools.sim.backup_controls import BACKUP_CONTROLS, SCHEDULED, hunt, removal_overtaken
+from tools.sim.backup_controls import BACKUP_CONTROLS, SCHEDULED, SEEDS, hunt, removal_overtaken
 from tools.sim.backup_world import ENOUGH_BACKUP_SEEDS, BackupOptions, backup_totals, run_backup_seed
 from tools.sim.batch import run_seeds
 from tools.sim.command import sim
-
-CAUGHT_BY = 1
-"""The first seed that is tried without a safeguard. Which one notices shifts with the schedules."""
 
 
 def test_a_short_run_under_faults() -> None:
@@ -35,16 +32,16 @@ def test_many_runs_under_faults() -> None:
 
 @pytest.mark.parametrize("name", BACKUP_CONTROLS)
 def test_a_missing_safeguard_is_caught(name: str) -> None:
-    """Goal (negative controls): the judge notices its absence. With it the same seed passes."""
+    """Goal (negative controls): without the safeguard a check fails within a few seeds. With it the same seed passes."""
     control = BACKUP_CONTROLS[name]
-    caught = hunt(control, CAUGHT_BY)
-    assert caught is not None
+    caught = hunt(control)
+    assert caught is not None, f"nobody noticed within {SEEDS} seeds: {control.breaks}"
     assert control.run(caught[0], unsafe=False).problems == []
 
 
 def test_a_slow_peer_does_not_record_a_removal_after_the_next_version() -> None:
     """Goal (BACKUP-1): the new object is never hidden."""
-    assert run_backup_seed(CAUGHT_BY, replace(SCHEDULED, schedule=removal_overtaken)).problems == []
+    assert run_backup_seed(1, replace(SCHEDULED, schedule=removal_overtaken)).problems == []
 
 
 @pytest.mark.full

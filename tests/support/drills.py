@@ -54,14 +54,20 @@ def s3_of(world: ClusterWorld, keys: tuple[str, str] | None = None, peer: int = 
     )  # fmt: skip
 
 
+class _BriskWorld(ClusterWorld):
+    def command(self, index: int) -> list[str]:
+        return ["tests.support.brisk" if word == "tools.cli" else word for word in super().command(index)]
+
+
 @contextmanager
-def site(home: Path, peers: int = 1) -> Iterator[ClusterWorld]:
+def site(home: Path, peers: int = 1, *, brisk: bool = True) -> Iterator[ClusterWorld]:
     """A cluster with a master key of its own, which encrypts no bucket unless it is told to. At the end its directories
-    are deleted, and the master key."""
+    are deleted, and the master key. `brisk`: its backups have shorter periods."""
     home.mkdir(parents=True)
     (home / "master").write_text(secrets.token_hex(32))
     environment = {"ATOLL_ENCRYPTION_KEY_FILE": str(home / "master")}
-    with ClusterWorld(home / "peers", peers, replicas=min(peers, 3), environment=environment) as world:
+    kind = _BriskWorld if brisk else ClusterWorld
+    with kind(home / "peers", peers, replicas=min(peers, 3), environment=environment) as world:
         with world.client() as client:
             client.encryption(new_buckets=False)
         yield world
@@ -137,9 +143,9 @@ def claim_of(world: ClusterWorld, peer: int = 0) -> datetime | None:
     return datetime.fromisoformat(told) if told else None
 
 
-def backed_up(world: ClusterWorld, peer: int = 0) -> datetime:
-    """Wait until the backup has all that was written until now; return the time that is claimed then."""
-    now = datetime.now(UTC)
+def backed_up(world: ClusterWorld, peer: int = 0, *, beyond_s: float = 0.0) -> datetime:
+    """Wait until the backup has all that was written until now, or so much later; return the time that is claimed then."""
+    now = datetime.now(UTC) + timedelta(seconds=beyond_s)
     try:
         wait_until(lambda: (claim_of(world, peer) or now) > now, "the backup is complete", 120)
     except AssertionError as late:

@@ -6,7 +6,6 @@ import json
 import os
 import shutil
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from datetime import UTC, datetime
@@ -37,10 +36,13 @@ from tests.support.s3_comparison import Account
 
 
 def targets(usual: str) -> Any:
-    """Run a test with each kind of target; with all but one only among the large tests."""
+    """Run a test with each kind of target; with all but one only among the large tests, and with the usual periods."""
     kinds = ("folder", "atoll", "minio", "garage")
-    cases = [pytest.param(kind, marks=() if kind == usual else pytest.mark.full) for kind in kinds]
-    return pytest.mark.parametrize("target", cases, indirect=True)
+    cases = [
+        pytest.param(kind, kind == usual, id=kind, marks=() if kind == usual else pytest.mark.full)
+        for kind in kinds
+    ]
+    return pytest.mark.parametrize(("target", "brisk"), cases, indirect=["target"])
 
 
 @pytest.fixture
@@ -58,10 +60,12 @@ def target(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Target]:
 
 
 @targets("atoll")
-def test_a_lost_cluster_is_restored_up_to_the_claimed_time(target: Target, tmp_path: Path) -> None:
+def test_a_lost_cluster_is_restored_up_to_the_claimed_time(
+    target: Target, brisk: bool, tmp_path: Path
+) -> None:
     """Goal: BACKUP-1, BACKUP-3, BACKUP-4. Clients write while peers are killed, until all are lost with their disks and
     keys. A new cluster gets all that status had claimed, and then continues the backup."""
-    with site(tmp_path / "old", peers=3) as old:
+    with site(tmp_path / "old", peers=3, brisk=brisk) as old:
         succeed(old, *target.add)
         writer = Writer(old)
         with writer.running():
@@ -79,7 +83,7 @@ def test_a_lost_cluster_is_restored_up_to_the_claimed_time(target: Target, tmp_p
     if "://" in target.address and shutil.which("rclone") and shutil.which("age"):
         assert fetch_by_the_manual(target) == b"third"
 
-    with site(tmp_path / "new") as new:
+    with site(tmp_path / "new", brisk=brisk) as new:
         assert new.credentials != old.credentials
         said = succeed(new, *target.restore)
         assert_equal(before, survey(new, known))
@@ -97,13 +101,13 @@ def test_a_lost_cluster_is_restored_up_to_the_claimed_time(target: Target, tmp_p
 
 
 @targets("folder")
-def test_the_root_key_cannot_destroy_what_was_backed_up(target: Target, tmp_path: Path) -> None:
+def test_the_root_key_cannot_destroy_what_was_backed_up(target: Target, brisk: bool, tmp_path: Path) -> None:
     """Goal: BACKUP-2. The root key shortens the time to keep, overwrites and deletes all that it can, and sets the backup
     up anew. The state from before is still restored."""
-    with site(tmp_path / "old") as old:
+    with site(tmp_path / "old", brisk=brisk) as old:
         known = fill(old)
-        before = survey(old, known)
         succeed(old, *target.add)
+        before = survey(old, known)
         backed_up(old)
         good = datetime.now(UTC)
 
@@ -114,10 +118,10 @@ def test_the_root_key_cannot_destroy_what_was_backed_up(target: Target, tmp_path
         succeed(old, *target.add, "--keep", "1s", "--confirm")
         delete_all(old)
         backed_up(old)
-        time.sleep(2)  # longer than the new time to keep
+        backed_up(old, beyond_s=2)  # until the deletions are older than the new time to keep
         succeed(old, "backup", "check", "offsite")  # prunes what it may
 
-    with site(tmp_path / "new") as new:
+    with site(tmp_path / "new", brisk=brisk) as new:
         assert "not restored: empty, odd, photos, sealed" in succeed(new, *target.restore, "--dry-run")
         succeed(new, *target.restore, "--at", good.isoformat())
         assert_equal(before, survey(new, known))
