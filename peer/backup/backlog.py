@@ -19,6 +19,7 @@ from typing import Any, Final
 from peer.backup.options import Options
 from peer.backup.worker import DONE, FAILED, LARGER, OF_ALL_KEYS, RUNS, Order
 from peer.errors import AtollError
+from peer.replication.env import Cancellable
 from peer.replication.messages import BACKUP_SYNC
 from peer.replication.quorum import ask
 from peer.replication.replica import Replica
@@ -102,6 +103,8 @@ class Backlog:
         self._peers: dict[str, _Peer] = {}
         self._needs: Counter[int] = Counter()
         self._failures: dict[Job, Failure] = {}
+        self._delayed: dict[Job, Cancellable] = {}
+        """The jobs that wait after a failure that was not their own."""
         self._ticket = self._latest = self._count = 0
         self._closed = False
 
@@ -167,6 +170,18 @@ class Backlog:
             job.round = round
         if job.out:
             job.again = round if job.again is None else min(job.again, round)
+
+    def hurry(self) -> None:
+        """End the pauses that follow failures of the whole target."""
+        for peer in self._peers.values():
+            peer.resume_s = 0.0
+        for job, timer in list(self._delayed.items()):
+            timer.cancel()
+            self._retry(job)
+
+    def _retry(self, job: Job) -> None:
+        self._delayed.pop(job, None)
+        self._queue(job)
 
     def close(self) -> None:
         """Stop. The peers drop their jobs when they are not polled any more."""
@@ -331,4 +346,6 @@ class Backlog:
         delay_s = min(most_s, self._options.retry_s * 2 ** min(job.failures - 1, 20))
         if cause == "outrun":  # each try sends for minutes
             delay_s = self._options.retry_most_s * min(5 * job.failures, 15)
-        self._env.call_later(delay_s, partial(self._queue, job))
+        timer = self._env.call_later(delay_s, partial(self._retry, job))
+        if not own:
+            self._delayed[job] = timer

@@ -46,6 +46,8 @@ CLAIM_S: Final = 60.0
 QUIET_CLAIM_S: Final = 5.0
 """A claim is written to the target at most this often: while keys keep changing, and when they have come to rest."""
 THIN_S: Final = 3600.0
+HURRY_S: Final = 5.0
+"""Whoever waits for a failing backup ends its pauses, but at most this often."""
 DAMAGED_MOST: Final = 20
 FORMER_MOST: Final = 10_000
 """How many ids of deleted buckets are remembered."""
@@ -86,6 +88,7 @@ class Leader:
         self._target = target
         self.progress = stored
         self.complete_us = told_us
+        self.was_complete_us = stored.was_complete_us
         self.left_out = list(stored.left_out)
         self.backlog = Backlog(
             host.replica, host.options, target.backup.name, target.setting, self._peers_for, self._terms, self._ended
@@ -111,7 +114,8 @@ class Leader:
         """The first round after somebody has asked for a claim at the target."""
         self.claimed_us = 0
         """This leader's last claim at the target."""
-        self._claimed_s = self._thinned_s = -math.inf
+        self._claimed_s = self._thinned_s = self._hurried_s = -math.inf
+        self._pauses: list[asyncio.Event] = []
         self._withdrawn = 0
         self._damaged: tuple[Any, ...] = ()
         self.leads = False
@@ -143,11 +147,31 @@ class Leader:
             self._deposed.set()
         if stored.asked_us > self.progress.asked_us:
             self.progress = self.progress._replace(asked_us=stored.asked_us, asked_all=stored.asked_all)
+            self._hurry()
 
     def want_claim(self) -> None:
         """Have the next round claimed at the target, even if nothing changes, unless an earlier one is still wanted."""
         if self._wanted_in <= self._claimed_in:
             self._wanted_in = self._number + 1
+        self._hurry()
+
+    def _hurry(self) -> None:
+        """Try a failed target again now. A disk may just have been plugged in."""
+        if self._env.now() - self._hurried_s >= HURRY_S:
+            self._hurried_s = self._env.now()
+            self.backlog.hurry()
+            for ended in self._pauses:
+                ended.set()
+
+    async def _pause(self, pause_s: float) -> None:
+        ended = asyncio.Event()
+        timer = self._env.call_later(pause_s, ended.set)
+        self._pauses.append(ended)
+        try:
+            await ended.wait()
+        finally:
+            timer.cancel()
+            self._pauses.remove(ended)
 
     # --- the tasks
 
@@ -168,12 +192,13 @@ class Leader:
             if not now.is_of(scope):
                 now = Progress(asked_us=now.asked_us if now.asked_us >= self._target.backup.created_us else 0)
             if now.scope != scope:
-                now = now._replace(scope=scope, complete_us=0, cursors=())
+                now = now._replace(scope=scope, complete_us=0, cursors=(), more=now.more_with(0))
             return now._replace(term=term)
 
         await self._list_buckets()
         self.progress = await self._host.change(take)
         self.complete_us = self.progress.complete_us and max(self.progress.complete_us, self.complete_us)
+        self.was_complete_us = self.progress.was_complete_us
         self._continuity = Continuity(self.progress)
         self._gap = None if self.progress.cursors else frozenset()
         self._damaged, self.leads = self.progress.damaged, True
@@ -196,8 +221,10 @@ class Leader:
                 most_s = self._options.retry_most_s if nudged else self._options.round_s
                 pause_s = min(most_s, max(self._options.retry_s, 2 * pause_s))
                 log.debug("backup %s: %s", self._target.backup.name, known)
-            if nudged is None or pause_s:
-                await self._env.sleep(pause_s or self._options.round_s)
+            if pause_s:
+                await self._pause(pause_s)
+            elif nudged is None:
+                await self._env.sleep(self._options.round_s)
             else:
                 await nudged.wait()
                 nudged.clear()
@@ -401,22 +428,23 @@ class Leader:
         if not done or self._target.held:
             return
         last, withdrawn = done[-1], self._withdrawn
-        daily = await self._claim_there(last)
+        claimed = await self._claim_there(last)
         async with self._storing:
             moved = _journals(last.stored) != _journals(self.progress._asdict())
-            due = self._stored_in < self._changed_in or moved or daily or not self.complete_us
+            due = self._stored_in < self._changed_in or moved or claimed or not self.complete_us
             if due and withdrawn == self._withdrawn:
                 await self._store(
-                    complete_us=last.time_us, left_out=tuple(self.left_out), damaged=(), **last.stored
-                )
+                    complete_us=last.time_us, left_out=tuple(self.left_out), damaged=(),
+                    more=self.progress.more_with(0), **last.stored,
+                )  # fmt: skip
                 self._stored_in = last.number
             if withdrawn == self._withdrawn:
-                self.complete_us, self._damaged = last.time_us, ()
+                self.complete_us, self.was_complete_us, self._damaged = last.time_us, 0, ()
         while self._rounds and self._rounds[0].number <= last.number:
             self._rounds.popleft()
 
     async def _claim_there(self, last: _Round) -> bool:
-        """Write a claim to the target if one is due. Return whether it was only for the age of the last one."""
+        """Write a claim to the target if one is due. Return whether one was."""
         target, age_s = self._target, self._env.now() - self._claimed_s
         pause_s = QUIET_CLAIM_S if last.number > self._changed_in else CLAIM_S
         due = not self.complete_us or (self._claimed_in < self._wrote_in and age_s >= pause_s)
@@ -429,7 +457,7 @@ class Leader:
         if self._claimed_s - self._thinned_s >= THIN_S:
             await marks.thin_claims(target.store)
             self._thinned_s = self._claimed_s
-        return not due
+        return True
 
     async def _look(self) -> None:
         """Notice a target that is gone or has another writer, also while nothing changes."""
@@ -440,14 +468,16 @@ class Leader:
         except AtollError as error:
             if cause_of(error) in _GONE:
                 self._miss()
-                await self.withdraw()
+                await self.withdraw(was_complete_us=self.complete_us or self.was_complete_us)
             raise
 
-    async def withdraw(self, folder: str = "", damaged: Sequence[str] = ()) -> None:
-        """Take the claim back, because the target lacks something. Without cursors, a later leader compares."""
+    async def withdraw(
+        self, folder: str = "", damaged: Sequence[str] = (), *, was_complete_us: int = 0
+    ) -> None:
+        """Take the claim back, because the target lacks something, or may. Without cursors, a later leader compares."""
         self._withdrawn += 1
         self._rounds.clear()
-        self.complete_us = 0
+        self.complete_us, self.was_complete_us = 0, was_complete_us
         if damaged and len(self._damaged) < DAMAGED_MOST:
             self._damaged += ([folder, list(damaged)],)
         with suppress(AtollError):  # `_claim` tries again
@@ -455,11 +485,11 @@ class Leader:
 
     async def _store_withdrawal(self) -> None:
         async with self._storing:
-            stored = self.progress
+            stored, more = self.progress, self.progress.more_with(self.was_complete_us)
             if not self.complete_us and (
-                stored.complete_us or stored.cursors or stored.damaged != self._damaged
+                stored.complete_us or stored.cursors or (stored.damaged, stored.more) != (self._damaged, more)
             ):
-                await self._store(complete_us=0, cursors=(), damaged=self._damaged)
+                await self._store(complete_us=0, cursors=(), damaged=self._damaged, more=more)
 
     # --- comparisons
 
@@ -514,7 +544,7 @@ class Leader:
             except Exception as error:  # noqa: BLE001 - WORK-2
                 self._failed(what, error)
             pause_s = min(self._options.retry_most_s, max(self._options.retry_s, 2 * pause_s))
-            await self._env.sleep(pause_s)
+            await self._pause(pause_s)
         self._troubles.pop(what, None)
         if not comparison.plan.areas:
             self.pruning_refused = comparison.pruning_refused

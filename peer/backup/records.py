@@ -24,6 +24,7 @@ SPACE: Final = 20
 LEVEL: Final = 1
 """No format level is needed: an earlier peer stores these rows, and never looks at them."""
 ROWS_MOST: Final = 1000
+WAS_COMPLETE: Final = "was_complete_us"
 _SPACE_ID: Final = SPACE.to_bytes(8, "big")
 _BACKUP, _PROGRESS, _RESTORED = b"b", b"p", b"r"
 
@@ -103,6 +104,15 @@ class Progress(NamedTuple):
     damaged: tuple[Any, ...] = ()
     """(folder, its damaged files) that a check has found since the last claim. No comparison would find them again."""
     more: dict[str, Any] | None = None
+
+    @property
+    def was_complete_us(self) -> int:
+        """The claim that was withdrawn because the target was gone; 0 if there is a newer one, or a loss is known."""
+        return int((self.more or {}).get(WAS_COMPLETE, 0))
+
+    def more_with(self, was_complete_us: int) -> dict[str, Any] | None:
+        more = {name: value for name, value in (self.more or {}).items() if name != WAS_COMPLETE}
+        return more | {WAS_COMPLETE: was_complete_us} if was_complete_us else more or None
 
     def is_of(self, scope: str) -> bool:
         """False if it is of an earlier backup with the same name."""

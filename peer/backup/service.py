@@ -147,6 +147,7 @@ class Backups:
         leader, target, scope = part.leader, part.target, part.scope
         stored = leader.progress if leader else part.progress
         stored = stored if stored.is_of(scope) else Progress(asked_us=stored.asked_us)
+        was_complete_us = stored.was_complete_us if stored.scope == scope else 0
         failure = (leader.trouble() if leader else None) or part.failure
         oldest = leader.backlog.oldest() if leader else None
         running = leader.comparisons if leader else []
@@ -155,6 +156,7 @@ class Backups:
             name=backup.name, created_us=backup.created_us, machine=backup.machine,
             leads=leader is not None or part.failure is not None,
             complete_us=leader.complete_us if leader else part.complete_us,
+            was_complete_us=leader.was_complete_us if leader else was_complete_us,
             claimed_us=min(leader.claimed_us, leader.complete_us) if leader else 0,
             left_out=leader.left_out if leader else list(stored.left_out),
             problem=failure.message if failure else "", cause=failure.cause if failure else "",

@@ -45,6 +45,8 @@ class BackupReport(TypedDict):
     machine: str
     complete_us: int
     """The claim (BACKUP-1); 0: there is none yet, or it was withdrawn."""
+    was_complete_us: int
+    """The claim that was withdrawn because the target was gone, until there is a new one or a loss is found; or 0."""
     claimed_us: int
     """The last claim that this peer, as the leader, has written to the target; or 0."""
     left_out: list[str]

@@ -417,6 +417,9 @@ class BackupSummary(TypedDict):
     """The state with its times, in one line."""
     copied_up_to: Time | None
     """Every change before this time is at the target, except what is left out. Null until all has been copied."""
+    was_copied_up_to: Time | None
+    """What `copied_up_to` was when the target went away, until it is set again. An unplugged disk still has that; an emptied
+    one does not."""
     behind_s: Amount
     """The age of `copied_up_to`, or else for how long there has been none."""
     checked: Time | None

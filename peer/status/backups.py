@@ -71,6 +71,7 @@ class Standing:
     def __init__(self, report: BackupReport, now_us: int) -> None:
         self.report, self.now_us, self.name = report, now_us, report["name"]
         self.behind_s = self._since(report["complete_us"] or self._unclaimed_us())
+        self._was_us = 0 if report["complete_us"] else report.get("was_complete_us", 0)
         self.problem, self._cause = report["problem"], report["cause"]
         if not report["leads"] and not self.problem and self.behind_s > FAILS_LONG_S:
             where = f" of the machine {report['machine']}" if report["machine"] else ""
@@ -164,11 +165,14 @@ class Standing:
             "message": message
             + (f"; last checked {_age(self._since(checked_us))} ago" if checked_us else ""),
             "copied_up_to": iso_time(report["complete_us"]) if report["complete_us"] else None,
+            "was_copied_up_to": iso_time(self._was_us) if self._was_us else None,
             "behind_s": round(self.behind_s, 3),
             "checked": iso_time(checked_us) if checked_us else None,
         }
 
     def _extent(self) -> str:
+        if self._was_us:
+            return f"before that it had copied up to {iso_time(self._was_us)[:19]}Z"
         if not self.report["complete_us"]:
             return "some data may be missing at its target"
         return f"it has copied up to {iso_time(self.report['complete_us'])[:19]}Z"

@@ -15,10 +15,12 @@ from peer.backup.objects import BucketArea
 from peer.backup.options import DEFAULT
 from peer.errors import Corrupt
 from peer.offsite.ciphers import PLAIN
-from peer.offsite.marks import take_over
+from peer.offsite.marks import MARKER, take_over
+from peer.offsite.store import TargetError
 from peer.state.backups import BackupReport
 from tools.sim.backup_world import CLAIMS, NAME, SALT, BackupOptions, BackupWorld, run_backup_seed
 from tools.sim.object_store import Store
+from tools.sim.target import MemoryStore
 
 Schedule = Callable[[BackupWorld], Awaitable[None]]
 BUCKETS = ("extra-a", "extra-b")
@@ -161,6 +163,79 @@ def test_damage_withdraws_the_claim_until_it_is_mended_even_by_another_leader() 
         leader.start()
 
     run(schedule, damages=True, check_s=40.0)
+
+
+def test_an_unplugged_target_has_no_claim_but_its_last_one_is_told_also_by_another_leader() -> None:
+    """Goal (BACKUP-1). Whoever waits for the backup ends its pauses."""
+
+    async def schedule(world: BackupWorld) -> None:
+        before_us, marker = report(world)["complete_us"], world.target.files.pop(MARKER)
+        await asyncio.sleep(DEFAULT.guard_s)
+        await put(world, 0)
+        await world.nemesis.until(lambda: not report(world)["complete_us"], 20.0)
+        was_us = report(world)["was_complete_us"]
+        assert report(world)["cause"] == "marker" and was_us >= before_us
+        await asyncio.sleep(1)
+        (leader := world.leader()).crash()
+        await asyncio.sleep(85)
+        assert (report(world)["complete_us"], report(world)["was_complete_us"]) == (0, was_us)
+        world.target.files[MARKER] = marker
+        await ask(world, lambda _: world.backups[world.leader().name].want_claims())
+        await world.nemesis.until(lambda: bool(report(world)["complete_us"]), 10.0)
+        assert report(world)["complete_us"] > was_us and not report(world)["was_complete_us"]
+        leader.start()
+
+    run(schedule)
+
+
+def test_a_claim_that_was_waited_for_is_not_taken_back_by_a_leader_that_returns() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        (first := world.leader()).crash()
+        await asyncio.sleep(30)
+        await ask(world, lambda _: world.backups[world.leader().name].want_claims())
+        await asyncio.sleep(5)
+        claimed_us = report(world)["claimed_us"]
+        first.start()
+        await world.nemesis.until(lambda: first.serving and bool(world.backups[first.name].known), 30.0)
+        assert world.backups[first.name].reports()[0]["complete_us"] >= claimed_us > 0
+
+    run(schedule)
+
+
+def test_a_target_that_fails_for_one_key_is_not_called_unreachable() -> None:
+    stored = MemoryStore.put
+
+    async def failing(self: MemoryStore, name: str, data: bytes) -> None:
+        if name.startswith("extra-a/0@"):
+            raise TargetError("it answered 503", "unavailable")
+        await stored(self, name, data)
+
+    async def schedule(world: BackupWorld) -> None:
+        with patch.object(MemoryStore, "put", failing):
+            await put(world, 0)
+            assert not await world.until_complete(5.0) and report(world)["cause"] == "unavailable"
+            await put(world, 1)
+            assert not await world.until_complete(15.0) and contents(world, 1)
+            assert report(world)["cause"] == "one-key"
+            assert report(world)["problem"] == "extra-a/0 is not copied: it answered 503"
+
+    run(schedule, retry_most_s=4.0)
+
+
+def test_a_check_finds_the_lost_content_of_an_earlier_state_without_its_sample() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        for size in (1, 2):
+            await put(world, 0, size)
+            assert await world.until_complete()
+        name = min(contents(world, 0))
+        lost = world.target.files.pop(name)
+        await ask(world, lambda _: world.backups[world.leader().name].check(NAME, False))
+        await world.nemesis.until(lambda: bool(report(world)["checked"]), 20.0)
+        (finding,) = report(world)["checked"]["findings"]  # type: ignore[index]
+        assert finding.startswith("extra-a/0: ") and "an earlier state" in finding
+        world.target.files[name] = lost
+
+    run(schedule, damages=True, sample=0)
 
 
 @pytest.mark.full

@@ -28,6 +28,8 @@ def settings(backup: Backup) -> Lines:
 def details(backup: Backup) -> Lines:
     """What `status` shows below a backup's message."""
     lines = [("up to", _time(backup["copied_up_to"]))] if backup["copied_up_to"] else []
+    if was := backup.get("was_copied_up_to"):
+        lines.append(("was up to", f"{_time(was)}; that holds unless the target has lost files since"))
     lines += settings(backup)[1:]
     if backup["waiting"] or backup["comparison"] or not backup["copied_up_to"]:
         lines.append(("copying", copying(backup)))
@@ -87,6 +89,12 @@ def _buckets(backup: Backup) -> str:
     return ", ".join(backup["buckets"]) or "all"
 
 
+def _up_to(backup: Backup) -> str:
+    if was := backup.get("was_copied_up_to"):
+        return f"was {_time(was)}"
+    return _time(backup["copied_up_to"]) if backup["copied_up_to"] else ""
+
+
 def _keeps(backup: Backup) -> str:
     text = f"what was replaced or deleted, for {_span(backup['keep_s'])}"
     if since := backup["keep_from"]:
@@ -111,5 +119,5 @@ COLUMNS = (
     Column("ENCRYPTED", lambda row: "yes" if row["recipient"] else "no"),
     Column("KEEPS", lambda row: _span(row["keep_s"])),
     Column("STATE", lambda row: row["state"]),
-    Column("UP TO", lambda row: _time(row["copied_up_to"]) if row["copied_up_to"] else ""),
+    Column("UP TO", _up_to),
 )

@@ -258,6 +258,7 @@ class Waiting(_Screen):
     def __init__(self) -> None:
         super().__init__("")
         self._task: TaskID | None = None
+        self._said = ""
 
     def _make_bars(self) -> Progress:
         bars = _step_bars()
@@ -267,7 +268,8 @@ class Waiting(_Screen):
     def show(self, text: str) -> None:
         if self._bars is not None and self._task is not None:
             self._bars.update(self._task, description=clean(text))
-        elif self._line_due():
+        elif text != self._said and self._line_due():
+            self._said = text
             self.say(text)
 
 

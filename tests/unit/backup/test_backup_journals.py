@@ -120,3 +120,11 @@ def test_the_rows_are_read_as_they_were_released() -> None:
     for row, record in ROWS.items():
         assert decode(type(record), bytes.fromhex(row)) == record
         assert encode(record).hex() == row
+
+
+def test_a_withdrawn_claim_is_stored_beside_other_optional_fields() -> None:
+    stored = "9f0107a631203020616200000090900000c2c0909081af7761735f636f6d706c6574655f7573cf0006651728988000"
+    progress = decode(Progress, bytes.fromhex(stored))
+    assert (progress.complete_us, progress.was_complete_us) == (0, 1_800_000_000_000_000)
+    assert progress.more_with(0) is None and progress.more_with(progress.was_complete_us) == progress.more
+    assert Progress(more={"later": 1, "was_complete_us": 2}).more_with(0) == {"later": 1}

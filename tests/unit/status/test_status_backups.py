@@ -58,6 +58,13 @@ def test_states_and_warnings(changed: dict[str, Any], state: str, warned: list[s
     assert not any(name in f"{summary} {warnings}" for name in ("secret.jpg", "bucket secret"))
 
 
+def test_a_withdrawn_claim_is_told_but_not_made() -> None:
+    gone = FAILS | {"cause": "marker", "complete_us": 0, "was_complete_us": NOW - 60 * S}
+    summary = Standing(report(**gone), NOW).summary()
+    assert summary["message"].endswith("marker file; before that it had copied up to 2027-01-15T07:59:00Z")
+    assert (summary["state"], summary["copied_up_to"]) == ("failing", None) and summary["was_copied_up_to"]
+
+
 def test_every_cause_of_a_target_has_its_words() -> None:
     assert set(get_args(Cause)) - set(CAUSES) == {"other"}
 
