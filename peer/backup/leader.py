@@ -190,7 +190,8 @@ class Leader:
 
         def take(now: Progress) -> Progress:
             if not now.is_of(scope):
-                now = Progress(asked_us=now.asked_us if now.asked_us >= self._target.backup.created_us else 0)
+                is_asked = now.asked_us >= self._target.backup.created_us
+                now = Progress(asked_us=now.asked_us, asked_all=now.asked_all) if is_asked else Progress()
             if now.scope != scope:
                 now = now._replace(scope=scope, complete_us=0, cursors=(), more=now.more_with(0))
             return now._replace(term=term)

@@ -222,6 +222,19 @@ def test_a_target_that_fails_for_one_key_is_not_called_unreachable() -> None:
     run(schedule, retry_most_s=4.0)
 
 
+def test_a_check_of_all_that_is_asked_before_a_backup_has_a_leader_reads_all() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        backups = world.backups[world.cluster.peers[0].name]
+        added = backups.known[NAME]._replace(created_us=report(world)["complete_us"])
+        await ask(world, lambda _: backups.table.change(NAME, lambda _: added))
+        asked_us = await ask(world, lambda _: backups.check(NAME, True))
+        await asyncio.sleep(20)
+        checked = report(world)["checked"]
+        assert checked and (checked["asked_us"], checked["all"]) == (asked_us, True)
+
+    run(schedule)
+
+
 def test_a_check_finds_the_lost_content_of_an_earlier_state_without_its_sample() -> None:
     async def schedule(world: BackupWorld) -> None:
         for size in (1, 2):
