@@ -9,6 +9,8 @@ THROTTLE-3  Many wrong tries, PRESSURE times `tries`, at one account from all ne
     by mail is needed as well (`peer.accounts.signin`).
 THROTTLE-4  Right passwords that come at once do not use up the limit. While it is reached only by tries that are still being
     checked, a further try waits for their results.
+THROTTLE-5  Both steps of a sign-in through a provider make a peer call that provider. A network has STEPS times `tries` of
+    them an hour. Those of a sign-in that succeeds are given back.
 
 All people behind one address count as one network. If one of them guesses at the account of another, both have to wait
 for the rest of the hour there. The owner of the account can sign in from elsewhere, or ask for a new password by mail.
@@ -33,6 +35,8 @@ WINDOW_S: Final = 3600
 ENDLESS: Final = 1 << 31
 PRESSURE: Final = 10
 """Pressure begins at this many times the tries that one network has at one account (THROTTLE-3)."""
+STEPS: Final = 100
+"""Large, because the sign-ins of a whole office may be under way at once (THROTTLE-5)."""
 WAIT_S: Final = 10.0
 """How long a try waits for the results of others (THROTTLE-4). Those of a peer that has died never come."""
 WAITING_MOST: Final = 200
@@ -80,6 +84,25 @@ class Throttles:
         """Forget the tries that `take` has counted for this kind and subject."""
         await self._table.delete(_key(kind, subject))
 
+    async def _give_back(self, kind: str, subject: bytes, tries: int) -> None:
+        def judge(known: Tries | None) -> Tries | None:
+            return (
+                known._replace(number=known.number - tries)
+                if known is not None and known.number > tries
+                else None
+            )
+
+        with suppress(AtollError):
+            await self._table.change(_key(kind, subject), judge)
+
+    # --- providers (THROTTLE-5)
+
+    async def take_step(self, network: str) -> None:
+        await self.take("provider", network.encode(), self._tries * STEPS)
+
+    async def give_steps_back(self, network: str) -> None:
+        await self._give_back("provider", network.encode(), 2)
+
     # --- passwords
 
     async def guess(self, kind: str, subject: bytes, most: int, check: Callable[[], Awaitable[bool]]) -> bool:
@@ -90,8 +113,7 @@ class Throttles:
         try:
             right = await check()
         except Unavailable:
-            with suppress(AtollError):
-                await self._table.change(_key(kind, subject), _one_less)
+            await self._give_back(kind, subject, 1)
             raise
         if right:
             await self.clear(
@@ -136,11 +158,6 @@ class Throttles:
         (THROTTLE-3)."""
         counts = self.count("account", account), self.count("network", network.encode())
         return max(await asyncio.gather(*counts)) >= self._tries * PRESSURE
-
-
-def _one_less(known: Tries | None) -> Tries | None:
-    """A count without its last try."""
-    return known._replace(number=known.number - 1) if known is not None and known.number > 1 else None
 
 
 def _current(known: Tries | None, now_us: int) -> tuple[int, int]:

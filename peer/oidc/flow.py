@@ -30,22 +30,16 @@ from peer.replication.env import Env
 
 SIGN_IN_S: Final = 900
 USUAL_SCOPES: Final = ("openid", "profile", "email")
-EXPIRED, DENIED, UNMAPPED, DISABLED, DOWN, FAILED = (
-    "expired",
-    "denied",
-    "unmapped",
-    "disabled",
-    "down",
-    "failed",
-)
-"""All that a person is told about a failure. The audit log has the rest."""
+FAILED: Final = "failed"
 _REASONS: Final = {
-    "SignInExpired": EXPIRED,
-    "Declined": DENIED,
-    "Unmapped": UNMAPPED,
-    "AccountDisabled": DISABLED,
-    Down.code: DOWN,
+    "SignInExpired": "expired",
+    "Declined": "denied",
+    "Unmapped": "unmapped",
+    "AccountDisabled": "disabled",
+    "TooManyTries": "throttled",
+    Down.code: "down",
 }
+"""By the error's code: all that a person is told about a failure, or else FAILED. The audit log has the rest."""
 COMMAND: Final = re.compile(r"~command/(?P<port>[1-9][0-9]{3,4})/(?P<challenge>[0-9a-f]{64})")
 """As `to`: a command waits at this port of the browser's machine."""
 _ABOUT: Final = b"sign-in through a provider, 1\0"
@@ -88,6 +82,7 @@ class Flow:
         """The provider's address to which the browser is sent. Raises Failed."""
         try:
             provider = await self._provider(name)
+            await self._accounts.throttles.take_step(origin.network)
             # Asked each time: if the provider is down, the person stays where the password works.
             document = await self._remotes.of(provider).document.anew()
             endpoint = document.authorization_endpoint or ""
@@ -127,6 +122,7 @@ class Flow:
             provider = await self._provider(name)
             if self._env.wall_us() >= state.until_us or provider.issuer != state.issuer:
                 raise Denied("it began too long ago", code="SignInExpired")
+            await self._accounts.throttles.take_step(origin.network)
             subject, claims = await self._claims(provider, state, answer)
             user = await people.find(provider.issuer, subject)
             who = f"{name}:{subject}" if user is None else user.name
@@ -149,6 +145,7 @@ class Flow:
                 given = (await self._accounts.signin.admit(user, origin)).token
         except AtollError as error:
             raise await self._failed(error, who, name, to, origin) from None
+        await self._accounts.throttles.give_steps_back(origin.network)
         await self._accounts.audit.note("session.sso", user.name, name, user=user.id, network=origin.network)
         return given, to
 

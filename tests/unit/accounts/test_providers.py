@@ -5,20 +5,27 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Iterator, Mapping
+from itertools import cycle
 from typing import Any
 from unittest.mock import patch
+from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 from joserfc.jwk import ECKey
 
 from peer.accounts import providers
+from peer.accounts.networks import Origin
 from peer.accounts.providers import Rights, Rule, rights_of, subject_key
 from peer.accounts.records import DISABLED, OPERATOR, USER, VIEWER, decode, encode
+from peer.accounts.service import AccountOptions, Accounts
+from peer.accounts.throttles import STEPS
 from peer.errors import AtollError, Invalid
 from peer.objects.callers import OPERATORS
+from peer.oidc.flow import Failed
 from peer.oidc.people import People
 from peer.oidc.remote import AGAIN_S, KEPT_S, STALE_S, Down, Remote
 from peer.oidc.service import Oidc
+from tests.support.accounts_world import Plain
 from tests.support.catalog_world import NEW, OLD, Cluster, in_cluster
 from tests.support.provider import AUDIENCE, CLIENT, Provider
 from tools.cli.providers import rule_in, rule_text
@@ -32,7 +39,9 @@ def issuer() -> Iterator[Provider]:
 
     async def exchange(_: Remote, url: str, headers: Mapping[str, str], form: Any) -> tuple[int, bytes]:
         await asyncio.sleep(0.01)
-        status, answer = provider.answer(url.rpartition("/")[2], {}, "")
+        status, answer = provider.answer(
+            url.rpartition("/")[2], dict(form or {}), headers.get("Authorization", "")
+        )
         return status, json.dumps(answer).encode()
 
     with patch("tests.support.provider.ThreadingHTTPServer") as server:
@@ -60,6 +69,44 @@ async def code_for(oidc: Oidc, text: str) -> str:
     except AtollError as error:
         return error.code
     return ""
+
+
+def test_a_network_has_a_limit_of_steps_that_sign_nobody_in(issuer: Provider) -> None:
+    """Goal (THROTTLE-5): it holds for all peers together. Beyond it the provider is not asked."""
+    office, home = Origin("192.0.2.0/24", ""), Origin("198.51.100.0/24", "")
+    issuer.secret, issuer.wrong = "", {"iat": None, "exp": 1 << 35}
+
+    async def scenario(it: Cluster) -> None:
+        await trust(it, issuer, Rule(subject="*"))
+        every = [
+            Accounts(peer.replica, it.accounts.sealer, Plain(), AccountOptions(sign_in_tries=1))
+            for peer in it.world.peers
+        ]
+        flows = cycle([Oidc(it.replica, one).flow for one in every])
+
+        async def begin(origin: Origin = office) -> dict[str, str]:
+            url = await next(flows).begin("ci", "http://127.0.0.1/back", "", "cookie", origin)
+            back = issuer.answer("authorize", dict(parse_qsl(urlsplit(url).query)) | {"sub": "ida"}, "")[1]
+            return dict(parse_qsl(urlsplit(back).query))
+
+        async def finish(answer: dict[str, str], origin: Origin = office) -> str:
+            try:
+                await next(flows).finish(answer, "cookie", origin)
+            except Failed as failed:
+                return failed.reason
+            return "in"
+
+        used, waiting = await begin(), await begin()
+        assert await finish(used) == "in"
+        assert [await finish(used) for _ in range(STEPS - 2)] == ["expired"] * (STEPS - 2)
+        await begin()
+        asked = issuer.asked.total()
+        with pytest.raises(Failed) as refused:
+            await begin()
+        assert refused.value.reason == await finish(waiting) == "throttled" and issuer.asked.total() == asked
+        assert await finish(await begin(home), home) == "in"
+
+    in_cluster(NEW, scenario)
 
 
 def test_rules_combine() -> None:
