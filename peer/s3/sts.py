@@ -106,7 +106,9 @@ async def _assume_role_with_web_identity(call: S3Call, given: Parameters, body: 
 async def _get_caller_identity(call: S3Call, given: Parameters, body: str) -> Content:
     principal = (await _sender(call, body)).principal
     account, user = call.id_of(principal.caller.tenant), principal.caller.user.hex()
-    arn = f"arn:aws:iam::{account}:{f'user/{principal.name}' if user else 'root'}"
+    tenant = await call.context.accounts.tenants.get(principal.caller.tenant)
+    # With the tenant's name, a bucket's policy takes it as a principal.
+    arn = f"arn:aws:iam::{tenant.name if tenant else account}:{f'user/{principal.name}' if user else 'root'}"
     return element("Arn", arn), element("UserId", user or account), element("Account", account)
 
 

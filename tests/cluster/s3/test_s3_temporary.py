@@ -159,7 +159,11 @@ def test_a_session_policy_confines_a_key_at_every_peer(cluster: ClusterWorld, ow
     assert outcome(s3.delete_bucket, Bucket=box) == DENIED
     again = client(cluster, "sts", keys_in(answer), 2)
     assert again.get_caller_identity()["Arn"] == sts.get_caller_identity()["Arn"]
-    assert again.get_caller_identity()["Arn"].endswith(f":user/{owner.name}")
+    tenant = cluster.json_of(f"/v1/users/{owner.name}")["tenant"]
+    assert again.get_caller_identity()["Arn"] == f"arn:aws:iam::{tenant}:user/{owner.name}"
+    root = client(cluster, "sts", cluster.credentials).get_caller_identity()
+    assert root["Arn"] == "arn:aws:iam::operators:root"
+    assert root["Account"] == client(cluster, "s3", cluster.credentials).list_buckets()["Owner"]["ID"]
     assert outcome(again.assume_role, **ROLE) == DENIED
 
 
