@@ -16,11 +16,13 @@ from urllib.parse import quote
 from peer.access.policy import (
     ACTIONS,
     ALLOW,
+    ARN,
     COPY_SOURCE,
     DENY,
     EVERYBODY,
     LITERAL,
     MAX_BYTES,
+    ON_OBJECTS,
     USERNAME,
     VERSIONS,
     Condition,
@@ -37,6 +39,8 @@ OTHER_SERVICES: Final = frozenset(
     ("admin", "glue", "iam", "kms", "s3-object-lambda", "s3express", "s3tables", "s3vectors", "sts")
 )
 """A policy may name their actions, to no effect. Any other service is taken for a slip."""
+WARNINGS_MOST: Final = 3
+_OF_NO_BUCKET: Final = frozenset(("s3:listallmybuckets",))
 _FIELDS: Final = ("Sid", "Effect", "Action", "NotAction", "Resource", "NotResource", "Condition")
 _VARIABLE: Final = re.compile(r"\$\{([^}]*)(\}?)")
 _TOKEN: Final = re.compile(r'("(?:[^"\\]|\\.)*")(\s*:)?|[{}]')
@@ -57,6 +61,41 @@ def check_policy(text: str, *, session: bool = False) -> None:
     if (size := len(text.encode(errors="replace"))) > most:
         raise malformed(f"the policy has {size} bytes, and may have {most}")
     read(text, "name")
+
+
+def warning_about(text: str) -> str:
+    """For a valid policy: which actions lack a resource of their kind, and so have no effect; "" if none does."""
+    statements = read(text, "${aws:username}")
+    on_objects = {one.statement.effect for one in statements if one.statement.reaches_objects()}
+    found = [
+        f"statement {number} {lack}"
+        for number, _, statement in statements
+        for lack in _lacking(statement, statement.effect in on_objects)
+    ]
+    more = [f"and {len(found) - WARNINGS_MOST} more"] if len(found) > WARNINGS_MOST else []
+    return "; ".join(found[:WARNINGS_MOST] + more)
+
+
+def _lacking(statement: Statement, others_reach_objects: bool) -> Iterator[str]:
+    """A pattern such as `s3:*` is often meant for one kind of resource. So it lacks only objects, and only if no statement
+    with the same effect has any."""
+    if statement.other_resources:
+        return
+    texts = [one.text for one in statement.resources]
+    has_buckets, has_objects = any("/" not in one for one in texts), statement.reaches_objects()
+    for_objects, for_buckets = [], []
+    for name, actions in statement.named_actions().items():
+        if not actions.isdisjoint(ON_OBJECTS):
+            if not has_objects and (actions <= ON_OBJECTS or not others_reach_objects):
+                for_objects.append(name)
+        elif not has_buckets and not actions <= _OF_NO_BUCKET:
+            for_buckets.append(name)
+    bucket = (texts[0].partition("/")[0][:80] if texts else "BUCKET").encode(errors="replace").decode()
+    verb = "allows" if statement.effect == ALLOW else "denies"
+    for names, kind, keys in ((for_objects, "object", "/*"), (for_buckets, "bucket", "")):
+        if names:
+            which = ", ".join(one[:80] for one in names[:5]) + (", ..." if len(names) > 5 else "")
+            yield f"{verb} {which} for no {kind}: add a resource such as {ARN}{bucket}{keys}"
 
 
 def read(text: str, name: str) -> tuple[Numbered, ...]:

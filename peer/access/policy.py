@@ -330,15 +330,12 @@ class Statement:
     def check_applies(self, bucket: str) -> None:
         """Refuse a statement that can never apply to one of its actions: it has no resource of the action's kind, or
         a condition that only listings can meet. Of the actions that a pattern or a NotAction stands for, one suffices."""
-        named = {one.text: set(filter(one.matches, ACTIONS)) for one in self.actions}
-        if self.other_actions:
-            named = {"NotAction": set(ACTIONS).difference(*named.values())}
         on_bucket = self.is_on(bucket)
-        on_objects = self._reaches_objects()
+        on_objects = self.reaches_objects()
         unmet = [
             one.key for one in self.conditions if one.key in OF_LISTINGS and not one.holds(lambda _: None)
         ]
-        for name, actions in named.items():
+        for name, actions in self.named_actions().items():
             reached = {one for one in actions if (on_objects if one in ON_OBJECTS else on_bucket)}
             if not reached:
                 wanted = f"{bucket}/*" if actions & ON_OBJECTS else bucket
@@ -351,7 +348,12 @@ class Statement:
                     f" {name[:80]} has no {unmet[0]}; name the keys in Resource"
                 )
 
-    def _reaches_objects(self) -> bool:
+    def named_actions(self) -> dict[str, set[str]]:
+        """Each action as it is written, or NotAction -> those of ACTIONS that it stands for."""
+        named = {one.text: set(filter(one.matches, ACTIONS)) for one in self.actions}
+        return {"NotAction": set(ACTIONS).difference(*named.values())} if self.other_actions else named
+
+    def reaches_objects(self) -> bool:
         """Whether its resources include objects. As NotResource: whether they leave any."""
         parts = [one.text.partition("/") for one in self.resources]
         keys = [key if slash else "*" if name.endswith("*") else "" for name, slash, key in parts]

@@ -7,7 +7,7 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
 from peer.access.actions import Action
-from peer.access.identity import check_policy
+from peer.access.identity import check_policy, warning_about
 from peer.accounts import records
 from peer.accounts.keys import GRANTS_MOST, ID, SECRET_LEAST, SECRET_MOST, Given
 from peer.accounts.policies import is_within, narrowing, need_within
@@ -72,6 +72,8 @@ class IssuedKey(AccessKey):
 
     secret_key: str
     """Told only here."""
+    warning: str | UnsetType = UNSET
+    """That actions in its policy have no effect."""
 
 
 class AccessKeys(Struct):
@@ -123,7 +125,7 @@ class GivenKey(AccessKey):
     changed: list[str]
     """The fields in which a key that existed was changed."""
     warning: str | UnsetType = UNSET
-    """That the key has lost its last policy."""
+    """That the key has lost its last policy, or that actions in its own have no effect."""
 
 
 @route("GET /v1/keys", "view_account", Action.Authenticated, errors=[404])
@@ -179,7 +181,8 @@ async def create_key(call: Call, body: KeyToCreate) -> IssuedKey:
         owner.id, body.label, until_us, narrowed, unlock=body.unlock, narrowing=limits
     )
     call.audit("key.create", f"{issued.key.id} of {owner.name}")
-    return IssuedKey(**structs.asdict(_entry(issued.key, owner.name)), secret_key=issued.secret)
+    fields = structs.asdict(_entry(issued.key, owner.name))
+    return IssuedKey(**fields, secret_key=issued.secret, warning=_warning(body.policy))
 
 
 @route(
@@ -222,7 +225,9 @@ async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
     )
     if not body.plan and not is_new:
         call.audit("key.change", f"{access_key} of {owner.name}")
-    answer = GivenKey(**structs.asdict(_entry(key, owner.name)), new=is_new, changed=changed)
+    answer = GivenKey(
+        **structs.asdict(_entry(key, owner.name)), new=is_new, changed=changed, warning=_warning(body.policy)
+    )
     if freed and key.grants is None:
         answer.warning = f"access key {key.id} has no policy any more, and may do whatever {owner.name} may"
     return answer
@@ -268,6 +273,10 @@ async def find_key(call: Call, access_key: str) -> tuple[records.AccessKey, str]
         )
     need_within(key, principal)
     return key, (await accounts.users.get(key.user)).name
+
+
+def _warning(policy: str | None) -> str | UnsetType:
+    return (warning_about(policy) if policy else "") or UNSET
 
 
 def _grant(asked: Grant) -> records.Grant:

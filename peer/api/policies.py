@@ -7,7 +7,7 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
-from peer.access.identity import check_policy
+from peer.access.identity import check_policy, warning_about
 from peer.accounts import records
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.shelf import ATTACHED_MOST, NAME_BYTES
@@ -35,6 +35,8 @@ class Policy(Struct):
     built_in: bool
     """Every tenant has it, and it cannot be changed."""
     created: Time | None
+    warning: str | UnsetType = UNSET
+    """Only when it is set: that actions lack a resource of their kind, and so have no effect."""
 
 
 class Policies(Struct):
@@ -89,7 +91,9 @@ async def set_tenant_policy(call: Call, name: Named, body: PolicyToSet, *, tenan
     """Create a policy, or replace its text. Within 5 s every peer goes by it."""
     owner = await _owner(call, tenant)
     check_policy(body.policy)
-    return _policy(await call.context.accounts.policies.set(owner.id, name, body.policy), owner)
+    answer = _policy(await call.context.accounts.policies.set(owner.id, name, body.policy), owner)
+    answer.warning = warning_about(body.policy) or UNSET
+    return answer
 
 
 @route(

@@ -191,6 +191,8 @@ class KeyInfo:
     """The text of a policy of its own."""
     layers: tuple[Layer, ...] = ()
     """The policies of the key that made it, which bind it as well."""
+    warning: str = ""
+    """Only from `create_access_key`: that some actions in its policy have no effect."""
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> KeyInfo:
@@ -208,6 +210,7 @@ class KeyInfo:
             policies=tuple(entry.get("policies") or ()),
             policy=str(entry.get("policy") or ""),
             layers=tuple(map(Layer.from_json, entry.get("layers") or ())),
+            warning=str(entry.get("warning") or ""),
         )
 
     def to_json(self) -> dict[str, Any]:
@@ -235,13 +238,13 @@ class GivenKey:
     changed: tuple[str, ...]
     """The fields in which a key that existed was changed."""
     warning: str = ""
-    """That the key has lost its last policy."""
+    """That the key has lost its last policy, or that actions in its own have no effect."""
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> GivenKey:
         """Make it from the API's answer."""
         return cls(
-            KeyInfo.from_json(entry),
+            KeyInfo.from_json({**entry, "warning": ""}),
             bool(entry.get("new")),
             tuple(entry.get("changed") or ()),
             str(entry.get("warning") or ""),

@@ -28,13 +28,20 @@ class PolicyInfo:
     """Its JSON, as it was given."""
     built_in: bool = False
     created: datetime | None = None
+    warning: str = ""
+    """Only from `set_policy`: that some of its actions have no effect."""
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> PolicyInfo:
         """Make it from the API's JSON for a policy."""
         created = parse_time(entry["created"]) if entry.get("created") else None
         return cls(
-            str(entry["name"]), str(entry["tenant"]), str(entry["policy"]), bool(entry["built_in"]), created
+            str(entry["name"]),
+            str(entry["tenant"]),
+            str(entry["policy"]),
+            bool(entry["built_in"]),
+            created,
+            str(entry.get("warning") or ""),
         )
 
     def to_json(self) -> dict[str, Any]:

@@ -16,6 +16,7 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
 
+from peer.access.identity import warning_about
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.fresh import TRUSTED_S
 from peer.accounts.names import folded
@@ -117,6 +118,9 @@ class Comparison:
             if changes and self._rights.lifts(wish):
                 whose = "its user may" if wish.kind == KEYS else "its role allows in its tenant"
                 changes.append(Change(f"loses its last limit, and may do all that {whose}"))
+            text = wish.values.get("text" if wish.kind == POLICIES else "policy")
+            if changes and wish.kind in (POLICIES, KEYS) and text and (warning := warning_about(text)):
+                changes.append(Change(warning))
             return changes
         except UnknownArgument as error:
             advice = "this peer is of an earlier version; upgrade all peers first"

@@ -121,11 +121,13 @@ def create(
             made = client.create_access_key(
                 label=label, expires=expires, grants=grants or None, user=user, **rights
             )
+            warning = made.warning
         else:
             assert secret_file is not None and user is not None
-            made = client.give_access_key(
+            gave = client.give_access_key(
                 given, read_secret(secret_file), user=user, label=label, lifetime_s=life, grants=grants, **rights
-            ).key  # fmt: skip
+            )  # fmt: skip
+            made, warning = gave.key, gave.warning
     lines = [
         ("access key", made.access_key),
         ("secret key", made.secret_key or "as given"),
@@ -134,6 +136,8 @@ def create(
         ("expires", "never" if made.expires is None else time_text(made.expires)),
     ]
     emit_one(made.to_json(), made.access_key, lines)
+    if warning:
+        note(clean(f"warning: {warning}"))
     if current().output == "table" and given is None:
         note("keep the secret key: it is not shown again")
 

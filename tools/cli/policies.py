@@ -74,6 +74,8 @@ def set_policy(name: str, file: str, tenant: str | None) -> None:
     with connect() as client, document.located():
         made = client.set_policy(name, document.text, tenant=tenant)
     emit_one(made.to_json(), made.name, [("policy", made.name), ("tenant", made.tenant)])
+    if made.warning:
+        note(clean(f"warning: {made.warning}"))
 
 
 @policy.command()

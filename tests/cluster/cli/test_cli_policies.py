@@ -127,6 +127,23 @@ def test_the_examples_of_the_manual(desk: Desk, cluster: ClusterWorld) -> None:
     assert s3.get_object(Bucket=vault, Key="a", VersionId=version)["Body"].read() == b"kept"
 
 
+def test_actions_without_a_resource_of_their_kind_are_warned_of(desk: Desk) -> None:
+    Path("idle.json").write_text(READING.replace('"*"', '"arn:aws:s3:::box"'))
+    desk.script("user create ann --no-password")
+    for file, warned in (("idle.json", True), ("reading.json", False)):
+        entries = f'[policies.vault]\nfile = "{file}"\n'
+        entries += f'[keys.nas]\nuser = "ann"\nsecret-file = "secret"\npolicy-file = "{file}"'
+        for ran, count in (
+            (desk(f"policy set homes {file}"), 1),
+            (desk(f"key create --user ann --policy-file {file}"), 1),
+            (desk(f"key create loki-{file} --secret-file secret --user ann --policy-file {file}"), 1),
+            (desk.apply(entries), 2),
+        ):
+            assert ran.code == 0 and ran.err.count("warning: ") == warned * count, ran
+            assert ran.err.count("for no object: add a resource such as arn:aws:s3:::box/*") == warned * count
+    desk.script("policy delete homes vault --yes")
+
+
 def test_policies_and_groups_are_set_shown_completed_and_deleted(
     desk: Desk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
