@@ -98,8 +98,12 @@ def test_an_operator_writes_a_policy_and_gives_it_through_a_group(browser: Brows
         selected = text.evaluate("box => box.value.slice(box.selectionStart, box.selectionEnd)")
         assert selected == '"Action": "s3:LsitBucket",'
         assert not violations(page)
-        text.fill(good)
+        text.fill(good.replace("s3:ListBucket*", "s3:GetObject"))
         press(page, "Create")
+        until(page, "is saved, but statement 1 allows s3:GetObject for no object", ".toasts")
+        press(page, "home")
+        text.fill(good)
+        press(page, "Save")
         until(page, "Allows ListBucket*")
         pick(page, "readwrite", "Copy")
         page.get_by_label("Name", exact=True).fill("home")
@@ -133,6 +137,7 @@ def test_an_operator_writes_a_policy_and_gives_it_through_a_group(browser: Brows
         page.get_by_role("checkbox", name="staff").uncheck()
         press(page, "Save")
         page.locator("dialog").wait_for(state="detached")
+        until(page, "has no policy or group any more", ".toasts")
         page.goto(f"{team.url}/#/~control/people/policies/{team.tenant}")
         for name in ("staff", "home"):
             pick(page, name, "Delete")

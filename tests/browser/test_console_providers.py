@@ -111,7 +111,7 @@ def test_while_the_provider_is_down_the_password_works(
     provider.down = True
     with site.page(browser) as page:
         site.leave(page)
-        until(page, "The provider cannot be reached")
+        until(page, "The provider cannot be reached", ".providers")
         assert not violations(page)
         page.get_by_label("Name or e-mail").fill(site.content.name("ann"))
         page.get_by_label("Password", exact=True).fill(PASSWORD)
@@ -194,4 +194,5 @@ def test_the_table_gives_tenant_and_policy_and_operators_are_told_so(
         page.get_by_role("button", name=f"What to do with {site.person}").click()
         assert "password" not in until(page, "Quota", "[role=menu]")
         page.get_by_role("menuitem", name="Policies and groups").click()
-        assert "readonly" in until(page, "come from its table", "dialog")
+        told = until(page, "come from its table", "dialog")
+        assert "readonly" in told and "replaces what was set" in told

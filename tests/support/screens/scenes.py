@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from dataclasses import dataclass
 from tempfile import NamedTemporaryFile
@@ -137,6 +138,16 @@ def mistake(page: Page) -> None:
     text = page.get_by_label("Policy in the JSON")
     text.fill(text.input_value().replace("s3:*", "s3:GetObjcet"))
     click("Save", "has no action")(page)
+
+
+def idle_action(page: Page) -> None:
+    """Save a policy with a Deny that lacks its `/*`."""
+    page.get_by_role("button", name="home", exact=True).click()
+    text = page.get_by_label("Policy in the JSON")
+    idle = {"Effect": "Deny", "Action": "s3:DeleteObject", "Resource": "arn:aws:s3:::masters"}
+    kept = [one for one in json.loads(text.input_value())["Statement"] if one != idle]
+    text.fill(json.dumps({"Statement": [*kept, idle]}))
+    click("Save", "for no object")(page)
 
 
 def user_policies(page: Page) -> None:
@@ -282,6 +293,7 @@ SCENES: Final = (
     Scene("policies-user", OPERATOR, f"{ROOM}/people", CONFINED, user_policies, costly=True),
     Scene("policies-key", USER, "~you", "picture frame", click("New key", "It works"), costly=True),
     Scene("policies-check", USER, "~you", "picture frame", check_key, costly=True),
+    Scene("policies-warning", OPERATOR, POLICIES, "children", idle_action, costly=True),
     Scene("policies-home", CONFINED, "", "Upload", costly=True),
     Scene("buckets-all", OPERATOR, f"{ROOM}/buckets", "Public", costly=True),
     Scene("bucket-other", OPERATOR, ROOM + "/buckets/{music}", "another tenant", costly=True),

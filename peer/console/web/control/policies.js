@@ -50,7 +50,7 @@ function editPolicy(tenant, begun, old) {
   const save = async () => {
     if (!old) await checkFree("policies", tenant, name.value.trim());
     const path = pathOf("policies", tenant, name.value.trim());
-    await ask(path, { method: "PUT", json: { policy: text.value } }).catch((error) => {
+    const { warning } = await ask(path, { method: "PUT", json: { policy: text.value } }).catch((error) => {
       const [box, line] = [json.querySelector("textarea"), lineAt(text.value, error.message)];
       if (box && line) {
         box.focus();
@@ -59,7 +59,8 @@ function editPolicy(tenant, begun, old) {
       }
       explained(error);
     });
-    return `The policy ${name.value.trim()} is saved`;
+    const said = `The policy ${name.value.trim()} is saved`;
+    return warning ? { warning: `${said}, but ${warning}` } : said;
   };
   return dialog(
     old ? `Policy ${old.name}` : "New policy",
@@ -132,7 +133,7 @@ export async function setPolicies(user) {
         "p",
         {},
         `${one.name} signs in through a provider. Tenant, role and policies come from its table, ` +
-          "at each sign-in. Change it with ",
+          "at each sign-in, which replaces what was set in any other way. Change the table with ",
         h("code", {}, "atoll provider set"),
         ".",
       ),
@@ -211,11 +212,12 @@ export function policies(tenant, changed) {
       (error) => (state.value = String(error.message)),
     );
   load();
-  /** @param {() => Promise<string | undefined>} work Resolves to what was done. */
+  /** @param {() => Promise<string | {warning: string} | undefined>} work Resolves to what was done. */
   const act = (work) => () =>
     void work().then((said) => {
       if (!said) return;
-      toast(said);
+      if (typeof said === "string") toast(said);
+      else toast(said.warning, { error: true });
       changed();
       load();
     }).catch(fail);

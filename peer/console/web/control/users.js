@@ -93,6 +93,8 @@ function newUser() {
 function userActs(one, changed) {
   const path = `/v1/users/${encodeURIComponent(one.name)}`;
   const change = (/** @type {One} */ json) => ask(path, { method: "PATCH", json });
+  /** Says what was done, with the peer's warning about it. @param {One} now @param {string} done */
+  const tell = ({ warning }, done) => toast(warning ? `${done}. ${warning}.` : done, { error: Boolean(warning) });
   /** Asks whether to make a change, makes it, and says so.
    * @param {string} title @param {string} text @param {One} json @param {string} does @param {string} said @param {boolean} [danger] */
   const asked = (title, text, json, does, said, danger = false) => async () => {
@@ -166,7 +168,7 @@ function userActs(one, changed) {
     );
     if (!now) return;
     changed(now);
-    toast(`${one.name} is ${now.role === "operator" ? "an operator" : `a ${now.role}`}`);
+    tell(now, `${one.name} is ${now.role === "operator" ? "an operator" : `a ${now.role}`}`);
   };
   const remove = async () => {
     const done = await dialog(
@@ -189,7 +191,7 @@ function userActs(one, changed) {
       const now = await setPolicies(one);
       if (!now) return;
       changed(now);
-      toast(`The policies of ${one.name} are saved`);
+      tell(now, `The policies of ${one.name} are saved`);
     }],
     ...(one.sso ? [] : [
       ...(one.password ? [] : [["Invite by link", "link", () => invite(one).finally(() => changed(one))]]),

@@ -7,8 +7,8 @@ import { ask, Problem, renewPass, user } from "../link/api.js";
 import { toast } from "../ui/toast.js";
 
 /** What the sign-in page shows after a link that did not sign in: the reason, or the challenge whose code is still
- * missing.
- * @type {import("../core/signal.js").Signal<{wrong?: string, challenge?: string}>} */
+ * missing. `refused`: the reason, after a provider.
+ * @type {import("../core/signal.js").Signal<{wrong?: string, refused?: string, challenge?: string}>} */
 export const linkResult = signal({});
 
 const VOID = "This link was used already, or is too old. Sign in here, or ask for another one.";
@@ -28,10 +28,10 @@ export async function useLink() {
     const [, reason = "", wanted = ""] = place.value;
     place.value = [];
     location.replace(`#/${wanted.replace(/^\//, "")}`);
-    const wrong = (await import("./providers.js")).failure(reason);
-    linkResult.value = { wrong };
+    const refused = (await import("./providers.js")).failure(reason);
+    linkResult.value = { refused };
     if (user.value === undefined) await renewPass();
-    if (user.value) toast(`${wrong} You are still signed in as ${user.value.name}.`, { error: true });
+    if (user.value) toast(`${refused} You are still signed in as ${user.value.name}.`, { error: true });
   }
   if (!ticket) return;
   try {

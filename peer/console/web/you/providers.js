@@ -10,6 +10,7 @@ const FAILURES = new Map([
   ["denied", "The provider did not sign you in. Try again, or ask who runs it for access."],
   ["unmapped", "The provider knows you, but none of your groups has access here. Ask an operator."],
   ["disabled", "Your account here is disabled. Ask an operator."],
+  ["throttled", "Too many sign-ins from your network have failed. Wait up to an hour, or sign in with a password."],
   ["down", "The provider cannot be reached. Try again later, or sign in with a password if you have one."],
 ]);
 const FAILED = "The provider's answer was not accepted. An operator finds the reason in the audit log.";
@@ -20,16 +21,20 @@ export const failure = (reason) => FAILURES.get(reason) ?? FAILED;
 const begin = (/** @type {string} */ provider) =>
   location.assign(`${home.value}/v1/auth/sso${query({ provider, to: location.hash.slice(1) })}`);
 
-/** A button for each provider; "" without one. */
-export const providerButtons = () =>
-  providers.value.length
+/** A button for each provider, and below them why the last sign-in through one has failed.
+ * @param {import("../core/signal.js").Signal<string>} refused */
+export function providerButtons(refused) {
+  const why = h("p", { class: "wrong", role: "alert", hidden: () => !refused.value }, () => refused.value);
+  return providers.value.length
     ? h(
       "div",
       { class: "providers" },
       ...providers.value.map(({ name, label }) =>
         h("button", { type: "button", onclick: () => begin(name) }, `Sign in with ${label}`)
       ),
+      why,
       uploading.value ? h("small", { class: "soft" }, "That leaves this page; choose the files again afterwards.") : "",
       h("p", { class: "or soft" }, "or"),
     )
-    : "";
+    : why;
+}

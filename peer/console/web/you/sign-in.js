@@ -34,8 +34,8 @@ function decoded(part) {
 }
 
 /** The page for signing in, and for links in mails.
- * @param {{wrong?: string, challenge?: string, told?: string}} [begun] What remains to be done after a sign-in link, and a message. */
-export function signIn({ wrong: first = "", challenge = "", told = "" } = {}) {
+ * @param {{wrong?: string, refused?: string, challenge?: string, told?: string}} [begun] As `linkResult`, and a message. */
+export function signIn({ wrong: first = "", refused: reason = "", challenge = "", told = "" } = {}) {
   const link = mailed.value;
   const step = signal(/** @type {Step} */ (link?.step ?? (challenge ? "code" : "in")));
   const [name, email, password, code] = [
@@ -44,13 +44,13 @@ export function signIn({ wrong: first = "", challenge = "", told = "" } = {}) {
     signal(""),
     signal(link?.code ?? ""),
   ];
-  const [busy, wrong, said] = [signal(false), signal(first), signal(told)];
+  const [busy, wrong, refused, said] = [signal(false), signal(first), signal(reason), signal(told)];
   /** The kinds of codes that are accepted, if known. */
   const kinds = signal(/** @type {string[]} */ ([]));
   const spare = signal(false);
 
   const turn = (/** @type {Step} */ next, /** @type {string} */ why = "") => {
-    wrong.value = "";
+    wrong.value = refused.value = "";
     said.value = why;
     code.value = "";
     if (next === "new" || next === "reset") password.value = "";
@@ -133,7 +133,7 @@ export function signIn({ wrong: first = "", challenge = "", told = "" } = {}) {
   const busily = async (/** @type {() => Promise<void>} */ work) => {
     if (busy.value) return;
     busy.value = true;
-    wrong.value = said.value = "";
+    wrong.value = refused.value = said.value = "";
     try {
       await work();
     } catch (error) {
@@ -198,7 +198,7 @@ export function signIn({ wrong: first = "", challenge = "", told = "" } = {}) {
   const FORMS = {
     in: () => [
       h("h1", {}, "Sign in"),
-      providerButtons(),
+      providerButtons(refused),
       nameField("Name or e-mail"),
       passwordField("Password", password, { name: "password", autocomplete: "current-password" }),
       ...end("Sign in"),
