@@ -201,6 +201,11 @@ def read_secret(name: str) -> str:
 
 def keys_in(path: Path) -> tuple[str, str]:
     """Read the access key and the secret key from a credentials file. Raises Invalid."""
+    return _credentials_in(path)[:2]
+
+
+def _credentials_in(path: Path) -> tuple[str, str, str]:
+    """The two keys, and the region or "". The file is read once, as it may be a pipe."""
     wanted = "it should hold access_key and secret_key, like a peer's root.json"
     try:
         keys = json.loads(read_text(path))
@@ -214,7 +219,7 @@ def keys_in(path: Path) -> tuple[str, str]:
     if not access_key or not secret_key:
         missing = "secret_key" if access_key else "access_key"
         raise Invalid(f"{path} has no {missing}, or an empty one; {wanted}")
-    return access_key, secret_key
+    return access_key, secret_key, _text(keys, "region")
 
 
 def store_credentials(keys: Path | None, ca: str | None) -> dict[str, str] | None:
@@ -222,9 +227,9 @@ def store_credentials(keys: Path | None, ca: str | None) -> dict[str, str] | Non
     found = {}
     try:
         if keys is not None:
-            found["access_key"], found["secret_key"] = keys_in(keys.expanduser())
-            if region := json.loads(read_text(keys.expanduser())).get("region"):
-                found["region"] = str(region).strip()
+            found["access_key"], found["secret_key"], region = _credentials_in(keys.expanduser())
+            if region:
+                found["region"] = region
         if ca is not None:
             found["ca"] = read_text(Path(ca).expanduser())
     except OSError as problem:

@@ -273,6 +273,9 @@ def test_wrong_keys_and_addresses_are_named(made: Made, atoll: Atoll, tmp_path: 
         json.dumps({"access_key": made.world.credentials[0], "secret_key": "wrong"})
     )
     s3 = f"{made.world.place(0).s3_url}/docs"
+    pipe, writing = os.pipe()
+    os.write(writing, (tmp_path / "wrong.json").read_bytes())
+    os.close(writing)
     for line, code, cause in (
         ((*start, made.target.address), 2, "is encrypted; give the file with its private key"),
         (replace(made.target, home=other.home).restore, 4, "encrypted to another key"),
@@ -282,10 +285,12 @@ def test_wrong_keys_and_addresses_are_named(made: Made, atoll: Atoll, tmp_path: 
         ((*start, str(made.target.home)), 3, "and has disk/"),
         ((*start, s3), 2, "--from-credentials-file"),
         ((*start, s3, "--from-credentials-file", "wrong.json"), 4, "key"),
+        ((*start, s3, "--from-credentials-file", f"/dev/fd/{pipe}"), 4, "key"),
         (made.target.restore, 6, "only into an empty cluster"),
     ):
         ran = atoll(*line)
         assert ran.code == code and cause in ran.err.splitlines()[-1], (line, ran.err)
+    os.close(pipe)
 
 
 def test_a_dry_run_lists_everything_also_in_a_cluster_that_is_not_empty(made: Made, atoll: Atoll) -> None:
