@@ -155,7 +155,7 @@ class Standing:
             "complete": f"complete {ago}",
             "partial": f"copied {ago}, but {told}",
             "damaged": f"damaged: {told}",
-            "copying": f"not whole yet: {told}",
+            "copying": "copying: the target does not have everything yet",
         }.get(state, f"{state}: {told}; {self._extent()}")
         return {
             "name": self.name,

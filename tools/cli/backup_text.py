@@ -57,7 +57,7 @@ def copying(backup: Backup) -> str:
     if (one := backup["comparison"]) and one["listed"]:
         sizes = f"{size_text(one['done_bytes'])} of {size_text(one['bytes'])}"
         parts.append(f"{one['done_keys']:,} of {count_text(one['keys'], 'key')} are there ({sizes})")
-    elif one:
+    elif one and one["keys"]:
         parts.append(f"{count_text(one['keys'], 'key')} listed so far ({size_text(one['bytes'])})")
     if backup["waiting"]:
         oldest = f", longest of all {backup['oldest']}" if backup["oldest"] else ""
