@@ -10,7 +10,7 @@ import hashlib
 import io
 import queue
 import threading
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any, Final, Protocol
 
@@ -30,8 +30,8 @@ class Cipher(Protocol):
     suffix: str
     fingerprint: str
     """Names the key that seals."""
-    fingerprints: frozenset[str]
-    """Name the keys whose files it opens."""
+    opens: Mapping[str, str]
+    """The public keys whose files it opens, by their fingerprints."""
 
     def seal(self, data: bytes) -> bytes:
         """For up to about a megabyte, as is `open`."""
@@ -46,7 +46,7 @@ class Cipher(Protocol):
 class _Plain:
     suffix = ""
     fingerprint = "plain"
-    fingerprints = frozenset({fingerprint})
+    opens: Mapping[str, str] = {fingerprint: ""}
 
     def seal(self, data: bytes) -> bytes:
         return data
@@ -179,7 +179,7 @@ class _Age:
         self._identities = identities
         names = [hashlib.sha256(public.encode()).hexdigest()[:32] for public in publics]
         self.fingerprint = names[0]
-        self.fingerprints = frozenset(names if identities else ())
+        self.opens: Mapping[str, str] = dict(zip(names, publics, strict=True)) if identities else {}
 
     def seal(self, data: bytes) -> bytes:
         sealed: bytes = self._age.encrypt(bytes(data), self._recipients)

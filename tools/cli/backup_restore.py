@@ -73,10 +73,20 @@ def restore(
     elsewhere = None if into is None else split_target(_text(into))
     identities = None if identity is None else _identities(identity)
     with terminable(), closing(_source(place, store_credentials(keys, ca))) as source:
-        work = Command(source, identities, at)
+        work = Command(source, identities, at, _options_of_add(keys, ca))
         work.look(named, elsewhere)
         with connect() as client:
             return work.run(client, jobs, dry_run)
+
+
+def _options_of_add(keys: Path | None, ca: str | None) -> list[str]:
+    """The same files as `add` takes them. A pipe cannot be read again."""
+    words = []
+    for option, name in (("--to-credentials-file", keys), ("--to-ca-file", ca)):
+        if name is not None:
+            file = Path(name).expanduser()
+            words += [option, str(file) if file.is_file() else "FILE"]
+    return words
 
 
 def _text(name: str) -> str:

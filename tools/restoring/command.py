@@ -39,12 +39,20 @@ BUCKETS_SHOWN = 20
 class Command:
     """One restore: says what the backup is, asks, restores, and says what is left to do."""
 
-    def __init__(self, source: Source, identities: Cipher | None, at: datetime | None) -> None:
+    def __init__(
+        self, source: Source, identities: Cipher | None, at: datetime | None, files: list[str]
+    ) -> None:
+        """`files`: the options that give `atoll backup add` the keys and authorities of the source."""
         self._source = source
         self._marks = source.open(identities)
+        how = (
+            ["--encrypt-to", identities.opens[self._marks.marker.fingerprint]] if identities else ["--plain"]
+        )
+        reach = ["--to", str(source.address), *(() if source.address.folder else files)]
+        self._take_over = shlex.join(["atoll", "backup", "add", "NAME", *reach, *how, "--confirm"])
         at_us = None if at is None else us_of(at)
         self._claims = source.claims(at_us)
-        self._plan = Plan(source, at_us, self._claims.first_us if self._claims else 0)
+        self._plan = Plan(source, at_us, self._claims)
         for line in self._about():
             note(clean(line))
         self._doubts = doubts_about(self._plan.at_us, self._claims, self._marks.pruned_us)
@@ -88,16 +96,12 @@ class Command:
             due = _compare(outcomes, steps, dry_run) if dry_run or not may_replace else None
         if due is not None:
             sys.stdout.flush()
-            for line in due.lines(dry_run):
+            for line in due.lines(dry_run, _fate(plan, client) if due.counts["replace"] else ""):
                 note(clean(line))
             if dry_run:
                 _tell_notes(preview)
                 if refusal:
-                    note(
-                        clean(
-                            f"this is what an empty cluster would get; a real run is refused here: {refusal}"
-                        )
-                    )
+                    note(clean(f"an empty cluster would get this; a real run is refused: {refusal}"))
                 return (
                     PARTLY
                     if preview.tally.failed or preview.doubts or due.counts["stays"] or self._doubts
@@ -197,11 +201,9 @@ class Command:
         elif work.damaged and self._plan.everything:
             yield "all else is restored, but this cluster cannot take a damaged backup over; back up to a new place"
         elif self._plan.everything:
-            how = "--plain" if self._marks.marker.fingerprint == "plain" else "--encrypt-to RECIPIENT"
-            keys = "" if self._source.address.folder else " --to-credentials-file FILE"
             yield "the restore is finished; the root key is this cluster's own, and users must sign in again"
             yield "this cluster has no backup yet; if the old one is gone for good, take its target over:"
-            yield f"  atoll backup add NAME --to {shlex.quote(str(self._source.address))}{keys} {how} --confirm"
+            yield f"  {self._take_over}"
 
 
 class Due:
@@ -212,7 +214,7 @@ class Due:
         self.size = 0
         self.replaced: list[str] = []
 
-    def lines(self, dry_run: bool) -> Iterator[str]:
+    def lines(self, dry_run: bool, fate: str) -> Iterator[str]:
         counts = self.counts
         if dry_run or counts["replace"]:
             versions = count_text(counts["restore"] + counts["replace"], "version")
@@ -220,11 +222,20 @@ class Due:
         if counts["stays"] and dry_run:
             yield f"{count_text(counts['stays'], 'version')} cannot be restored"
         if counts["replace"]:
-            yield f"{count_text(counts['replace'], 'object')} would be replaced, for good unless the bucket keeps versions"
+            yield f"{count_text(counts['replace'], 'object')} would be replaced{fate}"
             if not dry_run:
                 yield from (f"  {name}" for name in self.replaced)
                 if counts["replace"] > NAMED:
                     yield f"  and {counts['replace'] - NAMED:,} more; --dry-run lists all"
+
+
+def _fate(plan: Plan, client: Client) -> str:
+    """What becomes of replaced objects."""
+    if plan.everything:
+        return ", for good unless their buckets keep versions"
+    if client.bucket(plan.parts[0].scope.destination).versioning == "off":
+        return " for good, as the bucket keeps no versions"
+    return "; the bucket keeps the present contents as versions"
 
 
 def _compare(outcomes: Iterator[tuple[Version, Outcome]], steps: Steps, dry_run: bool) -> Due:
@@ -255,5 +266,5 @@ def _compare(outcomes: Iterator[tuple[Version, Outcome]], steps: Steps, dry_run:
 
 
 def _tell_notes(work: Restore) -> None:
-    for text, count in work.notes.items():
-        note(clean(f"note: {text}" + (f" ({count:,} times)" if count > 1 else "")))
+    for line in work.take_notes():
+        note(clean(line))

@@ -139,11 +139,11 @@ def not_copied(claim: Claim, buckets: Iterable[str]) -> list[str]:
 
 
 class Plan:
-    """`at_us` None: the newest state. `first_us`: that of the first complete copy. `counted` is called for each key that
-    has been looked at."""
+    """`at_us` None: the newest state. `counted` is called for each key that has been looked at."""
 
-    def __init__(self, source: Source, at_us: int | None, first_us: int) -> None:
-        self._first_us = first_us
+    def __init__(self, source: Source, at_us: int | None, claims: Claims | None) -> None:
+        self._first_us = claims.first_us if claims else 0
+        self._claim = claims.at if claims else None
         self.source = source
         self.at_us = at_us
         self.parts: list[Part] = []
@@ -187,6 +187,10 @@ class Plan:
             emptied_us = min(ended_us, part.ended_us or ended_us)
             raise _lacking(f"the bucket {bucket}", ended_us, began_us, emptied_us)
         if not folder.slots and not part.amount.versions:
+            if self._claim and encrypted_bucket(bucket) in self._claim.left_out:
+                raise NotFound(
+                    f"the backup has no bucket {bucket}, as a plain backup leaves out encrypted buckets"
+                )
             names = [key_of(one.name)[1].decode() for one in self.source.folders(prefix_of(BUCKETS))]
             raise NotFound(f"the backup has no bucket {bucket}; it has {listed(sorted(names)) or 'none'}")
         if name and not part.amount.objects and (part.ended_us or not part.amount.versions):

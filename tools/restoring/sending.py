@@ -67,13 +67,15 @@ class Restore:
         self, plan: Plan, client: Client, jobs: int, say: Callable[[str], None], claimed_us: int
     ) -> None:
         self.tally = Tally(jobs, say)
-        self.notes = Counter[str]()
+        self._notes = Counter[str]()
         """What the cluster has remarked, and how often."""
         self.doubts = 0
         """Things that may be missing, but do not keep the restore from being finished."""
         self.damaged = 0
         """The failures that are due to lost or changed files at the target."""
         self._refused = Counter[str]()
+        self._if_restored = ""
+        """A note on the present bucket that matters only if a version goes into it."""
         self._plan = plan
         self._source = plan.source
         self._client = client
@@ -125,6 +127,8 @@ class Restore:
             progress.expect(part.amount.versions, part.amount.size)
         if self._plan.everything:
             self._accounts(BEFORE_BUCKETS)
+            for line in self.take_notes():  # a second run would not know that a user was renamed
+                self._say(line)
             if self.tally.failed > self.damaged:  # buckets would lose their tenants
                 return
         for part in self._plan.parts:
@@ -133,6 +137,13 @@ class Restore:
             self._accounts(AFTER_BUCKETS)
             if not self.tally.failed:
                 self._step("end", [], note={"backup": backup_id})
+
+    def take_notes(self) -> list[str]:
+        """What the cluster has remarked since the last call."""
+        notes, self._notes = self._notes, Counter()
+        return [
+            f"note: {text}" + (f" ({count:,} times)" if count > 1 else "") for text, count in notes.items()
+        ]
 
     def _accounts(self, turns: Sequence[bytes], *, dry: bool = False) -> None:
         for turn in turns:
@@ -173,6 +184,7 @@ class Restore:
 
     def _open(self, part: Part, *, dry: bool) -> bool:
         """Make the bucket ready for its versions; return whether it is."""
+        self._if_restored = ""
         if isinstance(part.bucket, Described):
             return self._bucket_step("bucket", part.scope, part.bucket, dry=dry)
         if not isinstance(part.bucket, Damaged):
@@ -197,7 +209,7 @@ class Restore:
         return True
 
     def _bucket_step(self, step: str, scope: Scope, bucket: Described, *, dry: bool) -> bool:
-        note = {"into": scope.into, "everything": self._plan.everything}
+        note = {"into": scope.into, "prefix": scope.below or scope.name, "everything": self._plan.everything}
         try:
             (outcome,) = self._step(step, [_entry(bucket)], dry=dry, note=note)
         except AtollError as error:
@@ -208,7 +220,11 @@ class Restore:
         if outcome.outcome == "left":
             self._fail(scope.destination, Conflict(outcome.why))
             return False
-        self._note(outcome.why and f"{scope.destination}: {outcome.why}")
+        remark = outcome.why and f"{scope.destination}: {outcome.why}"
+        if outcome.outcome == "there" and not dry:
+            self._if_restored = remark
+        else:
+            self._note(remark)
         return True
 
     def _wanting(self, part: Part, progress: Transfers, may_replace: bool) -> Iterator[list[Version]]:
@@ -276,7 +292,10 @@ class Restore:
         self._note(outcome.why)
         if not is_restored:
             progress.unchanged()
-        elif not sent:
+            return
+        self._note(self._if_restored)
+        self._if_restored = ""
+        if not sent:
             progress.end(None, worked=True)
 
     def _is_tiring(self, why: str) -> bool:
@@ -368,8 +387,8 @@ class Restore:
         self._say(f"atoll: {text}")
 
     def _note(self, text: str) -> None:
-        if text and (text in self.notes or len(self.notes) < NOTES_MOST):
-            self.notes[text] += 1
+        if text and (text in self._notes or len(self._notes) < NOTES_MOST):
+            self._notes[text] += 1
 
 
 def _batches(found: Iterable[Found]) -> Iterator[list[Found]]:

@@ -63,7 +63,7 @@ class Source:
                 raise Invalid(
                     "the backup is encrypted; give the file with its private key as --identity FILE"
                 )
-            if found.marker.fingerprint not in identities.fingerprints:
+            if found.marker.fingerprint not in identities.opens:
                 raise Denied(
                     "the backup is encrypted to another key than the one of --identity; give the private key whose "
                     "public key was --encrypt-to"

@@ -90,7 +90,9 @@ class BucketsRestore:
                 code="EncryptionKeyMissing", status=409,
             ) from None  # fmt: skip
 
-    async def before(self, name: str, state: State, *, into: str, dry: bool, everything: bool) -> Outcome:
+    async def before(
+        self, name: str, state: State, *, into: str, dry: bool, everything: bool, prefix: str = ""
+    ) -> Outcome:
         """Make the bucket if it is missing. Refuse one that must not take these objects. The cluster's policy for
         encryption applies unless `everything` is restored."""
         wanted = await self._wanted(name, state, into)
@@ -105,7 +107,7 @@ class BucketsRestore:
             bucket = await self._create(wanted, encrypted)
         _check_fit(bucket, wanted, name)
         if not wanted.has_made(bucket):
-            return Outcome("there", EXPIRES if await self._expires(bucket) else "")
+            return Outcome("there", EXPIRES if await self._expires(bucket, prefix.encode()) else "")
         if not dry:
             await self._set_rights(bucket, _restricting(wanted.rights))
         notes = [wanted.note] if wanted.note else []
@@ -136,10 +138,11 @@ class BucketsRestore:
         await self._buckets.reconfigure(await self._buckets.find(bucket.name, fresh=True), finished)
         return Outcome("restored")
 
-    async def _expires(self, bucket: Bucket) -> bool:
+    async def _expires(self, bucket: Bucket, prefix: bytes) -> bool:
         content = await self._objects.settings.of(bucket, lifecycle.SETTING)
         rules = () if content is None else lifecycle.Lifecycle.decode(content).rules
-        return any(rule.enabled and (rule.days or rule.date or rule.old_days) for rule in rules)
+        near = (rule for rule in rules if rule.prefix.startswith(prefix) or prefix.startswith(rule.prefix))
+        return any(rule.enabled and (rule.days or rule.date or rule.old_days) for rule in near)
 
     async def _wanted(self, name: str, state: State, into: str) -> Wanted:
         check_bucket_name(into or name)

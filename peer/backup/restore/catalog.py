@@ -63,7 +63,13 @@ class CatalogRestore:
         if step.step == "account":
             take = partial(self._account, begun=None if step.dry else await self._begun())
         elif step.step == "bucket":
-            take = partial(self._buckets.before, into=note.into, dry=step.dry, everything=note.everything)
+            take = partial(
+                self._buckets.before,
+                into=note.into,
+                prefix=note.prefix,
+                dry=step.dry,
+                everything=note.everything,
+            )
         else:
             take = partial(self._buckets.after, into=note.into, dry=step.dry)
         outcomes: list[Outcome] = []

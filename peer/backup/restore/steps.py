@@ -43,6 +43,8 @@ class Note(Struct):
     """begin: the target's address, for the audit log."""
     into: str = ""
     """bucket, bucket-done: the bucket that takes the objects, if it is another."""
+    prefix: str = ""
+    """bucket: how the keys begin that it is to take."""
     everything: bool = False
     """bucket: whether all of the backup is being restored."""
 

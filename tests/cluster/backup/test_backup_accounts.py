@@ -66,7 +66,7 @@ def test_factors_policies_and_links_work_after_the_first_operator_has_restored(t
         root, new._credentials = new.credentials, (own.access_key, str(own.secret_key))
         said = succeed(new, *target.restore)
         new._credentials = root
-        assert "is now called 'admin-new'" in said
+        assert "is now called 'admin-new'" in said.partition("\nrestored ")[0], "before the objects"
         sign_in(new, "admin")
         sign_in(new, "admin-new", "the first operator's")
         sign_in(new, "ann", code=app.at(int(time.time()) + 30))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import shutil
 import signal
 import subprocess
@@ -134,6 +135,7 @@ def test_it_asks_before_it_replaces_and_leaves_other_keys_alone(made: Made, atol
     assert (listed.code, changes["2026/a"], changes["gone"], len(changes)) == (0, "replace", "restore", 6)
     refused = atoll(*line)
     assert refused.code == 6 and "Replace 1 object?" in refused.err and "  asked/2026/a" in refused.err
+    assert "replaced for good, as the bucket keeps no versions" in refused.err
     assert made.objects("asked") == mine
 
     assert atoll(*line, "--yes").code == 0
@@ -146,6 +148,18 @@ def test_it_asks_before_it_replaces_and_leaves_other_keys_alone(made: Made, atol
     )
     again = atoll(*line)
     assert again.code == 0 and "restored nothing" in again.err and "6 there already" in again.err
+
+
+def test_it_warns_of_lifecycle_rules_and_of_losses_only_where_they_apply(made: Made, atoll: Atoll) -> None:
+    made.client.create_bucket("ruled")
+    made.client.set_versioning("ruled", enabled=True)
+    rules = {"rules": [{"id": "tmp", "filter": {"prefix": "tmp/"}, "expire": {"days": 3}}]}
+    assert made.world.call("PUT", "/v1/buckets/ruled/lifecycle", json.dumps(rules).encode()).status < 300
+    line = (*made.target.restore, "docs/2026/sub", "--into")
+    ran = [atoll(*line, into) for into in ("ruled/kept", "ruled/tmp", "ruled/tmp")]
+    assert [(one.code, "lifecycle rule" in one.err) for one in ran] == [(0, False), (0, True), (0, False)]
+    made.client.put("ruled", "kept/b", b"mine")
+    assert "keeps the present contents as versions" in atoll(*line, "ruled/kept").err
 
 
 def test_a_refusal_that_repeats_is_counted_and_not_listed(
@@ -226,6 +240,9 @@ def test_a_bucket_that_the_backup_has_stopped_copying_is_not_called_complete(
     assert ran.code == 7 and "did not copy docs" in ran.err.splitlines()[-1], ran.err
     assert made.objects(into) == {"2026/sub/b": b"b"}
     assert atoll(*line, "--at", made.then).code == 0
+    for folder in ("docs", ".buckets/docs@"):
+        shutil.rmtree(Path(made.target.address, folder))
+    assert ("leaves out encrypted buckets" in atoll(*line).err.splitlines()[-1]) == ("left_out" in said)
 
 
 def test_a_time_that_is_pruned_during_the_restore_is_not_called_complete(
@@ -359,6 +376,8 @@ def test_a_restore_with_a_failure_is_not_finished(made: Made, atoll: Atoll, tmp_
         (tmp_path / "aside").rename(content)
         ran = atoll(*made.target.restore)
         assert ran.code == 0 and "restored 1 version" in ran.err, ran.err
+        advice = shlex.split(ran.err.splitlines()[-1].replace(" NAME ", " offsite "))
+        assert advice == ["atoll", *made.target.add, "--confirm"]
         assert atoll(*made.target.add, "--confirm").code == 0
 
 
