@@ -93,9 +93,12 @@ def recover_root(data: Path) -> int:
             if not isinstance(problem, Conflict | Unavailable) and problem.code != "NotImplemented":
                 raise
             _show(machine_pass(data))
-            note(
-                f"no new root key: {problem}\nthe key shown serves `atoll` for an hour; run this again later"
-            )
+            outcome = "no new root key"
+            if isinstance(problem, Unavailable):  # the ring may have taken it, or take it later
+                outcome = (
+                    "it is not known whether the root key is replaced, so the former one may stop working"
+                )
+            note(f"{outcome}: {problem}\nthe key shown serves `atoll` for an hour; run this again later")
             return PARTLY
     _show(keys)
     _pass_on(local_url(peer), keys)

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 from urllib.error import HTTPError
 from urllib.parse import urlsplit
 from urllib.request import urlopen
@@ -17,9 +18,10 @@ from botocore.exceptions import ClientError
 
 from peer.client import Client
 from peer.client.profile import read_profiles
-from peer.errors import AtollError, Denied
+from peer.errors import AtollError, Conflict, Denied, UnknownOutcome
 from peer.state.root import ROOT_OFF
 from tests.support import forked
+from tests.support.cli_runner import Atoll
 from tests.support.cluster_world import PATIENCE_S, ClusterWorld
 from tests.support.losing_relay import losing_relay
 from tests.support.machine_world import ACCESS, SECRET, MachineWorld
@@ -161,6 +163,11 @@ def test_the_root_key_is_replaced_switched_off_and_recovered(
         wait_until(lambda: audited() >= wanted, "it is audited")
         assert new[1].encode() not in world.call("GET", "/v1/audit", None, headers).body
 
+        for problem, words in ((UnknownOutcome, "it is not known whether"), (Conflict, "no new root key")):
+            monkeypatch.setattr(Client, "set_root_key", Mock(side_effect=problem("why")))
+            ran = Atoll(tmp_path, monkeypatch)("recover", "root", "--data", str(data), "--yes", "-o", "json")
+            assert ran.code == 7 and ran.err.startswith(words) and status(world, keys_in(ran.out)) == 200, ran
+
         world.kill(0)
         stopped = atoll(tmp_path, "recover", "root", "--data", str(data), "--yes")
         assert stopped.returncode == 5 and "start it" in stopped.stderr and "profile" not in stopped.stderr
@@ -216,7 +223,7 @@ def test_a_peer_that_was_away_never_accepts_the_former_key(tmp_path: Path) -> No
         world.kill(2)
         data = str(world.place(0).directory)
         meanwhile = atoll(tmp_path, "recover", "root", "--data", data, "--yes", "-o", "json")
-        assert meanwhile.returncode == 7, meanwhile.stderr
+        assert meanwhile.returncode == 7 and "is not known whether" in meanwhile.stderr, meanwhile.stderr
         assert status(world, keys_in(meanwhile.stdout)) == 200
 
 
