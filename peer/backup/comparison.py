@@ -119,6 +119,8 @@ class Comparison:
         self._buckets: dict[str, Bucket] = {}
         self._sample: list[str] = []
         self._folders = 0
+        self._unrecorded: list[str] = []
+        """Folders with a content that has no record (COPIER-5). The sums do not show them."""
         if plan.fills:
             self._hold()
         else:
@@ -154,7 +156,7 @@ class Comparison:
         target, report = self._target, self.report
         report.update({"keys": 0, "bytes": 0, "listed": False, "done_keys": 0, "done_bytes": 0})
         self.check.update({"read_keys": 0, "read_bytes": 0})
-        self._sample, self._folders = [], 0
+        self._sample, self._folders, self._unrecorded = [], 0, []
         marks = await target.marks()
         pruning = None
         if not (target.held or self.plan.areas or self.plan.why == "first"):
@@ -167,6 +169,8 @@ class Comparison:
         await self._read_sample()
         for area in differing:
             await self._mend(area, sums)
+        for name in self._unrecorded:  # last, or a lost record would be mended before it is noticed
+            await self._add(_order_of(key_of(name)[0], [name]), None, found=False)
         if pruning is not None:
             await thin_claims(target.store, marks.pruned_us)
             if pruning.refused:
@@ -240,6 +244,8 @@ class Comparison:
                 self._draw(folder)
             if reads or (pruning is not None and _may_prune(folder, pruning)):
                 batch.append(folder)
+            else:
+                self._note_unrecorded(folder)
             if len(batch) >= BATCH:
                 await self._tend(batch, pruning)
         await self._tend(batch, pruning)
@@ -263,10 +269,19 @@ class Comparison:
                 await self._read_back(folder)
             if pruning is not None and not self._target.held and _may_prune(folder, pruning):
                 await self._target.guard(self._options.guard_s)
-                await self._target.copier.prune(folder, pruning)
+                if await self._target.copier.prune(folder, pruning) and folder.unused():
+                    folder = await read_folder(
+                        self._target.store, folder.name
+                    )  # it has outlasted its removal
+                    await self._target.copier.prune(folder, pruning)
+            self._note_unrecorded(folder)
 
         await self._replica.throttle.each(batch, tend, AT_ONCE)
         batch.clear()
+
+    def _note_unrecorded(self, folder: Folder) -> None:
+        if len(self._unrecorded) < OPEN_MOST and not self._target.held and folder.unrecorded():
+            self._unrecorded.append(folder.name)
 
     async def _mend(self, area: str, sums: array[int]) -> None:
         """List both sides again, and order the keys that differ."""

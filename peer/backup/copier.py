@@ -7,6 +7,8 @@ COPIER-3  A new file's time is above all listed ones of its slot. A slower write
     writer reads the cluster again afterwards, and begins anew if the key has changed.
 COPIER-4  A record or `Gone` whose put has failed may still arrive. The next sync is told its name, and writes a later file
     into that slot.
+COPIER-5  If a version goes after its content was written and before its record, a `Gone` says so (`slot_for`). Otherwise a
+    restore would have to take the record for lost.
 """
 
 from __future__ import annotations
@@ -21,7 +23,18 @@ from peer.errors import AtollError, Corrupt, Unavailable
 from peer.offsite.ciphers import Cipher
 from peer.offsite.folders import Folder, read_folder, summand_of
 from peer.offsite.marks import Pruning
-from peer.offsite.names import LAST_US, Content, Gone, Record, Sent, folder_of, key_of, parse, slot_of
+from peer.offsite.names import (
+    LAST_US,
+    Content,
+    Gone,
+    Record,
+    Sent,
+    folder_of,
+    key_of,
+    parse,
+    slot_for,
+    slot_of,
+)
 from peer.offsite.records import (
     Described,
     Tally,
@@ -116,7 +129,8 @@ class Copier:
         self._pace = pace
 
     def summand(self, area: str, key: bytes, item: Item) -> int:
-        """Added up over a key's items, this equals `Folder.summand` exactly if a sync would write nothing."""
+        """Added up over a key's items, this equals `Folder.summand` exactly if a sync would write nothing but
+        for COPIER-5."""
         return summand_of(folder_of(area, key), self._digest(area, key, item))
 
     async def sync(
@@ -158,10 +172,13 @@ class Copier:
             else:
                 shortened[name] = await read_folder(self._store, name)  # COPIER-1
         keys += await self._keys_of(area, shortened)
-        orphaned = [folder for folder in shortened.values() if deletions and folder.at()]
+        orphaned = [
+            folder for folder in shortened.values() if deletions and (folder.at() or folder.unrecorded())
+        ]
         for folder in orphaned:
             for record in folder.at():
                 await self._remove(job, folder, record, self._env.wall_us(), deleted=True)
+            await self._give_up(job, folder, ())
         keys += await self._keys_of(area, {folder.name: folder for folder in orphaned})  # COPIER-3
         settled = [await self._sync(job, key, NOTHING_NOTED) for key in keys]
         return Synced(job.files, job.size, all(settled))
@@ -253,6 +270,16 @@ class Copier:
                 if record.null and any(item.null for item in await job.area.read(key)):
                     raise Changed  # the slot is taken again, and `gone_us` may lie after that
                 await self._remove(job, folder, record, gone_us, deleted=deleted)
+            await self._give_up(job, folder, items.values())
+
+    async def _give_up(self, job: _Job, folder: Folder, items: Collection[Item]) -> None:
+        """COPIER-5. `items`: what a reading after the listing has found."""
+        for content in folder.unrecorded():
+            at_us = content.modified_us
+            if not any(one.modified_us == at_us or (one.null and one.modified_us > at_us) for one in items):
+                slot = slot_for(content)
+                time_us = await self._time(job, folder, slot, self._env.wall_us())
+                await self._commit(job, Gone(folder.name, time_us, slot).name, b"")
 
     async def _copy(
         self, job: _Job, key: bytes, folder: Folder, item: Item, digest: str, last: Record | None

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from blake3 import blake3
 
 from peer.base.times import DAY_US
-from peer.offsite.names import Content, Gone, Record, is_folder, parse_in
+from peer.offsite.names import NULL, Content, Gone, Record, is_folder, parse_in, slot_for
 from peer.offsite.store import Entry, Store
 
 ORPHAN_US = 7 * DAY_US
@@ -76,6 +76,24 @@ class Folder:
         """The sum of `summand_of` over the latest versions. One that is not held counts as a state that no version has."""
         return sum(summand_of(self.name, one.digest if self.holds(one) else one.name) for one in self.at())
 
+    def unrecorded(self, time_us: int | None = None) -> list[Content]:
+        """The contents of versions that have no record, and of which nothing says that they had gone by a time, or at all.
+        Either a copy was interrupted, or the target has lost the record."""
+        recorded = {
+            one.content.modified_us for one in self.entries if isinstance(one, Record) and one.content
+        }
+        found = [content for content in self.contents if content.modified_us not in recorded]
+        if not found:
+            return []
+        files = [
+            one for slot in self.slots.values() for one in slot if time_us is None or one.time_us <= time_us
+        ]
+        own = {slot_for(content) for content in self.contents}
+        ends = (one for one in files if one.slot == NULL or (isinstance(one, Gone) and one.slot not in own))
+        replaced_us = max((one.time_us for one in ends), default=0)
+        given_up = {one.slot for one in files}
+        return [one for one in found if one.modified_us > replaced_us and slot_for(one) not in given_up]
+
     def prunable(self, horizon: Horizon) -> list[list[str]]:
         """Runs of names. Each is to be deleted in its order, and given up at the first failure (FOLDER-2)."""
         users: dict[Content | None, int] = {}
@@ -95,11 +113,14 @@ class Folder:
                 runs.append(run)
         return runs
 
+    def unused(self) -> list[Content]:
+        used = {file.content for file in self.entries if isinstance(file, Record)}
+        return [content for content in self.contents if content not in used]
+
     def orphans(self, horizon: Horizon) -> list[str]:
         """Old contents that no record names. The target may have lost the record, so they outlast every removal, and
         the keep of what has replaced them."""
-        used = {file.content for file in self.entries if isinstance(file, Record)}
-        unused = [content for content in self.contents if content not in used]
+        unused = self.unused()
         if not unused or any(isinstance(file, Gone) for file in self.entries):
             return []
         files = [file for slot in self.slots.values() for file in slot]

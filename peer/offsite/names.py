@@ -123,6 +123,11 @@ def slot_of(version: str, null: bool) -> str:
     return NULL if null else version
 
 
+def slot_for(content: Content) -> str:
+    """A slot that no version has. A `Gone` there says that the content's version was removed before it had a record."""
+    return content.nonce.zfill(32)
+
+
 def time_text(us: int) -> str:
     """Microseconds since 1970 as 2026-11-21T01-02-03.456789Z: some file systems take no colon."""
     return iso_time(us).replace(":", "-")

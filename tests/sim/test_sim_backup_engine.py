@@ -15,6 +15,7 @@ from peer.backup.objects import BucketArea
 from peer.backup.options import DEFAULT
 from peer.errors import Corrupt
 from peer.offsite.ciphers import PLAIN
+from peer.offsite.folders import read_folder
 from peer.offsite.marks import MARKER, take_over
 from peer.offsite.store import TargetError
 from peer.state.backups import BackupReport
@@ -231,6 +232,31 @@ def test_a_check_of_all_that_is_asked_before_a_backup_has_a_leader_reads_all() -
         await asyncio.sleep(20)
         checked = report(world)["checked"]
         assert checked and (checked["asked_us"], checked["all"]) == (asked_us, True)
+
+    run(schedule)
+
+
+def test_a_content_whose_peer_died_before_its_record_is_given_up_with_its_key() -> None:
+    """Goal (COPIER-5): also if all journals are lost, so that only the comparison can find it."""
+    stored = MemoryStore.put
+
+    async def hanging(self: MemoryStore, name: str, data: bytes) -> None:
+        if name.startswith("extra-a/0@") and "_record_" in name:
+            await asyncio.sleep(1000)
+        await stored(self, name, data)
+
+    async def schedule(world: BackupWorld) -> None:
+        await asyncio.sleep(5)
+        with patch.object(MemoryStore, "put", hanging):
+            await put(world, 0)
+            await world.nemesis.until(lambda: bool(contents(world, 0)), 10.0)
+            await ask(world, lambda store: store.objects.delete(BUCKETS[0], b"0"))
+            for peer in world.cluster.peers:
+                peer.crash()
+        for peer in world.cluster.peers:
+            peer.start()
+        assert await world.until_complete() and contents(world, 0)
+        assert (await read_folder(world.target, "extra-a/0@/")).unrecorded() == []
 
     run(schedule)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 
@@ -10,7 +10,7 @@ from peer.client.model import format_time
 from peer.errors import AtollError, Invalid, NotFound
 from peer.offsite.folders import Folder
 from peer.offsite.marks import CLAIMED_US, Claim, Claims, encrypted_bucket
-from peer.offsite.names import ACCOUNTS, BUCKETS, NULL, Gone, Record, folder_of, key_of, prefix_of
+from peer.offsite.names import ACCOUNTS, BUCKETS, Record, folder_of, key_of, prefix_of
 from peer.offsite.records import Described
 from tools.cli.moments import moment_text
 from tools.restoring.source import Damaged, Source
@@ -224,16 +224,10 @@ class Plan:
         return part
 
 
-def unrecorded(folder: Folder, until_us: int) -> Iterator[str]:
-    """The contents from before a time that no record names, and that nothing had replaced by then."""
-    recorded = {one.content.modified_us for one in folder.entries if isinstance(one, Record) and one.content}
-    ends = (
-        one for files in folder.slots.values() for one in files if isinstance(one, Gone) or one.slot == NULL
-    )
-    replaced_us = max((one.time_us for one in ends if one.time_us <= until_us), default=0)
-    for content in folder.contents:
-        if replaced_us < content.modified_us <= until_us and content.modified_us not in recorded:
-            yield content.name
+def unrecorded(folder: Folder, at_us: int | None, claimed_us: int) -> list[str]:
+    """The contents without a record that a restore to a time may lack. Those after the claim may be under way."""
+    until_us = min(claimed_us, at_us or claimed_us)
+    return [content.name for content in folder.unrecorded(at_us) if content.modified_us <= until_us]
 
 
 def listed(names: list[str], most: int = 10) -> str:

@@ -81,7 +81,7 @@ class Restore:
         self._client = client
         self._jobs = jobs
         self._say = say
-        self._claimed_us = min(claimed_us, plan.at_us or claimed_us)
+        self._claimed_us = claimed_us
 
     def begin(self, backup_id: str, salt: bytes, *, dry: bool) -> None:
         """Raises unless everything may be restored into this cluster."""
@@ -327,7 +327,7 @@ class Restore:
 
     def _found(self, folders: Iterable[Folder]) -> Iterator[Found]:
         for folder in folders:
-            if lost := list(unrecorded(folder, self._claimed_us)):
+            if lost := unrecorded(folder, self._plan.at_us, self._claimed_us):
                 self._doubt(
                     f"{_name_of(folder.name)}: {listed(lost, 1)} has no record, and is not restored; either the target "
                     "has lost the record, or the object was deleted while it was being copied"

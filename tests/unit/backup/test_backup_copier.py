@@ -379,10 +379,40 @@ async def test_content_whose_record_is_lost_is_kept_like_any_and_missed_by_a_res
     del world.memory.files[record]
     assert await world.prune() == 0
     folder = await world.folder(KEY)
-    assert list(unrecorded(folder, then_us)) == [content]
-    assert list(unrecorded(folder, world.now_us)) == []
+    assert unrecorded(folder, then_us, world.now_us) == [content]
+    assert unrecorded(folder, world.now_us, world.now_us) == []
+    assert unrecorded(folder, None, then_us) == [], "the newest state may be later than the claim"
     world.now_us += 2 * DAY_US
     assert await world.prune() == 1
+
+
+@pytest.mark.parametrize("null", [True, False])
+@pytest.mark.parametrize("key", [KEY, b"x" * 1024], ids=len)
+@run
+async def test_a_version_that_goes_before_it_has_a_record_is_not_missed_by_a_restore(
+    key: bytes, null: bool
+) -> None:
+    """Goal: COPIER-5. It hides no record that is really lost."""
+    world = CopierWorld()
+    if not null:
+        world.put(key, b"stays", null=False)
+    slot = world.put(key, b"goes", null=null)
+    await world.sync(key)
+    del world.memory.files[files_of(world, Record)[-1]]
+    then_us = world.now_us
+    world.remove(key, slot)
+    name = folder_of(world.name, key)
+    assert (await world.copier.sync_folders(world, [name], deletions=False)).files == 0
+    assert [(await world.copier.sync_folders(world, [name], deletions=True)).files for _ in range(2)] == [
+        1,
+        0,
+    ]
+    assert unrecorded(await world.folder(key), None, world.now_us) == []
+    assert unrecorded(await world.folder(key), then_us, world.now_us) == files_of(world, Content)[-1:]
+    assert await world.restored() == ({} if null else {key: [b"stays"]})
+    for record in files_of(world, Record):
+        del world.memory.files[record]
+    assert unrecorded(await world.folder(key), None, world.now_us) == files_of(world, Content)[:-1]
 
 
 @run
