@@ -24,7 +24,7 @@ SPACE: Final = 20
 LEVEL: Final = 1
 """No format level is needed: an earlier peer stores these rows, and never looks at them."""
 ROWS_MOST: Final = 1000
-WAS_COMPLETE: Final = "was_complete_us"
+WAS_COMPLETE, LEFT = "was_complete_us", "left"
 _SPACE_ID: Final = SPACE.to_bytes(8, "big")
 _BACKUP, _PROGRESS, _RESTORED = b"b", b"p", b"r"
 
@@ -130,6 +130,11 @@ class Restored(NamedTuple):
     used: bool = False
     """Whether the target was taken over since it last ended."""
     more: dict[str, Any] | None = None
+
+    @property
+    def left(self) -> list[str]:
+        """The keys of `.accounts` that it could not bring."""
+        return list((self.more or {}).get(LEFT, ()))
 
 
 def is_backup_row(row: bytes) -> bool:

@@ -196,6 +196,11 @@ class Command:
                 f"the backup is damaged in {count_text(work.damaged, 'place')}, named above; "
                 "if these objects have an earlier state, it may be whole: name one, with --at"
             )
+        if work.accounts_left:
+            yield (
+                f"{count_text(work.accounts_left, 'record')} of accounts, named above, could not be restored; "
+                f"if something is in the way, remove it, and {self._again().removeprefix('to go on, ')}"
+            )
         if work.tally.failed > work.damaged:
             yield f"the restore is not finished, for the reasons above; {self._again()}"
         elif work.damaged and self._plan.everything:

@@ -71,6 +71,7 @@ class Restore:
         """What the cluster has remarked, and how often."""
         self.doubts = 0
         """Things that may be missing, but do not keep the restore from being finished."""
+        self.accounts_left = 0
         self.damaged = 0
         """The failures that are due to lost or changed files at the target."""
         self._refused = Counter[str]()
@@ -154,6 +155,7 @@ class Restore:
                 ]
                 for version, outcome in self._ask(versions, step="account", dry=dry):
                     if outcome.outcome == "left":
+                        self.accounts_left += 1
                         self._doubt(f"{version.name} is not restored: {outcome.why}")
                     else:
                         self._note(outcome.why)

@@ -4,7 +4,8 @@ Everything:  `begin`; `account` for turns 1 to 3; the buckets; `account` for tur
 A bucket:    `bucket`; its versions; `bucket-done`.
 
 CATALOG-1  Accounts are written only between `begin` and `end`, and `begin` needs an empty cluster. So no restore brings
-    a revoked key or a deleted user back into a cluster that is in use.
+    a revoked key or a deleted user back into a cluster that is in use. Only one that was refused, and so never was here,
+    may still come after `end`.
 """
 
 from __future__ import annotations
@@ -19,10 +20,10 @@ from peer.accounts.service import Accounts
 from peer.accounts.tables import GIVEN_LEVEL
 from peer.backup.catalog.accounts import TENANTS, USERS
 from peer.backup.catalog.states import State, rows_in
-from peer.backup.records import BackupTable, Restored, Secrets, seal
+from peer.backup.records import LEFT, BackupTable, Restored, Secrets, seal
 from peer.backup.restore.accounts import AccountsRestore
 from peer.backup.restore.buckets import BucketsRestore
-from peer.backup.restore.steps import Outcome, Step
+from peer.backup.restore.steps import Entry, Outcome, Step
 from peer.base.times import iso_time
 from peer.errors import Conflict, Invalid
 from peer.objects.callers import OPERATORS
@@ -32,6 +33,7 @@ from peer.objects.store import Objects
 from peer.replication.replica import Replica
 
 AT_ONCE: Final = 8
+LEFT_MOST: Final = 100
 
 
 class CatalogRestore:
@@ -60,8 +62,9 @@ class CatalogRestore:
         if step.step == "end":
             return [Outcome("missing") if step.dry else await self._end(note.backup)]
         take: Callable[[str, State], Awaitable[Outcome]]
+        begun = await self._begun() if step.step == "account" and not step.dry else None
         if step.step == "account":
-            take = partial(self._account, begun=None if step.dry else await self._begun())
+            take = partial(self._account, begun=begun)
         elif step.step == "bucket":
             take = partial(
                 self._buckets.before,
@@ -79,6 +82,8 @@ class CatalogRestore:
                 if isinstance(outcome, BaseException):
                     raise outcome
                 outcomes.append(outcome)
+        if begun is not None:
+            await self._note_left(begun, step.entries, outcomes)
         if step.dry and note.everything:  # the tenants are not there yet
             outcomes = [Outcome(one.outcome) if step.step == "bucket" else one for one in outcomes]
         return outcomes
@@ -117,10 +122,33 @@ class CatalogRestore:
         return note
 
     async def _account(self, key: str, state: State, begun: Restored | None) -> Outcome:
-        outcome = await self._accounts.put(key.encode(), state, dry=begun is None or begun.complete)
+        dry = begun is None or (begun.complete and (key not in begun.left or not _is_single(state)))
+        outcome = await self._accounts.put(key.encode(), state, dry=dry)
         if outcome.outcome == "missing" and begun is not None:
             return Outcome("left", "it was removed after this restore had ended")
         return outcome
+
+    async def _note_left(
+        self, begun: Restored, entries: Sequence[Entry], outcomes: Sequence[Outcome]
+    ) -> None:
+        """CATALOG-1. After the end, none is added."""
+        refused = {
+            entry.key
+            for entry, one in zip(entries, outcomes, strict=True)
+            if one.outcome == "left"
+            and _is_single(entry.state)
+            and (not begun.complete or entry.key in begun.left)
+        }
+        brought = {entry.key for entry in entries} - refused
+
+        def noted(now: Restored | None) -> Restored | None:
+            if now is None or now[:2] != begun[:2]:
+                return now
+            left = sorted({*now.left, *refused} - brought)[:LEFT_MOST]
+            return now._replace(more=(now.more or {}) | {LEFT: left})
+
+        if refused.difference(begun.left) or brought.intersection(begun.left):
+            await self._table.change_restored(noted)
 
     async def _end(self, backup_id: str) -> Outcome:
         """Note that everything is restored, so that this cluster may take the target over."""
@@ -148,6 +176,12 @@ class CatalogRestore:
             if id != OPERATORS:
                 return f"the tenant {tenants.decode(payload).name!r}"
         return ""
+
+
+def _is_single(state: State) -> bool:
+    """Of a state with several rows, some may have been restored and removed since."""
+    rows = state.get("rows")
+    return not isinstance(rows, dict) or len(rows) == 1
 
 
 def _not_empty(found: str, begun: Restored | None) -> Conflict:

@@ -7,6 +7,7 @@ import copy
 import json
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -184,6 +185,28 @@ def test_a_dry_run_changes_nothing_and_an_ended_restore_revives_nothing() -> Non
             "restored",
         ]
         assert await it.states() == states
+
+    in_cluster(NEW, scenario)
+
+
+def test_only_what_was_refused_can_come_after_the_end_and_only_once() -> None:
+    """Goal: CATALOG-1."""
+    old = lost()
+
+    async def scenario(it: Cluster) -> None:
+        async def outcomes() -> list[str]:
+            return [one.outcome for one in (await it.restore(old.states))[:-1] if one.outcome != "there"]
+
+        with patch("peer.notifications.targets.check_target"):
+            await it.targets.create("hooks", "https://hooks.invalid/mine")
+        assert (await outcomes()).count("left") == 1
+        assert "left" in await outcomes(), "it is still in the way"
+        await it.targets.delete("hooks")
+        assert await outcomes() == ["restored"]
+        restored = await BackupTable(it.replica).restored()
+        assert restored is not None and restored.complete and not restored.left
+        await it.targets.delete("hooks")
+        assert [await outcomes() for _ in range(2)] == [["left"], ["left"]]
 
     in_cluster(NEW, scenario)
 
