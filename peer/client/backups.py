@@ -61,15 +61,16 @@ class BackupOperations:
 
         `to`: https://HOST/BUCKET[/PREFIX], /FOLDER or MACHINE:/FOLDER. `credentials`: the target's `access_key` and
         `secret_key`, and perhaps `region` and `ca`. A new backup needs `encrypt_to`, a public key of age, or `plain`.
-        `buckets`: empty for all. `confirm`: go on after `atoll recover epoch`, or take over the target of a cluster that
-        was restored here. Raises Invalid, NotFound, Conflict, and UnknownOutcome after a lost answer.
+        `buckets`: empty for all. `local` goes with `to`, which otherwise takes it back. `confirm`: go on after
+        `atoll recover epoch`, or take over the target of a cluster that was restored here.
+        Raises Invalid, NotFound, Conflict, and UnknownOutcome after a lost answer.
         """
         if isinstance(buckets, str):
             raise Invalid("buckets is a list of names, not one name", code="InvalidArgument")
         body = given(
             to=to, credentials=None if credentials is None else dict(credentials), encrypt_to=encrypt_to,
             plain=plain or None, buckets=None if buckets is None else list(buckets), keep_s=keep_s,
-            bytes_per_s=bytes_per_s, local=local or None, confirm=confirm or None,
+            bytes_per_s=bytes_per_s, local=local if to else local or None, confirm=confirm or None,
         )  # fmt: skip
         what = f"add or change backup {name}"
         return send("PUT", _path(name), what, body, BackupInfo.from_json, silence_s=wire.UPLOAD_SILENCE_S)

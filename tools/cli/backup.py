@@ -102,7 +102,9 @@ backup.add_command(restore)
 )
 @click.option("--limit", type=Rate(), metavar="RATE", help="The most bytes a second, as in 10MB; or `none`.")
 @click.option("--all", "every", is_flag=True, help="Copy all buckets again, after some were named.")
-@click.option("--local", is_flag=True, help="Allow an address on a peer's own machine, or a link-local one.")
+@click.option(
+    "--local", is_flag=True, help="Allow --to an address on a peer's own machine, or a link-local one."
+)
 @click.option(
     "--confirm", "confirmed", is_flag=True,
     help="Go on after `atoll recover epoch`, or take over the target that this cluster was restored from.",
