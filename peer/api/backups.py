@@ -132,7 +132,7 @@ def _whole(backup: Backup, standing: Standing, infos: list[Report], at_target: b
 def _check(report: BackupReport) -> records.BackupCheck | None:
     check = report["checking"] or report["checked"]
     if not report["checking"] and report["asked_us"] > (check["asked_us"] if check else 0):
-        return _waiting(report["asked_us"], False)
+        return _waiting(report["asked_us"], report.get("asked_all", False))
     return check and {
         "asked": iso_time(check["asked_us"] or check["began_us"]),
         "ended": iso_time(check["ended_us"]) if check["ended_us"] else None,

@@ -146,7 +146,9 @@ class Backups:
     def _report(self, backup: Backup, part: _Part) -> BackupReport:
         leader, target, scope = part.leader, part.target, part.scope
         stored = leader.progress if leader else part.progress
-        stored = stored if stored.is_of(scope) else Progress(asked_us=stored.asked_us)
+        stored = (
+            stored if stored.is_of(scope) else Progress(asked_us=stored.asked_us, asked_all=stored.asked_all)
+        )
         was_complete_us = stored.was_complete_us if stored.scope == scope else 0
         failure = (leader.trouble() if leader else None) or part.failure
         oldest = leader.backlog.oldest() if leader else None
@@ -166,7 +168,8 @@ class Backups:
             sent_bytes=target.sent_bytes if target else 0,
             comparing=running[0].report.copy() if running else None, compared_us=stored.compared_us,
             pruning_refused=leader.pruning_refused if leader else "", asked_us=stored.asked_us,
-            checking=checks[0].copy() if checks else None, checked=cast(CheckReport | None, stored.checked),
+            asked_all=stored.asked_all, checking=checks[0].copy() if checks else None,
+            checked=cast(CheckReport | None, stored.checked),
         )  # fmt: skip
 
     def _waiting(self) -> int:

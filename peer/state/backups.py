@@ -70,5 +70,6 @@ class BackupReport(TypedDict):
     """Why the target refused to delete, during the last comparison."""
     asked_us: int
     """When a check was last asked for. It has ended once `checked["asked_us"]` is as high."""
+    asked_all: bool
     checking: CheckReport | None
     checked: CheckReport | None

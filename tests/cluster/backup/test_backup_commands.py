@@ -181,6 +181,7 @@ def test_a_store_gets_new_keys_only_if_they_work(
     to = ("--to", f"{cluster.place(0).s3_url}/{bucket}/a b/", "--local")
     backup("add", "offsite", *to, *SEALED, *keys_file(tmp_path / "keys.json", access, secret))
     backup("add", "offsite", *keys_file(tmp_path / "wrong.json", access, "wrong"), code=2)
+    assert "--local" in backup("add", "offsite", *to[:2], code=2).err, "it would be taken back"
     backup("status", "--wait")
     assert "nothing wrong" in backup("check", "offsite").out
     shown = [site.call("GET", path).body for path in ("/v1/backups", "/v1/audit", "/v1/cluster/log")]
@@ -202,6 +203,21 @@ def test_another_clusters_backup_is_not_taken_over_without_a_restore(
         assert (answer.status, answer.code) == (409, "OtherWriter")
         check(answer, "PUT", "/v1/backups/{backup}")
     assert files(disk) - files(disk / ".atoll" / "complete") == before
+
+
+def test_local_is_taken_back_and_a_waiting_check_is_shown_as_asked(
+    site: ClusterWorld, backup: Run, disk: Path
+) -> None:
+    line = ("add", "usb", "notes", "-o", "json")
+    given = (("--to", disk, *SEALED, "--local"), ("--keep", "40d"), ("--to", disk))
+    assert [backup(*line, *more).json["local"] for more in given] == [True, True, False]
+    with site.client() as client:
+        client.command_workers("pause", "backup")
+        try:
+            client.check_backup("usb", everything=True)
+            assert client.backups()[0].raw["check"]["all"]
+        finally:
+            client.command_workers("resume", "backup")
 
 
 def test_a_check_reports_damage_until_one_finds_none(site: ClusterWorld, backup: Run, disk: Path) -> None:
