@@ -13,7 +13,7 @@ from collections import OrderedDict
 from typing import Final
 
 from peer.accounts.names import folded
-from peer.accounts.records import Audited
+from peer.accounts.records import ACTING_KEY, Audited
 from peer.accounts.tables import Page, Tables
 from peer.base.caches import remember
 from peer.errors import AtollError
@@ -47,12 +47,13 @@ class Audit:
         """By network: how many failures were written, and when the count ends."""
 
     async def note(
-        self, kind: str, who: str, about: str = "", *, user: bytes = b"", network: str = "", result: str = OK
-    ) -> None:
+        self, kind: str, who: str, about: str = "", *, user: bytes = b"", network: str = "", result: str = OK,
+        access_key: str = "",
+    ) -> None:  # fmt: skip
         """Write a row. `kind`: subject and verb, as in `user.create`; `who` and `user`: the name and the id of the user
-        who did it; `about`: the name of what was changed; `result`: OK, or the code of the error. Texts are cut to
-        MOST_CHARACTERS. Failures beyond a network's limit are left out (AUDIT-2). If the row cannot be stored, it is
-        logged and nothing is raised."""
+        who did it, with `access_key`; `about`: the name of what was changed; `result`: OK, or the code of the error. Texts
+        are cut to MOST_CHARACTERS. Failures beyond a network's limit are left out (AUDIT-2). If the row cannot be stored,
+        it is logged and nothing is raised."""
         if result != OK:
             failures = self._count(network)
             if failures > FAILURES_MOST:
@@ -62,7 +63,7 @@ class Audit:
         time_us = self._env.wall_us()
         row = Audited(
             time_us, kind[:MOST_CHARACTERS], who[:MOST_CHARACTERS], user, about[:MOST_CHARACTERS],
-            network[:MOST_CHARACTERS], result[:MOST_CHARACTERS],
+            network[:MOST_CHARACTERS], result[:MOST_CHARACTERS], {ACTING_KEY: access_key} if access_key else None,
         )  # fmt: skip
         key = time_us.to_bytes(8, "big") + self._me + self._number.to_bytes(2, "big")
         try:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import hmac
 from collections import OrderedDict
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from peer.accounts.keys import AccessKeys, is_temporary
@@ -25,9 +26,11 @@ from peer.accounts.records import (
     AccessKey,
     Grant,
     Link,
+    Maker,
     Session,
     Tenant,
     User,
+    has_policies,
     key_in,
 )
 from peer.accounts.sessions import Sessions
@@ -49,6 +52,8 @@ class Holder(NamedTuple):
 
     principal: Principal
     secret: str
+    until_us: int = 0
+    """When the key or one of its makers expires; 0: never."""
 
 
 class _KeptHolder(NamedTuple):
@@ -143,13 +148,25 @@ class Credentials:
         if (
             kept is None
             or (kept.key, kept.user, kept.tenant) != (key, user, tenant)
-            or self._is_over(kept.key)
+            or self._is_over(kept.holder.until_us)
         ):
             return None
         return kept.holder if not kept.sources or are_current(kept.sources) else None
 
-    def _is_over(self, key: AccessKey) -> bool:
-        return bool(key.until_us) and self._replica.env.wall_us() >= key.until_us
+    def _is_over(self, until_us: int) -> bool:
+        return bool(until_us) and self._replica.env.wall_us() >= until_us
+
+    async def _makers(self, record: AccessKey | Link, sources: Sources) -> list[AccessKey] | None:
+        """The keys that bind a key or link, the earliest first; None if one has ended (INHERIT-1)."""
+        found = []
+        for maker in reversed(record.narrowing.makers):
+            row = record.user + maker.number
+            key = await self._keys.fresh.get(row)
+            if key is None or self._is_over(key.until_us) or self._keys.as_maker(key) != maker:
+                return None
+            sources.append((self._keys.fresh, row, key))
+            found.append(key)
+        return found
 
     async def of_key(self, access_key: str) -> Holder | None:
         """Return the holder of an access key; None if there is no such key, or it cannot be used now. Raises
@@ -161,11 +178,18 @@ class Credentials:
         if key is None:
             return None
         user, tenant = await self._user(key.user)
-        if user is None or tenant is None or self._is_over(key):
+        if user is None or tenant is None or self._is_over(key.until_us):
             return None
         sources: Sources = []
-        limits = await self._policies.limits(user, key, sources)
-        holder = Holder(_principal(user, tenant, limits, key=key), self._keys.secret_of(key))
+        if (makers := await self._makers(key, sources)) is None:
+            return None
+        keys = [*makers, key]
+        limits = await self._policies.limits(user, keys, sources)
+        handed_on = (self._keys.as_maker(key), *key.narrowing.makers) if has_policies(key) else ()
+        until_us = min((one.until_us for one in keys if one.until_us), default=0)
+        holder = Holder(
+            _principal(user, tenant, limits, keys, handed_on), self._keys.secret_of(key), until_us
+        )
         remember(self._holders, access_key, _KeptHolder(holder, key, user, tenant, sources), HOLDERS_KEPT)
         return holder
 
@@ -245,21 +269,19 @@ class Credentials:
         self, user: bytes, grants: tuple[Grant, ...], link: Link | None = None
     ) -> Principal | None:
         """Return a principal that acts for a user without a session, as share links do; with ROOT_USER, for the root
-        key. It is limited to `grants` and by the policies of the user and the link, and is never an operator or viewer.
-        None if the user or its tenant is gone or not ACTIVE. Raises Unavailable."""
+        key. It is limited to `grants` and by the user's policies and the link's makers, and is never an operator or
+        viewer. None if the user or its tenant is gone or not ACTIVE, or a maker has ended. Raises Unavailable."""
         if user == ROOT_USER:
             if not self._replica.epoch.root_access_key:
                 return None
             return Principal(ROOT.caller, ROOT.name, False, grants)
         found, tenant = await self._user(user)
-        if found is None or tenant is None:
+        makers = [] if link is None else await self._makers(link, [])
+        if found is None or tenant is None or makers is None:
             return None
+        limits = await self._policies.limits(found, makers)
         return Principal(
-            Caller(tenant.id, found.id),
-            found.name,
-            False,
-            grants,
-            limits=await self._policies.limits(found, link),
+            Caller(tenant.id, found.id), found.name, False, _granted(makers, grants), limits=limits
         )
 
     async def _user(self, id: bytes) -> tuple[User | None, Tenant | None]:
@@ -275,18 +297,37 @@ def _principal(
     user: User,
     tenant: Tenant,
     limits: tuple[Layer, ...],
+    keys: Sequence[AccessKey] = (),
+    makers: tuple[Maker, ...] = (),
     *,
-    key: AccessKey | None = None,
     session: Session | None = None,
 ) -> Principal:
-    """The principal of a user with an access key or a session. Grants and policies take away the rights of its role."""
-    grants = None if key is None else key.grants
+    """The principal of a user with a session, or with the last of `keys`. Grants and policies take away the rights of its
+    role."""
+    grants = _granted(keys)
     whole = grants is None and not limits
     return Principal(
         Caller(tenant.id, user.id), user.name, user.role == OPERATOR and whole, grants,
-        "" if key is None else key.id, b"" if session is None else session.id, user.role == VIEWER and whole,
-        key is not None and key.unlock, limits=limits,
+        keys[-1].id if keys else "", b"" if session is None else session.id, user.role == VIEWER and whole,
+        bool(keys) and all(key.unlock for key in keys), limits=limits, makers=makers,
     )  # fmt: skip
+
+
+def _granted(keys: Sequence[AccessKey], grants: tuple[Grant, ...] | None = None) -> tuple[Grant, ...] | None:
+    """What `grants` and those of all keys allow. Only the earliest maker can have any, given to it afterwards."""
+    for key in keys:
+        if grants is None:
+            grants = key.grants
+        elif key.grants is not None:
+            grants = tuple(both for one in grants for other in key.grants if (both := _common(one, other)))
+    return grants
+
+
+def _common(one: Grant, other: Grant) -> Grant | None:
+    shorter, longer = sorted((one.prefix, other.prefix), key=len)
+    both = Grant(one.bucket or other.bucket, longer, one.read and other.read, one.write and other.write)
+    overlap = other.bucket in ("", both.bucket) and longer.startswith(shorter)
+    return both if overlap and (both.read or both.write) else None
 
 
 def _credentials_in(header: str) -> bytes:
@@ -310,8 +351,8 @@ def _wrong(access_key: str = "") -> Denied:
         why = f"{access_key} is a temporary key, and works only at the S3 port; sign in, or use an access key"
     elif key_in(access_key) is not None:
         why = (
-            f"access key {access_key} is not valid: it was revoked, has expired, its user is disabled, it is of"
-            " another cluster, or the secret is wrong; use another key"
+            f"access key {access_key} is not valid: it was revoked, has expired, its user is disabled, the key that"
+            " made it has ended, it is of another cluster, or the secret is wrong; use another key"
         )
     elif access_key == ROOT_OFF:
         why = "the root key is switched off; sign in, or run `atoll recover root --data DIR` on a peer's machine"

@@ -9,10 +9,13 @@ GIVEN-2  The record of a given key stays as long as its user, also when it is re
 
 from __future__ import annotations
 
+import asyncio
+import hashlib
 import re
 import secrets
 import string
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from peer.accounts.fresh import Fresh
@@ -24,13 +27,14 @@ from peer.accounts.records import (
     UNNARROWED,
     AccessKey,
     Grant,
+    Maker,
     Narrowing,
     Reference,
     has_policies,
     key_in,
 )
 from peer.accounts.sealing import Sealer
-from peer.accounts.tables import GIVEN_LEVEL, IDENTITY_LEVEL, Page, Tables
+from peer.accounts.tables import GIVEN_LEVEL, IDENTITY_LEVEL, READS_AT_ONCE, Page, Tables
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
 from peer.objects.levels import need
@@ -57,6 +61,11 @@ _TEMPORARY_ID: Final = re.compile(f"{TEMPORARY}[A-Z2-7]{{24}}")
 def is_temporary(access_key: str) -> bool:
     """Whether an id has the form of a temporary key's."""
     return access_key[:4] == TEMPORARY and _TEMPORARY_ID.fullmatch(access_key) is not None
+
+
+def mark_of(secret: str) -> bytes:
+    """Tells whether a key still has this secret."""
+    return hashlib.sha256(secret.encode()).digest()[:16]
 
 
 def check_key(label: str, grants: Sequence[Grant] | None, unlock: bool | None) -> None:
@@ -216,6 +225,8 @@ class AccessKeys:
             )
             stands = await self._table.change(row, judge) or stands
             self.fresh.forget(row)
+            if before is not None and before.sealed != stands.sealed:
+                await self._remove_made(before)
         if before is None:
             return Outcome(stands, True, [])
         return Outcome(
@@ -253,6 +264,30 @@ class AccessKeys:
         )
         await self._table.change(key.user + key.number, lambda _: left)
         self.fresh.forget(key.user + key.number)
+        await self._remove_made(key)
+
+    async def _remove_made(self, key: AccessKey) -> None:
+        """Remove the keys and links that have ended with this one. If that fails, they are only still listed (INHERIT-1)."""
+        may_have_made = has_policies(key) or key.is_given  # a given key can lose its policies
+        if not may_have_made or self._replica.epoch.format_level < IDENTITY_LEVEL:
+            return
+        with suppress(AtollError):
+            maker, links = self.as_maker(key), self._tables.links
+            made = [
+                (self._table.delete, one.number)
+                for one in await self.of(key.user)
+                if maker in one.narrowing.makers
+            ]
+            made += [
+                (links.delete, one.id)
+                for one in await links.all(key.user, ROWS_MOST)
+                if maker in one.narrowing.makers
+            ]
+            for at in range(0, len(made), READS_AT_ONCE):
+                await asyncio.gather(*(delete(key.user + id) for delete, id in made[at : at + READS_AT_ONCE]))
+
+    def as_maker(self, key: AccessKey) -> Maker:
+        return Maker(key.number, mark_of(self.secret_of(key)))
 
     def secret_of(self, key: AccessKey) -> str:
         """Return the secret of a key. Raises Corrupt."""

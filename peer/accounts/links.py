@@ -186,7 +186,9 @@ class Links:
         row = row_of_token(named, SECRET_BYTES) or _row_of_id(user, named)
         if row is None or row[:ID_BYTES] != user or (link := await self._table.get(row)) is None:
             raise NotFound(
-                f"you have no share link {named[:80]!r}; `atoll share list` shows all", code="NoSuchLink"
+                f"you have no share link {named[:80]!r}; `atoll share list` shows yours. To revoke another user's, an"
+                " operator uses a key of that user (`atoll key create --user NAME`); `atoll user disable NAME` stops all",
+                code="NoSuchLink",
             )
         return link
 

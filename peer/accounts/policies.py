@@ -1,8 +1,8 @@
 """The policies of tenants, and the layers that they make for users, keys and links. `peer.access` reads their texts.
 
-INHERIT-1  A key or link keeps the key and session layers of its maker. It keeps stored policies by name, so that it is
-    narrowed with them.
-INHERIT-2  The names in a key or link mean the policies of the tenant in which it was made. Once its user is in another
+INHERIT-1  A key or link that a key with policies has made refers to that key and its makers. Each use takes their present
+    limits, and it ends when one of them is revoked, expires or gets another secret (FRESH-1).
+INHERIT-2  The names in a key mean the policies of the tenant in which it was made. Once its user is in another
     tenant they are missing, whatever that tenant calls so.
 """
 
@@ -15,20 +15,17 @@ from peer.accounts.builtin import BUILT_IN
 from peer.accounts.fresh import Fresh
 from peer.accounts.groups import Groups
 from peer.accounts.principal import Layer, Named, Principal
-from peer.accounts.providers import Providers
-from peer.accounts.records import AccessKey, Kept, Link, Narrowing, Policy, User
+from peer.accounts.providers import WHOLE_TENANT, Providers
+from peer.accounts.records import AccessKey, Link, Narrowing, Policy, User
 from peer.accounts.shelf import R, Shelf, row_of
 from peer.accounts.tables import Tables, read_records
 from peer.accounts.tenants import Tenants
 from peer.errors import Conflict, Denied, Invalid
 from peer.replication.env import Env
 
-LAYERS_MOST: Final = 6
-"""Inherited layers of one key or link."""
-KEPT_BYTES: Final = 32_768
-"""All texts in one key or link."""
+MAKERS_MOST: Final = 6
 OWN: Final = "(own)"
-"""The name of a policy whose text is in a key or link. No stored policy can be called so."""
+"""The name of a policy whose text is in a key. No stored policy can be called so."""
 
 Sources: TypeAlias = list[tuple[Fresh[Any], bytes, Any]]
 """The cache, row and record of all that some layers were made from; None for a missing record."""
@@ -39,46 +36,29 @@ def are_current(sources: Sources) -> bool:
     return all(record is not None and fresh.known(row) == record for fresh, row, record in sources)
 
 
-def inherited(maker: Principal) -> tuple[Kept, ...]:
-    """The layers that a key or link of this maker keeps (INHERIT-1)."""
-    kept = []
-    for layer in maker.limits:
-        if layer.of != "user":
-            named = [one for one in layer.policies if layer.of == "key" and one.name != OWN]
-            texts = tuple(one.text for one in layer.policies if one not in named)
-            kept.append(Kept(layer.of, tuple(one.name for one in named), texts))
-    return tuple(dict.fromkeys(kept))
-
-
 def narrowing(maker: Principal, tenant: bytes, policies: tuple[str, ...] = (), text: str = "") -> Narrowing:
     """What limits a new key or link for a user of `tenant`."""
     if maker.temporary:
         raise Denied("a temporary key makes no keys and links, which could outlast it; use another key")
-    layers = inherited(maker)
-    missing = any(not one.text for layer in maker.limits if layer.of != "user" for one in layer.policies)
-    if missing or (
-        layers and maker.caller.tenant != tenant
-    ):  # else the names could gain a meaning (INHERIT-2)
-        raise Denied("a policy of your access key is missing, or is another tenant's; sign in instead")
-    size = len(text.encode()) + sum(len(one.encode()) for layer in layers for one in layer.texts)
-    if len(layers) > LAYERS_MOST or size > KEPT_BYTES:
+    if len(maker.makers) > MAKERS_MOST:
         raise Invalid(
-            f"a key or link inherits at most {LAYERS_MOST} layers of policies, and holds {KEPT_BYTES} bytes of their"
-            " texts; sign in, and make it then",
+            f"at most {MAKERS_MOST} keys in a row can make one another; use an earlier one, or sign in",
             code="InvalidArgument",
         )
-    return Narrowing(policies, text, layers, tenant)
+    return Narrowing(policies, text, maker.makers, tenant)
 
 
 def is_within(record: AccessKey | Link, sender: Principal) -> bool:
-    """Whether a key or link of the sender's user has all layers that the sender has."""
-    return set(inherited(sender)) <= set(record.narrowing.layers)
+    """Whether the sender may manage a key or link of its user. A key with policies has only itself and what it binds."""
+    if not sender.makers or sender.makers[0] in record.narrowing.makers:
+        return True
+    return isinstance(record, AccessKey) and record.id == sender.access_key
 
 
 def need_within(record: AccessKey | Link, sender: Principal) -> None:
     if not is_within(record, sender):
         what = "link" if isinstance(record, Link) else "key"
-        raise Denied(f"a policy limits your access key, and this {what} lacks those limits; sign in instead")
+        raise Denied(f"a policy limits your access key, and it has not made this {what}; sign in instead")
 
 
 class Policies(Shelf[Policy]):
@@ -107,17 +87,19 @@ class Policies(Shelf[Policy]):
         return Layer("user", await self._named(tenant, names, [] if sources is None else sources))
 
     async def limits(
-        self, user: User, record: AccessKey | Link | None = None, sources: Sources | None = None
+        self, user: User, keys: Sequence[AccessKey] = (), sources: Sources | None = None
     ) -> tuple[Layer, ...]:
-        """The layers of a user, and of its key or link. What they are made from is added to `sources`."""
+        """The layers of a user, and of these keys of it. What they are made from is added to `sources`."""
         sources = [] if sources is None else sources
         layers = [await self._of_user(user, sources)] if user.is_limited else []
-        if record is not None:
-            narrowed = record.narrowing
+        for narrowed in (key.narrowing for key in keys):
             tenant = user.tenant if narrowed.tenant == user.tenant else None  # INHERIT-2
-            for kept in narrowed.layers:
-                own = tuple(Named(OWN, text) for text in kept.texts)
-                layers.append(Layer(kept.of, await self._named(tenant, kept.names, sources) + own))
+            own = (Named(OWN, narrowed.policy),) if narrowed.policy else ()
+            if named := await self._named(tenant, narrowed.policies, sources) + own:
+                layers.append(Layer("key", named))
+        if len(keys) > 1 and not any(one.of == "key" for one in layers):
+            # The maker has lost its policies. What it made before does not become an operator by that.
+            layers.append(Layer("key", await self._named(None, [WHOLE_TENANT], sources)))
         return tuple(layers)
 
     async def _of_user(self, user: User, sources: Sources) -> Layer:
@@ -163,11 +145,7 @@ class Policies(Shelf[Policy]):
                 yield f"user {user.name!r}"
         async for key in self._keys.each():
             narrowed = key.narrowing
-            if (
-                key.user in users
-                and narrowed.tenant == tenant
-                and any(name in one.names for one in narrowed.layers)
-            ):
+            if key.user in users and narrowed.tenant == tenant and name in narrowed.policies:
                 yield f"access key {key.id} of {users[key.user]!r}"
         for provider in await self._providers.all():
             if any(rule.tenant == tenant and name in rule.policies for rule in provider.rules):

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple
 
-from peer.accounts.records import READ, WRITE, Grant
+from peer.accounts.records import READ, WRITE, Grant, Maker
 from peer.errors import Denied
 from peer.objects import callers
 from peer.objects.callers import Caller
@@ -49,6 +49,8 @@ class Principal:
     """Each must allow a request. Only the gate reads them: `may` and `knows` do not."""
     temporary: bool = False
     """Whether the request has a temporary key."""
+    makers: tuple[Maker, ...] = field(default=(), repr=False)
+    """What binds the keys and links that it makes: its own key and that one's makers; () for a key without policies."""
 
     def __post_init__(self) -> None:
         if self.operator and (self.limits or self.temporary):
@@ -103,8 +105,18 @@ class Principal:
 
     def need_operator(self) -> None:
         """Raise Denied unless the sender is an operator."""
-        if not self.operator:
-            raise Denied(f"only operators may do this, and {self.name} is none; ask an operator")
+        if self.operator:
+            return
+        why = f"{self.name} is none"
+        if self.temporary:
+            why = "never with a temporary key"
+        elif self.narrowed:
+            why = "a policy limits this key"
+        elif self.limits:
+            why = f"a policy limits {self.name}"
+        elif self.grants is not None and self.access_key:
+            why = "grants limit this key"
+        raise Denied(f"only operators may do this, and {why}; ask an operator")
 
     def need_user(self) -> None:
         """Raise Denied if the sender is no user, as with the root key, or is limited by grants."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import base64
 import binascii
 from collections.abc import Sequence
-from typing import Any, Final, Literal, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 import msgpack
 
@@ -38,8 +38,10 @@ SSO: Final = "sso"
 """The optional field of a user who signs in through a provider: [issuer, subject]."""
 UNMAPPED: Final = "unmapped"
 """The optional field of such a user who is DISABLED only until a rule of the provider matches again."""
-POLICY, LAYERS, MADE_IN = "policy", "layers", "made in"
+POLICY, MAKERS, MADE_IN = "policy", "makers", "made in"
 """With POLICIES, the optional fields of a key or link that hold its `Narrowing`."""
+ACTING_KEY: Final = "key"
+"""The optional field of a row of the audit log."""
 KEY_BYTES: Final = 4
 GIVEN: Final = b"given\0"
 """How the `number` of a given access key begins. Its public id follows."""
@@ -154,41 +156,36 @@ class Group(NamedTuple):
     more: dict[str, Any] | None = None
 
 
-class Kept(NamedTuple):
-    """A layer of policies in a key or link: the names of some, and the texts of others."""
+class Maker(NamedTuple):
+    """An access key of the same user that has made a key or link, with the secret that it had then."""
 
-    of: Literal["key", "session"]
-    names: tuple[str, ...]
-    texts: tuple[str, ...]
+    number: bytes
+    mark: bytes
 
 
 class Narrowing(NamedTuple):
-    """The policies of a key or link: its own, by name and as a text, and those of its maker (INHERIT-1)."""
+    """What limits a key or link: its own policies, by name and as a text, and its makers (INHERIT-1)."""
 
     policies: tuple[str, ...] = ()
     policy: str = ""
-    inherited: tuple[Kept, ...] = ()
+    makers: tuple[Maker, ...] = ()
+    """The key that made it, then the one that made that, and so on."""
     tenant: bytes = b""
     """Whose policies the names mean (INHERIT-2)."""
-
-    @property
-    def layers(self) -> tuple[Kept, ...]:
-        own = Kept("key", self.policies, (self.policy,) if self.policy else ())
-        return (*self.inherited, own) if own.names or own.texts else self.inherited
 
     @classmethod
     def of(cls, more: dict[str, Any] | None) -> Narrowing:
         more = more or {}
-        kept = tuple(Kept(one[0], tuple(one[1]), tuple(one[2])) for one in more.get(LAYERS, ()))
-        return cls(tuple(more.get(POLICIES, ())), more.get(POLICY, ""), kept, more.get(MADE_IN, b""))
+        makers = tuple(Maker(*one) for one in more.get(MAKERS, ()))
+        return cls(tuple(more.get(POLICIES, ())), more.get(POLICY, ""), makers, more.get(MADE_IN, b""))
 
     def into(self, more: dict[str, Any] | None) -> dict[str, Any] | None:
         """The further fields of a record with this narrowing."""
         fields = {
             POLICIES: list(self.policies),
             POLICY: self.policy,
-            LAYERS: [[one.of, list(one.names), list(one.texts)] for one in self.inherited],
-            MADE_IN: self.tenant if self.layers else b"",
+            MAKERS: [list(one) for one in self.makers],
+            MADE_IN: self.tenant if self.policies or self.policy else b"",
         }
         return _with(more, fields)
 
@@ -251,6 +248,12 @@ class AccessKey(NamedTuple):
     @property
     def narrowing(self) -> Narrowing:
         return Narrowing.of(self.more)
+
+    @property
+    def made_by(self) -> str:
+        """The id of the key that has made it, if that binds it (INHERIT-1)."""
+        makers = self.narrowing.makers
+        return self._replace(number=makers[0].number).id if makers else ""
 
     @property
     def unlock(self) -> bool:
@@ -322,6 +325,11 @@ class Audited(NamedTuple):
     network: str
     result: str
     more: dict[str, Any] | None = None
+
+    @property
+    def access_key(self) -> str:
+        """The key of a user with which it was done; "" if none."""
+        return str((self.more or {}).get(ACTING_KEY, ""))
 
 
 class Download(NamedTuple):
@@ -416,7 +424,7 @@ class Link(NamedTuple):
 def has_policies(record: object) -> bool:
     """Whether a record is that of a user, key or link which policies limit."""
     if isinstance(record, AccessKey | Link):
-        return bool(record.narrowing.layers)
+        return any(name in (record.more or {}) for name in (POLICIES, POLICY, MAKERS))
     return isinstance(record, User) and record.is_limited
 
 

@@ -23,7 +23,7 @@ from typing import Final, NamedTuple
 import msgpack
 
 from peer.accounts.credentials import Credentials, Holder
-from peer.accounts.keys import TEMPORARY
+from peer.accounts.keys import TEMPORARY, mark_of
 from peer.accounts.policies import Policies, Sources, are_current
 from peer.accounts.principal import Layer, Named, Principal
 from peer.accounts.providers import Providers, WebIdentity, subject_key
@@ -115,7 +115,8 @@ class TemporaryKeys:
                 "a temporary key cannot ask for another one; sign with the key that it was made from"
             )
         access_key = parent.principal.access_key or self._replica.epoch.root_access_key
-        return self._issue(ParentKey(access_key, _mark(parent)), parent.principal, life_s, policy)
+        named = ParentKey(access_key, mark_of(parent.secret))
+        return self._issue(named, parent.principal, life_s, policy, latest_us=parent.until_us)
 
     async def for_identity(self, identity: WebIdentity, life_s: int, policy: str | None) -> Issued:
         """Issue a key with the rights to which its provider maps a web identity."""
@@ -145,12 +146,15 @@ class TemporaryKeys:
         life_s: int,
         policy: str | None,
         person: bytes = b"",
+        latest_us: int = 0,
     ) -> Issued:
         need(self._replica.epoch, IDENTITY_LEVEL)
         packed = None if policy is None else zlib.compress(policy.encode())
         access_key = TEMPORARY + base64.b32encode(secrets.token_bytes(15)).decode()
         secret = base64.b32encode(secrets.token_bytes(25)).decode()
         until_s = self._replica.env.wall_us() // SECOND_US + life_s
+        if latest_us:
+            until_s = min(until_s, latest_us // SECOND_US)
         content = (secret, until_s, packed, isinstance(parent, WebIdentity), tuple(parent), person)
         token = url_text(self._sealer.seal(bytes(msgpack.packb(content)), self._about(access_key)))
         narrowed = _narrowed(principal, access_key, policy)
@@ -212,7 +216,7 @@ class TemporaryKeys:
         sources: Sources = []
         if isinstance(opened.parent, ParentKey):
             parent = await self._credentials.of_key(opened.parent.access_key)
-            principal = parent.principal if parent and _mark(parent) == opened.parent.mark else None
+            principal = parent.principal if parent and mark_of(parent.secret) == opened.parent.mark else None
             why = "the key that it was made from is revoked, replaced or expired, or its user or tenant is disabled"
         else:
             principal = await self._of_identity(opened.parent, opened.person, sources)
@@ -265,7 +269,3 @@ def _narrowed(parent: Principal, access_key: str, policy: str | None) -> Princip
         access_key=access_key,
         limits=parent.limits + session,
     )
-
-
-def _mark(parent: Holder) -> bytes:
-    return hashlib.sha256(parent.secret.encode()).digest()[:16]

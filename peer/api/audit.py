@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
 from peer.api.arguments import time_us
@@ -27,6 +27,8 @@ class AuditEvent(Struct):
     """Where the request came from."""
     result: str
     """ok, or the code of the error."""
+    access_key: str | UnsetType = UNSET
+    """The user's key with which it was done."""
 
 
 class AuditEvents(Struct):
@@ -55,7 +57,15 @@ async def search_audit(
         since_us, until_us, user, kind, start=start_of(after), limit=limit
     )
     events = [
-        AuditEvent(iso_time(row.time_us), row.kind, row.who, row.about, row.network, row.result)
+        AuditEvent(
+            iso_time(row.time_us),
+            row.kind,
+            row.who,
+            row.about,
+            row.network,
+            row.result,
+            row.access_key or UNSET,
+        )
         for row in page.records
     ]
     return AuditEvents(events, next_of(page.next))

@@ -56,7 +56,11 @@ async def check_access_key(call: Call, access_key: Named, body: Question) -> Acc
     if access_key != sender.access_key:
         found, _ = await find_key(call, access_key)
         if (holder := await call.context.accounts.credentials.of_key(found.id)) is None:
-            return AccessCheck(False, "the key has expired, or its user or tenant is disabled", [])
+            return AccessCheck(
+                False,
+                "the key has expired or ended with its maker, or its user or tenant is disabled",
+                [],
+            )
         sender = holder.principal
     told = await call.context.gate.explain(sender, body.action, body.bucket, key, call)
     statements = [

@@ -36,16 +36,6 @@ class Grant(Struct):
     write: bool = False
 
 
-class Layer(Struct):
-    """Policies of which one must allow a request, and none may deny it."""
-
-    of: Annotated[str, about(enum=["key", "session"])]
-    policies: list[str]
-    """The names of some."""
-    texts: list[str]
-    """Those that have no name."""
-
-
 class AccessKey(Struct, kw_only=True):
     """An access key, without its secret."""
 
@@ -63,8 +53,8 @@ class AccessKey(Struct, kw_only=True):
     """One of these or `policy` must allow what it does. Missing if it has none, like the next two."""
     policy: str | UnsetType = UNSET
     """The text of a policy of its own."""
-    layers: list[Layer] | UnsetType = UNSET
-    """The policies of the key that made it, which bind it as well."""
+    made_by: str | UnsetType = UNSET
+    """The key with policies that made it. It has the present limits of that key as well, and ends with it."""
 
 
 class IssuedKey(AccessKey):
@@ -94,7 +84,7 @@ class KeyToCreate(Struct):
     unlock: bool | None = None
     """Lets a key with grants lift legal holds and bypass governance where it may write. Other keys always may."""
     policies: Names = []
-    """Narrow the key to what one of these, or `policy`, allows. It also keeps the policies of a key that makes it."""
+    """Narrow the key to what one of these, or `policy`, allows. A key with policies that makes it binds it, too."""
     policy: Text | None = None
 
 
@@ -139,7 +129,7 @@ async def list_keys(
 ) -> AccessKeys:
     """Your access keys. Operators may ask for those of others.
 
-    A key with policies only finds keys that have those, too."""
+    A key with policies only finds itself and the keys that it binds."""
     accounts = call.context.accounts
     if not all_:
         owner = await _owner(call, user or "")
@@ -241,7 +231,7 @@ async def get_key(call: Call, access_key: Named) -> AccessKey:
 
 @route("DELETE /v1/keys/{key}", "change_account", Action.Authenticated, audit="key.revoke")
 async def revoke_key(call: Call, access_key: Named) -> None:
-    """Revoke an access key. Within 5 s no peer accepts it."""
+    """Revoke an access key. Within 5 s no peer accepts it, nor the keys and links that it has made under a policy."""
     key, _ = await find_key(call, access_key)
     await call.context.accounts.keys.revoke(key.id)
 
@@ -261,7 +251,7 @@ async def _owner(call: Call, name: str) -> records.User:
 
 async def find_key(call: Call, access_key: str) -> tuple[records.AccessKey, str]:
     """Return a key and its user's name. Only operators find the keys of others. Raises NotFound, and Denied for a
-    sender that is limited by grants, or by policies that the key lacks."""
+    sender that is limited by grants, or whose key has policies and does not bind this one."""
     accounts, principal = call.context.accounts, call.principal
     if not principal.operator:
         principal.need_user()
@@ -296,5 +286,5 @@ def _entry(key: records.AccessKey, user: str) -> AccessKey:
         unlock=key.unlock,
         policies=list(limits.policies) or UNSET,
         policy=limits.policy or UNSET,
-        layers=[Layer(one.of, list(one.names), list(one.texts)) for one in limits.inherited] or UNSET,
+        made_by=key.made_by or UNSET,
     )

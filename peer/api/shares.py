@@ -124,8 +124,8 @@ class Share(Struct, kw_only=True):
     id: str
     """Names the link, and does not open it."""
     url: str
-    """Whoever has this address can open it. Empty for the link of another user, and for one that lacks the
-    policies of your access key."""
+    """Whoever has this address can open it. Empty for the link of another user, and for one that your access key
+    has not made, if that has policies."""
     user: str | UnsetType = UNSET
     """Who made it, if not you."""
     bucket: str
@@ -159,7 +159,8 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
     """Let whoever has the link read an object, or all objects below a prefix, without credentials.
 
     The link acts for you, and never gives more than you may read at the time. It ends once your account is disabled, or
-    the bucket is another tenant's. The root key may make links; access keys with grants may not."""
+    the bucket is another tenant's. The root key may make links; access keys with grants may not. The link of a key
+    with policies has the present limits of that key, and ends with it."""
     user, asked = _user(call), await body()
     if asked.expires is not None or asked.forever:
         until_us = await _until(call, asked.expires)
@@ -195,7 +196,7 @@ async def list_shares(
 ) -> Shares:  # fmt: skip
     """Your share links, the newest first. Those that expired are listed for a month.
 
-    Without `bucket`, an access key with policies only finds links that have those, too."""
+    Without `bucket`, an access key with policies only finds the links that it binds."""
     user, links = _user(call), call.context.accounts.links
     if bucket is None:
         found = await _settled(call, [one for one in await links.of(user) if is_within(one, call.principal)])

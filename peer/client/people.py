@@ -28,7 +28,7 @@ from peer.client.calls import (
 from peer.client.core import Core
 from peer.client.model import Challenge, format_time, parse_time
 from peer.client.operations import Operation
-from peer.client.policies import Layer, names
+from peer.client.policies import names
 from peer.client.wire import Repeat, parse_json
 from peer.errors import AtollError, Denied, Invalid
 
@@ -189,8 +189,8 @@ class KeyInfo:
     policies: tuple[str, ...] = ()
     policy: str = ""
     """The text of a policy of its own."""
-    layers: tuple[Layer, ...] = ()
-    """The policies of the key that made it, which bind it as well."""
+    made_by: str = ""
+    """The key with policies that made it. It has the present limits of that key as well, and ends with it."""
     warning: str = ""
     """Only from `create_access_key`: that some actions in its policy have no effect."""
 
@@ -209,7 +209,7 @@ class KeyInfo:
             unlock=bool(entry.get("unlock", grants is None)),
             policies=tuple(entry.get("policies") or ()),
             policy=str(entry.get("policy") or ""),
-            layers=tuple(map(Layer.from_json, entry.get("layers") or ())),
+            made_by=str(entry.get("made_by") or ""),
             warning=str(entry.get("warning") or ""),
         )
 
@@ -223,9 +223,7 @@ class KeyInfo:
             "expires": None if self.expires is None else format_time(self.expires),
             "grants": None if self.grants is None else [one.to_json() for one in self.grants],
             "unlock": self.unlock,
-        } | _filled(
-            policies=list(self.policies), policy=self.policy, layers=[one.to_json() for one in self.layers]
-        )
+        } | _filled(policies=list(self.policies), policy=self.policy, made_by=self.made_by)
         return fields if self.secret_key is None else fields | {"secret_key": self.secret_key}
 
 

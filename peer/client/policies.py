@@ -90,24 +90,6 @@ class GroupInfo:
 
 
 @dataclass(frozen=True, slots=True)
-class Layer:
-    """Policies that an access key has inherited from the key that made it: the names of some, and the texts of others."""
-
-    of: str
-    policies: tuple[str, ...]
-    texts: tuple[str, ...]
-
-    @classmethod
-    def from_json(cls, entry: Mapping[str, Any]) -> Layer:
-        """Make it from an entry of an access key's `layers`."""
-        return cls(str(entry["of"]), tuple(entry["policies"]), tuple(entry["texts"]))
-
-    def to_json(self) -> dict[str, Any]:
-        """The fields for JSON."""
-        return {"of": self.of, "policies": list(self.policies), "texts": list(self.texts)}
-
-
-@dataclass(frozen=True, slots=True)
 class DecidingStatement:
     """A statement that allows or denies a request. `of`: whose policy it is in, "user" or "key"."""
 

@@ -211,8 +211,9 @@ class Server(ABC, Generic[ContextT]):
         principal, audit = call.principal, self.context.accounts.audit
         network = call.origin.network
         await audit.note(
-            kind, principal.name, about, user=principal.caller.user, network=network, result=ended
-        )
+            kind, principal.name, about, user=principal.caller.user, network=network, result=ended,
+            access_key=principal.access_key,
+        )  # fmt: skip
 
     def _failed(self, call: Call[ContextT], error: Exception) -> web.Response:
         """Return the answer to a request whose handler raised `error`. An error that is not Atoll's own goes to

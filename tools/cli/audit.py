@@ -69,6 +69,7 @@ def audit(since: datetime, until: datetime | None, user: str | None, kind: str |
         Column("ABOUT", lambda row: row["about"]),
         Column("FROM", lambda row: row["network"]),
         Column("RESULT", lambda row: row["result"]),
+        Column("KEY", lambda row: row.get("access_key", "")),
     ]
     with connect() as client:
         emit(_rows(client, since, until, user, kind), columns, lambda row: str(row["kind"]))

@@ -168,6 +168,8 @@ def list_keys(user: str | None, everybody: bool) -> None:
 def revoke(keys: tuple[str, ...]) -> None:
     """Revoke access keys. After at most 5 seconds, no peer accepts them.
 
+    The keys and links that a key has made under a policy end with it. Those of an unlimited key stay.
+
     The command stops at the first error, so the keys after that one stay valid.
     """
     with connect() as client:
@@ -247,13 +249,10 @@ def _expires(row: Row) -> str:
 
 def _allowed(info: KeyInfo) -> str:
     """What a key allows, as text. Its user's policies hold as well."""
-    layers = [(one.policies, len(one.texts)) for one in info.layers] + [
-        (info.policies, int(bool(info.policy)))
-    ]
+    names = [*info.policies, *["of its own"] * bool(info.policy)]
     limits = [
-        "policy " + " or ".join([*names, *["of its own"] * bool(texts)])
-        for names, texts in layers
-        if names or texts
+        "policy " + " or ".join(names) if names else "",
+        info.made_by and f"what key {info.made_by} may",
     ]
     return ", within ".join(filter(None, [_granted(info), *limits])) or "everything"
 

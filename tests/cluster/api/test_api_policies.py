@@ -127,7 +127,7 @@ def test_a_key_with_policies_hands_them_on_and_reaches_no_wider_key_or_link(
     child = (
         Api(cluster).call("POST", "/v1/keys", {"policies": ["all"], "policy": allowing("*")}, by=limited).json
     )
-    assert child["layers"] == [{"of": "key", "policies": ["open"], "texts": []}]
+    assert child["made_by"] == narrow.access_key
     by_child = f"{child['access_key']}:{child['secret_key']}"
     assert [call(by_child, "GET", f"{objects}/{name}").status for name in ("open", "shut")] == [200, 403]
     listed = {one["access_key"] for one in call(limited, "GET", "/v1/keys").json["keys"]}
@@ -155,7 +155,17 @@ def test_a_key_with_policies_hands_them_on_and_reaches_no_wider_key_or_link(
     root.set_policy("open", allowing(f"arn:aws:s3:::{team}/other"), tenant=team)
     assert opened() == [200, 403] and call(by_child, "GET", f"{objects}/open").status == 403
     assert call(limited, "DELETE", f"/v1/shares/{mine['id']}").status == 204
-    assert call(limited, "DELETE", f"/v1/keys/{child['access_key']}").status == 204
+    with pytest.raises(NotFound, match="atoll key create --user NAME"):
+        root.revoke_share(theirs["id"])
+
+    root.set_policy("open", allowing("*"), tenant=team)
+    mine = call(by_child, "POST", "/v1/shares", {"bucket": team, "key": "open"}).json
+    assert opened() == [200, 200]
+    root.revoke_access_key(narrow.access_key)
+    assert opened() == [200, 404] and call(by_child, "GET", f"{objects}/open").status == 403
+    assert [one.access_key for one in root.access_keys(user=team)] == [whole.access_key]
+    events, _ = root.audit(root.tenant(team).created, user=team, kind="key.create")
+    assert [one["access_key"] for one in events] == [narrow.access_key]
 
 
 def test_a_given_key_keeps_its_policies_unless_they_are_named(root: Client, team: str) -> None:

@@ -13,9 +13,20 @@ from peer.accounts.builtin import BUILT_IN
 from peer.accounts.fresh import TRUSTED_S
 from peer.accounts.keys import Given
 from peer.accounts.links import LinkTarget
-from peer.accounts.policies import LAYERS_MOST, OWN, narrowing
+from peer.accounts.policies import MAKERS_MOST, OWN, is_within, narrowing
 from peer.accounts.principal import ROOT, Layer, Named, Principal
-from peer.accounts.records import OPERATOR, AccessKey, Group, Kept, Narrowing, Policy, User, decode, encode
+from peer.accounts.records import (
+    OPERATOR,
+    AccessKey,
+    Grant,
+    Group,
+    Maker,
+    Narrowing,
+    Policy,
+    User,
+    decode,
+    encode,
+)
 from peer.accounts.removal import delete_tenant
 from peer.accounts.service import Accounts
 from peer.accounts.users import NewUser
@@ -113,9 +124,9 @@ def test_a_key_hands_on_its_layers_and_they_gain_no_meaning_in_another_tenant() 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
         here = accounts_of(a)
         it = await team(here)
-        first = who = await sender(here, it.key)
-        with pytest.raises(Invalid, match="inherits at most"):
-            for number in range(LAYERS_MOST + 1):
+        who = await sender(here, it.key)
+        with pytest.raises(Invalid, match="keys in a row"):
+            for number in range(MAKERS_MOST + 1):
                 child = await here.keys.create(it.ann.id, narrowing=narrowing(who, it.id, (), str(number)))
                 maker, who = who, await sender(here, child.key.id)
                 assert who.limits == (*maker.limits, Layer("key", (Named(OWN, str(number)),)))
@@ -126,9 +137,93 @@ def test_a_key_hands_on_its_layers_and_they_gain_no_meaning_in_another_tenant() 
         await here.users.set_tenant(it.ann, OPERATORS, lambda now: now.limited([], []))
         moved = await sender(here, it.key)
         assert moved.limits == (Layer("key", (Named("c", ""), Named(OWN, "TEXT"))),)
-        for maker in (moved, first, replace(ROOT, temporary=True)):
-            with pytest.raises(Denied):
-                narrowing(maker, OPERATORS)
+        assert (await sender(here, who.access_key)).limits[0] == moved.limits[0]
+        with pytest.raises(Denied):
+            narrowing(replace(ROOT, temporary=True), OPERATORS)
+
+    simulate(scenario)
+
+
+SECRET = "a long secret"
+
+
+async def family(peer: Peer) -> SimpleNamespace:
+    """An operator's given key `leak` with a policy; a key that it made; and a key and a link which that one made."""
+    accounts = accounts_of(peer)
+    ann = await accounts.users.create(NewUser("ann", role=OPERATOR))
+    given = Given("leak", ann.id, SECRET, policies=("readonly",), tenant=ann.tenant)
+    await accounts.keys.give(given)
+    child = await accounts.keys.create(
+        ann.id, narrowing=narrowing(await sender(accounts, "leak"), ann.tenant)
+    )
+    limits = narrowing(await sender(accounts, child.key.id), ann.tenant)
+    grants = [Grant("", "a/", True, True), Grant("other", "", True, True)]
+    last = await accounts.keys.create(ann.id, grants=grants, unlock=True, narrowing=limits)
+    bucket, _ = await Buckets(peer.replica).create("box", 1)
+    link = await accounts.links.create(ann.id, LinkTarget(bucket, b"k"), narrowing=limits)
+    return SimpleNamespace(ann=ann, given=given, child=child.key, last=last.key, link=link)
+
+
+@pytest.mark.parametrize("removed", [True, False])
+@pytest.mark.parametrize("end", ["revoked", "secret", "time"])
+def test_what_a_key_with_policies_has_made_ends_with_it(
+    end: str, removed: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        here, there = accounts_of(a), accounts_of(b)
+        it = await family(a)
+        other = (await here.keys.create(it.ann.id)).key
+        slow = await sender(here, "leak")
+        assert is_within(it.link, slow) and is_within(it.last, slow) and not is_within(other, slow)
+        assert not is_within(await here.keys.get("leak"), await sender(here, it.child.id))
+        if not removed:
+            monkeypatch.setattr(here.keys, "_remove_made", lambda key: a.env.sleep(0))
+        if end == "time":
+            await here.keys.give(it.given._replace(lifetime_s=12), replace=True)
+        await sender(there, it.last.id)
+        for _ in range(10):
+            await a.env.sleep(1)
+            assert there.credentials.known(it.last.id) is not None, "in steady use it waits for no message"
+        if end == "revoked":
+            await here.keys.revoke("leak")
+        elif end == "secret":
+            await here.keys.give(it.given._replace(secret="another secret"), replace=True)
+        if removed and end != "time":
+            assert {key.id for key in await here.keys.of(it.ann.id)} - {"leak"} == {other.id}
+            assert await here.links.of(it.ann.id) == []
+        late = await here.keys.create(it.ann.id, narrowing=narrowing(slow, it.ann.tenant))
+        for _ in range(int(TRUSTED_S)):
+            there.credentials.known(it.last.id)
+            await a.env.sleep(1)
+        for key in (it.last, it.child, late.key):
+            assert await there.credentials.of_key(key.id) is None
+        assert await there.credentials.without_session(it.ann.id, (), it.link) is None
+
+    simulate(scenario)
+
+
+def test_what_a_key_with_policies_has_made_has_its_present_limits() -> None:
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        here = accounts_of(a)
+        it = await family(a)
+
+        async def after(**fields: Any) -> list[Principal]:
+            await here.keys.give(it.given._replace(**fields), replace=True)
+            guest = await here.credentials.without_session(
+                it.ann.id, (Grant("box", "", True, False),), it.link
+            )
+            assert guest is not None
+            return [await sender(here, it.child.id), await sender(here, it.last.id), guest]
+
+        assert (await after())[1].unlock
+        for who in await after(policies=("writeonly",)):
+            assert who.limits == (Layer("key", (Named("writeonly", BUILT_IN["writeonly"]),)),)
+        child, *_ = await after(policies=())
+        assert (await sender(here, "leak")).operator and not child.operator
+        with pytest.raises(Denied, match="a policy limits this key"):
+            child.need_operator()
+        for who in await after(policies=(), rights=([Grant("box", "a/b", True, False)], None)):
+            assert who.grants == (Grant("box", "a/b", True, False),) and not who.unlock
 
     simulate(scenario)
 
@@ -207,7 +302,7 @@ def test_a_restored_key_has_the_same_layers() -> None:
     catalog_world.in_cluster(catalog_world.NEW, from_plain)
 
 
-NARROWED = Narrowing(("a",), "T", (Kept("key", ("b",), ("U",)),), b"t")
+NARROWED = Narrowing(("a",), "T", (Maker(b"m", b"#"),), b"t")
 STORED: dict[str, Any] = {
     "9601c40174a161a15401c0":
         Policy(b"t", "a", "T", 1),
@@ -216,8 +311,8 @@ STORED: dict[str, Any] = {
     "9e01c40175a3616e6ea0a0a0a475736572c4017401a36e6577009092000083a8706f6c696369657391a161a667726f75707391a1"
     "67a8636f6e66696e6564c3":
         User(b"u", "ann", "", "", "", "user", b"t", 1).limited(["a"], ["g"], True),
-    "9901c40175c4016ec400a00100c084a8706f6c696369657391a161a6706f6c696379a154a66c61796572739193a36b657991a162"
-    "91a155a76d61646520696ec40174":
+    "9901c40175c4016ec400a00100c084a8706f6c696369657391a161a6706f6c696379a154a66d616b6572739192c4016dc40123"
+    "a76d61646520696ec40174":
         AccessKey(b"u", b"n", b"", "", 1, more=NARROWED.into(None)),
 }  # fmt: skip
 """Rows as format level 6 has them."""

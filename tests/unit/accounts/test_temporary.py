@@ -50,7 +50,7 @@ def test_a_temporary_key_in_use_ends_with_its_parent_or_its_time(end: str) -> No
         ann = await here.users.create(NewUser("ann"))
         await here.keys.give(Given("loki", ann.id, SECRET))
         issued = await issue(here, "loki")
-        assert await use(there, issued) == (issued.principal, issued.secret)
+        assert await use(there, issued) == (issued.principal, issued.secret, 0)
         if end == "revoked":
             await here.keys.revoke("loki")
         elif end == "secret":
@@ -63,6 +63,16 @@ def test_a_temporary_key_in_use_ends_with_its_parent_or_its_time(end: str) -> No
         await there.credentials.of_key("loki")  # the parent is in use, too
         code = "ExpiredToken" if end == "time" else "InvalidAccessKeyId"
         assert (await error_of(use(there, issued))).code == code
+
+    simulate(scenario)
+
+
+def test_a_temporary_key_expires_with_its_parent_at_the_latest() -> None:
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        here = accounts_of(a)
+        ann = await here.users.create(NewUser("ann"))
+        key = (await here.keys.create(ann.id, until_us=a.env.wall_us() + 8_000_000)).key
+        assert 0 <= key.until_us - (await issue(here, key.id)).until_us < 1_000_000
 
     simulate(scenario)
 

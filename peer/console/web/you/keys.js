@@ -135,7 +135,7 @@ function rights(one) {
   const limits = [
     ...(one.policies ?? []).map((/** @type {string} */ name) => `the policy ${name}`),
     ...(one.policy ? ["a policy of its own"] : []),
-    ...(one.layers?.length ? ["the policies of the key that made it"] : []),
+    ...(one.made_by ? [`the key ${one.made_by} that made it`] : []),
   ];
   if (!limits.length) return one.grants ? granted(one) : "everything that you may do";
   return `${one.grants ? `${granted(one)}; ` : ""}limited by ${listed(limits)}`;
