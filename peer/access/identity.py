@@ -20,6 +20,7 @@ from peer.access.policy import (
     COPY_SOURCE,
     DENY,
     EVERYBODY,
+    LISTINGS,
     LITERAL,
     MAX_BYTES,
     ON_OBJECTS,
@@ -32,6 +33,8 @@ from peer.access.policy import (
     malformed,
     written_conditions,
 )
+from peer.errors import Invalid
+from peer.objects.names import check_bucket_name
 
 MAX_SESSION_BYTES: Final = 4096
 """The longest policy of a temporary key, which each of its requests carries."""
@@ -64,16 +67,42 @@ def check_policy(text: str, *, session: bool = False) -> None:
 
 
 def warning_about(text: str) -> str:
-    """For a valid policy: which actions lack a resource of their kind, and so have no effect; "" if none does."""
+    """For a valid policy: which actions and resources can have no effect; "" if there are none."""
     statements = read(text, "${aws:username}")
     on_objects = {one.statement.effect for one in statements if one.statement.reaches_objects()}
     found = [
         f"statement {number} {lack}"
         for number, _, statement in statements
-        for lack in _lacking(statement, statement.effect in on_objects)
+        for lack in (
+            *_mistyped(statement),
+            *_lacking(statement, statement.effect in on_objects),
+            *_unmet(statement),
+        )
     ]
     more = [f"and {len(found) - WARNINGS_MOST} more"] if len(found) > WARNINGS_MOST else []
     return "; ".join(found[:WARNINGS_MOST] + more)
+
+
+def _mistyped(statement: Statement) -> Iterator[str]:
+    for text in (one.text for one in statement.resources):
+        shown = repr(ARN + text[:80].encode(errors="replace").decode())
+        bucket = text.partition("/")[0]
+        begin = re.split(r"[*?]|\$\{", bucket)[0]  # what follows a wildcard may be part of a key
+        try:
+            check_bucket_name(bucket if begin == bucket else f"{begin[:60]}any")
+        except Invalid:
+            yield f"has the resource {shown}, but no bucket can have such a name"
+        else:
+            if text != text.rstrip():
+                yield f"has the resource {shown}, which matches only keys that end with a blank"
+
+
+def _unmet(statement: Statement) -> Iterator[str]:
+    if unmet := statement.needs_of_listings():
+        lists = statement.other_resources or any("/" not in one.text for one in statement.resources)
+        for name, actions in statement.named_actions().items():
+            if actions.isdisjoint(LISTINGS) or not (lists or actions.isdisjoint(ON_OBJECTS)):
+                yield f"never applies to {name[:80]}, as only a bucket's listing has {unmet[0]}: name the keys in Resource"
 
 
 def _lacking(statement: Statement, others_reach_objects: bool) -> Iterator[str]:

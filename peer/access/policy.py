@@ -332,9 +332,7 @@ class Statement:
         a condition that only listings can meet. Of the actions that a pattern or a NotAction stands for, one suffices."""
         on_bucket = self.is_on(bucket)
         on_objects = self.reaches_objects()
-        unmet = [
-            one.key for one in self.conditions if one.key in OF_LISTINGS and not one.holds(lambda _: None)
-        ]
+        unmet = self.needs_of_listings()
         for name, actions in self.named_actions().items():
             reached = {one for one in actions if (on_objects if one in ON_OBJECTS else on_bucket)}
             if not reached:
@@ -347,6 +345,12 @@ class Statement:
                     "Conditions do not apply to combination of actions and resources in statement:"
                     f" {name[:80]} has no {unmet[0]}; name the keys in Resource"
                 )
+
+    def needs_of_listings(self) -> list[str]:
+        """The keys of the conditions that only a listing can meet."""
+        return [
+            one.key for one in self.conditions if one.key in OF_LISTINGS and not one.holds(lambda _: None)
+        ]
 
     def named_actions(self) -> dict[str, set[str]]:
         """Each action as it is written, or NotAction -> those of ACTIONS that it stands for."""

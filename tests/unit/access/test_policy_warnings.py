@@ -26,10 +26,14 @@ def warning(*statements: str) -> str:
 @pytest.mark.parametrize(
     ("statement", "what", "resource"),
     [
-        ("Allow GetObject,PutObject,ListBucket b", "allows s3:GetObject, s3:PutObject for no object", "b/*"),
-        ("Deny DeleteObject* b/", "denies s3:DeleteObject* for no object", "b/*"),
-        ("Deny * b", "denies s3:* for no object", "b/*"),
-        ("Allow GetObject,ListBucket b/a/*", "allows s3:ListBucket for no bucket", "b"),
+        (
+            "Allow GetObject,PutObject,ListBucket box",
+            "allows s3:GetObject, s3:PutObject for no object",
+            "box/*",
+        ),
+        ("Deny DeleteObject* box/", "denies s3:DeleteObject* for no object", "box/*"),
+        ("Deny * box", "denies s3:* for no object", "box/*"),
+        ("Allow GetObject,ListBucket box/a/*", "allows s3:ListBucket for no bucket", "box"),
         ("Allow GetObject ${aws:username}", "allows s3:GetObject for no object", "${aws:username}/*"),
     ],
 )
@@ -40,12 +44,41 @@ def test_it_names_the_actions_and_the_missing_resource(statement: str, what: str
 def test_usual_policies_get_none() -> None:
     assert not any(map(warning_about, BUILT_IN.values()))
     assert not warning(
-        "Allow GetObject,ListBucket b,b/*", "Allow GetObject,ListBucket logs-*", "Deny * b/secret/*"
+        "Allow GetObject,ListBucket box,box/*", "Allow GetObject,ListBucket logs-*", "Deny * box/secret/*"
     )
-    assert not warning("Allow * b", "Allow * b/a/*", "Allow ListAllMyBuckets *")
+    assert not warning("Allow * box", "Allow * box/a/*", "Allow ListAllMyBuckets *")
 
 
 def test_another_statement_excuses_only_a_pattern_with_the_same_effect() -> None:
-    assert warning("Allow * *", "Deny * b").startswith("statement 2 denies s3:*")
-    assert warning("Allow * a/*", "Allow GetObject b").startswith("statement 2 allows s3:GetObject")
-    assert warning(*["Allow GetObject b"] * 50).endswith("b/*; and 47 more")
+    assert warning("Allow * *", "Deny * box").startswith("statement 2 denies s3:*")
+    assert warning("Allow * any/*", "Allow GetObject box").startswith("statement 2 allows s3:GetObject")
+    assert warning(*["Allow GetObject box"] * 50).endswith("box/*; and 47 more")
+
+
+@pytest.mark.parametrize(
+    "resource",
+    [":plain/secret/*", "s3://plain/secret/*", "Plain/secret/*", "Logs-*", "my_box/*", "plain/secret/* "],
+)
+@pytest.mark.parametrize("field", ["Resource", "NotResource"])
+def test_a_mistyped_resource_is_named(resource: str, field: str) -> None:
+    statement = {"Effect": "Deny", "Action": "s3:GetObject", field: f"arn:aws:s3:::{resource}"}
+    assert f"has the resource 'arn:aws:s3:::{resource}'" in warning_about(
+        json.dumps({"Statement": statement})
+    )
+    assert not warning("Deny GetObject */Secret,l?gs/A,a*,logs.*,home-${aws:username}/*,${aws:username}/*")
+
+
+@pytest.mark.parametrize(
+    ("action", "resource", "operator", "warned"),
+    [
+        ("GetObject", "box/*", "StringLike", True),
+        ("*", "box/*", "StringLike", True),
+        ("*", "box*", "StringLike", False),
+        ("ListBucket", "box", "StringLike", False),
+        ("GetObject", "box/*", "StringNotLike", False),
+    ],
+)
+def test_a_condition_that_only_listings_meet(action: str, resource: str, operator: str, warned: bool) -> None:
+    statement = {"Effect": "Deny", "Action": f"s3:{action}", "Resource": f"arn:aws:s3:::{resource}"}
+    text = json.dumps({"Statement": statement | {"Condition": {operator: {"s3:prefix": "secret/*"}}}})
+    assert (f"never applies to s3:{action}" in warning_about(text)) == warned
