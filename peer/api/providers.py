@@ -9,13 +9,13 @@ from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from peer.access.actions import Action
 from peer.accounts import providers as stored
-from peer.accounts.records import FOUNDERS, NO_USER, OPERATOR, USER, encode
+from peer.accounts.records import FOUNDERS, NO_USER, OPERATOR, SSO, USER, encode
 from peer.accounts.tables import IDENTITY_LEVEL
 from peer.accounts.users import check_role
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.api.sso import redirect_urls
-from peer.api.users import Role
+from peer.api.users import Role, locked_out
 from peer.base.shapes import about
 from peer.errors import Invalid
 from peer.objects.levels import need
@@ -23,6 +23,7 @@ from peer.oidc import checkup, settings
 
 RULES_MOST: Final = 200
 STORED_BYTES: Final = 48 << 10
+_OWN: Final = "OwnAccount: the sender could not sign in as an operator any more."
 Named: TypeAlias = Annotated[str, about("A provider's name.")]
 Text: TypeAlias = Annotated[str, Meta(max_length=255)]
 Word: TypeAlias = Annotated[str, Meta(min_length=1, max_length=255)]
@@ -76,6 +77,8 @@ class Provider(ProviderSettings, kw_only=True):
     """After PUT: the fields that differ from before; ["name"] for a new provider."""
     problems: list[str] | UnsetType = UNSET
     """With `check`."""
+    warning: str | UnsetType = UNSET
+    """After PUT: that the sender may not be an operator at its next sign-in."""
 
 
 class Providers(Struct):
@@ -103,7 +106,7 @@ async def list_providers(
 
 @route(
     "PUT /v1/providers/{provider}", "change_account", Action.Operate, what="the provider", most=2 * STORED_BYTES,
-    errors=[(409, "TooManyProviders."), 501],
+    errors=[(409, f"TooManyProviders. {_OWN}"), 501],
 )  # fmt: skip
 async def set_provider(
     call: Call,
@@ -135,6 +138,7 @@ async def set_provider(
         raise Invalid(f"`ca` and the rules are larger than {STORED_BYTES >> 10} KiB", code="InvalidArgument")
     entry = _entry(call, new)
     entry.changes = ["name"] if old is None else _changes(old, new)
+    entry.warning = await _check_way_in(call, old, new) or UNSET
     if not plan:
         for rule in rules:
             await accounts.policies.checked(NO_USER if rule.tenant is None else rule.tenant, rule.policies)
@@ -142,10 +146,46 @@ async def set_provider(
     return entry
 
 
-@route("DELETE /v1/providers/{provider}", "change_account", Action.Operate, audit="provider.delete")
+@route(
+    "DELETE /v1/providers/{provider}",
+    "change_account",
+    Action.Operate,
+    audit="provider.delete",
+    errors=[(409, _OWN)],
+)
 async def delete_provider(call: Call, name: Named) -> None:
     """Delete a provider, which ends its temporary keys. Its people keep their accounts, sessions and access keys."""
-    await call.context.accounts.providers.delete(name)
+    providers = call.context.accounts.providers
+    await _check_way_in(call, next((one for one in await providers.all() if one.name == name), None), None)
+    await providers.delete(name)
+
+
+async def _check_way_in(call: Call, old: stored.Provider | None, new: stored.Provider | None) -> str:
+    """Raise Conflict if the change surely keeps the sender from signing in as an operator. Its groups are not stored, so
+    return a warning if that depends on them."""
+    accounts, id = call.context.accounts, call.principal.caller.user
+    if old is None or not id or not (user := await accounts.users.get(id)).sso:
+        return ""
+    issuer, subject = (user.more or {})[SSO]
+
+    def admitted(one: stored.Provider | None) -> set[str]:
+        """The groups as a member of which the sender is an operator there; "" for any."""
+        rules = one.rules if one and one.label and one.issuer == issuer else ()
+        return {
+            rule.group
+            for rule in rules
+            if rule.role == OPERATOR and rule._replace(group="").matches(subject, ())
+        }
+
+    before, after = admitted(old), admitted(new)
+    if before and not after:
+        raise locked_out()
+    if "" in after or before <= after:
+        return ""
+    return (
+        f"you stay an operator only if you are in the group {' or '.join(sorted(after))};"
+        " sign in in another browser before you end this session"
+    )
 
 
 async def _rule(call: Call, rule: ProviderRule) -> stored.Rule:

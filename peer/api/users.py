@@ -373,8 +373,12 @@ async def _answer(call: Call, user: records.User) -> User:
 def _check_other(call: Call, user: records.User) -> None:
     """Raise Conflict if `user` is the sender: operators must not lock themselves out."""
     if user.id == call.principal.caller.user:
-        raise Conflict(
-            "you would lock yourself out; ask another operator, or use the root key (`atoll recover root` makes one)",
-            code="OwnAccount",
-            status=409,
-        )
+        raise locked_out()
+
+
+def locked_out() -> Conflict:
+    return Conflict(
+        "you would lock yourself out; ask another operator, or use the root key (`atoll recover root` makes one)",
+        code="OwnAccount",
+        status=409,
+    )

@@ -232,9 +232,13 @@ class Comparison:
             is_new = tenant is not None and found_by(self._client.tenant, tenant) is None
             tried.append(rule | {"tenant": FOUNDERS.name} if is_new else rule)
         if tried == wish.values.get("rules", []):
-            changes = put(plan=True)["changes"]
+            planned = put(plan=True)
+            changes = planned["changes"]
         else:
-            changes = list(dict.fromkeys([*put(plan=True, rules=tried)["changes"], "rules"]))
+            planned = put(plan=True, rules=tried)
+            changes = list(dict.fromkeys([*planned["changes"], "rules"]))
+        if "warning" in planned:
+            yield Change(planned["warning"])
         if not found:
             yield Change(_creation(_picked(wish, "issuer")), put)
         elif changes:

@@ -126,6 +126,8 @@ def set_provider(name: str, secret_file: str | None, provider_ca_file: str | Non
         ("rule", rule_text(one)) for one in made["rules"]
     ]
     emit_one(made, made["name"], lines + [("redirect URL", url) for url in made["redirect_urls"]])
+    if "warning" in made:
+        note(clean(f"warning: {made['warning']}"))
     if not made["rules"]:
         note("it has no --rule yet, so it lets nobody in")
     note(

@@ -217,6 +217,24 @@ def test_the_rules_are_applied_at_each_sign_in(world: ClusterWorld, provider: Pr
     assert refusal(world, "bob") == "disabled" and statuses() == [401, 403]
 
 
+def test_operators_do_not_lock_themselves_out(world: ClusterWorld, provider: Provider) -> None:
+    admins, path = {"group": "admins", "role": "operator"}, "/v1/providers/id"
+    settings = provider.settings(rules=[admins])
+    put(world, settings)
+    provider.person("chief", groups=["admins"])
+    token, _ = enter(world, provider, "chief")
+    for change in (
+        {"rules": [{"group": "admins"}]},
+        {"rules": [admins | {"subject": "another"}]},
+        {"issuer": provider.issuer + "2"},
+    ):
+        assert send(world, "PUT", path, settings | change, token).code == "OwnAccount"
+    assert send(world, "DELETE", path, token=token).status == 409
+    assert "warning" not in send(world, "PUT", path, settings | {"label": "New"}, token).json
+    mistyped = settings | {"rules": [admins | {"group": "admin"}]}
+    assert "in the group admin;" in send(world, "PUT", path, mistyped, token).json["warning"]
+
+
 def test_bad_settings_change_nothing_and_the_secret_is_never_shown(
     world: ClusterWorld, provider: Provider
 ) -> None:
