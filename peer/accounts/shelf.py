@@ -27,6 +27,7 @@ ATTACHED_MOST: Final = 20
 """Policies of one user, group or key, and groups of one user."""
 NAME_BYTES: Final = 128
 USES_NAMED: Final = 5
+SEARCHED_MOST: Final = 2000
 _NAME: Final = re.compile(r"\w([\w +=.@:-]*[\w+=.@:-])?")
 
 R = TypeVar("R", Policy, Group)
@@ -73,6 +74,20 @@ class Shelf(ABC, Generic[R]):
                 code=f"NoSuch{self.word.title()}",
             )
         return found
+
+    async def has(self, tenant: bytes, name: str) -> bool:
+        return await self._table.get(row_of(tenant, self.check_name(name))) is not None
+
+    async def elsewhere(self, record: R) -> str:
+        """The name of another tenant that has a record of this name, among the first SEARCHED_MOST; else ""."""
+        seen = 0
+        async for other in self._table.each():
+            is_twin = other.name == record.name and other.tenant != record.tenant
+            if is_twin and (tenant := await self._tenants.get(other.tenant)):
+                return tenant.name
+            if (seen := seen + 1) == SEARCHED_MOST:
+                break
+        return ""
 
     async def of(self, tenant: bytes) -> list[R]:
         """Those of a tenant, in the order of their names."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+from contextlib import suppress
 from typing import Annotated, Final, TypeAlias
 
 from msgspec import UNSET, Struct, UnsetType
@@ -10,12 +12,12 @@ from peer.access.actions import Action
 from peer.access.identity import check_policy, warning_about
 from peer.accounts import records
 from peer.accounts.builtin import BUILT_IN
-from peer.accounts.shelf import ATTACHED_MOST, NAME_BYTES
+from peer.accounts.shelf import ATTACHED_MOST, NAME_BYTES, R, Shelf
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
-from peer.errors import NotFound
+from peer.errors import AtollError, NotFound
 
 MEMBERS_SHOWN: Final = 1000
 Named: TypeAlias = Annotated[str, about("Capitals count.", maxLength=NAME_BYTES)]
@@ -35,8 +37,10 @@ class Policy(Struct):
     built_in: bool
     """Every tenant has it, and it cannot be changed."""
     created: Time | None
+    new: bool | UnsetType = UNSET
+    """Only when it is set, like the next."""
     warning: str | UnsetType = UNSET
-    """Only when it is set: that actions lack a resource of their kind, and so have no effect."""
+    """That parts of it have no effect, or that another tenant's may have been meant."""
 
 
 class Policies(Struct):
@@ -58,6 +62,10 @@ class Group(Struct):
     created: Time
     members: list[str] | UnsetType = UNSET
     """Only in lists; at most 1,000."""
+    new: bool | UnsetType = UNSET
+    """Only when it is set, like the next."""
+    warning: str | UnsetType = UNSET
+    """That another tenant's may have been meant."""
 
 
 class Groups(Struct):
@@ -91,8 +99,12 @@ async def set_tenant_policy(call: Call, name: Named, body: PolicyToSet, *, tenan
     """Create a policy, or replace its text. Within 5 s every peer goes by it."""
     owner = await _owner(call, tenant)
     check_policy(body.policy)
-    answer = _policy(await call.context.accounts.policies.set(owner.id, name, body.policy), owner)
-    answer.warning = warning_about(body.policy) or UNSET
+    policies = call.context.accounts.policies
+    is_new = not await policies.has(owner.id, name)
+    policy = await policies.set(owner.id, name, body.policy)
+    twin = await _twin(policies, policy) if is_new and tenant is None else ""
+    answer = _policy(policy, owner)
+    answer.new, answer.warning = is_new, "; ".join(filter(None, [warning_about(body.policy), twin])) or UNSET
     return answer
 
 
@@ -127,7 +139,12 @@ async def set_group(call: Call, name: Named, body: GroupToSet, *, tenant: InTena
     """Create a group, or replace its policies. A user joins by a change of that user."""
     accounts, owner = call.context.accounts, await _owner(call, tenant)
     policies = await accounts.policies.checked(owner.id, body.policies)
-    return _group(await accounts.groups.set(owner.id, name, policies), owner)
+    is_new = not await accounts.groups.has(owner.id, name)
+    group = await accounts.groups.set(owner.id, name, policies)
+    twin = await _twin(accounts.groups, group) if is_new and tenant is None else ""
+    answer = _group(group, owner)
+    answer.new, answer.warning = is_new, twin or UNSET
+    return answer
 
 
 @route(
@@ -137,6 +154,14 @@ async def set_group(call: Call, name: Named, body: GroupToSet, *, tenant: InTena
 async def delete_group(call: Call, name: Named, *, tenant: InTenant = None) -> None:
     """Delete a group that has no members."""
     await call.context.accounts.groups.delete((await _owner(call, tenant)).id, name)
+
+
+async def _twin(shelf: Shelf[R], record: R) -> str:
+    """The warning for a record that was created without naming a tenant."""
+    with suppress(AtollError):  # the change is made
+        if other := await shelf.elsewhere(record):
+            return f"tenant {other} has a {shelf.word} of this name; add --tenant {shlex.quote(other)} to change that one"
+    return ""
 
 
 async def _tenant(call: Call, name: str | None) -> records.Tenant:

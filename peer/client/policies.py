@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import unicodedata
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from datetime import datetime
 from typing import Any, TypeVar
 from urllib.parse import quote
@@ -28,8 +28,10 @@ class PolicyInfo:
     """Its JSON, as it was given."""
     built_in: bool = False
     created: datetime | None = None
+    new: bool | None = field(default=None, compare=False)
+    """Only from `set_policy`, like the next, and not if its answer was lost: whether it was created."""
     warning: str = ""
-    """Only from `set_policy`: that some of its actions have no effect."""
+    """That parts of it have no effect, or that another tenant's may have been meant."""
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> PolicyInfo:
@@ -41,6 +43,7 @@ class PolicyInfo:
             str(entry["policy"]),
             bool(entry["built_in"]),
             created,
+            entry.get("new"),
             str(entry.get("warning") or ""),
         )
 
@@ -65,6 +68,9 @@ class GroupInfo:
     created: datetime
     members: tuple[str, ...] | None = None
     """Only `groups` tells them; at most 1,000."""
+    new: bool | None = field(default=None, compare=False)
+    """Only from `set_group`, like the next, and not if its answer was lost: whether it was created."""
+    warning: str = ""
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> GroupInfo:
@@ -76,6 +82,8 @@ class GroupInfo:
             tuple(entry["policies"]),
             parse_time(entry["created"]),
             members,
+            entry.get("new"),
+            str(entry.get("warning") or ""),
         )
 
     def to_json(self) -> dict[str, Any]:

@@ -99,6 +99,9 @@ def remedy(error: BaseException) -> str | None:
         )
     if error.code == "NoSuchCORSConfiguration":
         return "no other site's pages may use the bucket; --set FILE sets rules"
-    if error.code == "NoSuchBucket":
-        return "`atoll ls` lists the buckets, `atoll mb NAME` creates one"
+    if error.code == "NoSuchBucket" and "belongs to tenant" not in str(error):
+        return (
+            "`atoll ls` lists the buckets, `atoll mb NAME` creates one; `atoll stat NAME` tells an operator if another"
+            " tenant has it"
+        )
     return None

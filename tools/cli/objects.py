@@ -17,7 +17,7 @@ from tools.cli.exits import PARTLY
 from tools.cli.output import emit_one, size_text, time_text
 from tools.cli.root import tell
 from tools.cli.rules import Case, excludes, needs
-from tools.cli.session import connect, explain_folder, need_key, split_target
+from tools.cli.session import connect, explain_folder, need_key, of_other_tenant, split_target
 
 _AN_OBJECT = Case("a key", lambda given: split_target(given["target"])[1])
 _SEVERAL = Case("several objects", lambda given: len(given["targets"]) > 1)
@@ -62,11 +62,16 @@ def stat(target: str, version: str | None) -> None:
 
 def _described(client: Client, bucket: str, key: str, version: str | None = None) -> ObjectInfo:
     """The object's record. Raises NotFound that says whether the bucket, the key or the version is missing. The answer
-    to a HEAD does not tell that, so a second request checks the bucket."""
+    to a HEAD does not tell that, so further requests check the bucket."""
     try:
         return client.stat(bucket, key, version=version)
     except NotFound:
-        client.bucket(bucket)
+        if tenant := client.bucket(bucket).tenant:  # an operator can describe the buckets of all tenants
+            try:
+                client.tags(bucket, key, version=version)
+            except AtollError as error:
+                if error.code == "NoSuchBucket":
+                    raise of_other_tenant(bucket, tenant) from None
         if version is not None:
             raise NotFound(f"{bucket}/{key} has no version {version!r}", code="NoSuchVersion") from None
         raise NotFound(f"bucket {bucket!r} has no object {key!r}", code="NoSuchKey") from None

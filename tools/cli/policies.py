@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 
 import click
 
+from peer.client.policies import GroupInfo, PolicyInfo
 from peer.client.sync import Client
 from peer.errors import NotFound
 from tools.cli import candidates
@@ -74,8 +75,7 @@ def set_policy(name: str, file: str, tenant: str | None) -> None:
     with connect() as client, document.located():
         made = client.set_policy(name, document.text, tenant=tenant)
     emit_one(made.to_json(), made.name, [("policy", made.name), ("tenant", made.tenant)])
-    if made.warning:
-        note(clean(f"warning: {made.warning}"))
+    _tell("policy", made)
 
 
 @policy.command()
@@ -142,6 +142,7 @@ def set_group(name: str, policies: tuple[str, ...], tenant: str | None) -> None:
         made = client.set_group(name, names_in(policies), tenant=tenant)
     lines = [("group", made.name), ("tenant", made.tenant), ("policies", ", ".join(made.policies) or "none")]
     emit_one(made.to_json(), made.name, lines)
+    _tell("group", made)
 
 
 @group.command("list")
@@ -170,6 +171,13 @@ def list_groups(tenant: str | None) -> None:
 def delete_groups(names: tuple[str, ...], tenant: str | None) -> None:
     """Delete groups. One that has members is refused."""
     _delete("group", names, tenant, Client.groups, Client.delete_group)
+
+
+def _tell(kind: str, made: PolicyInfo | GroupInfo) -> None:
+    if made.new:
+        note(clean(f"{kind} {made.name} created in tenant {made.tenant}"))
+    if made.warning:
+        note(clean(f"warning: {made.warning}"))
 
 
 def _hint_at_others(tenant: str | None) -> None:

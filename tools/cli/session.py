@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -49,6 +50,27 @@ class BucketName(click.ParamType):  # type: ignore[type-arg]  # not generic in a
         return bare if bare == value else bare.removesuffix("/")
 
 
+class _Client(Client):
+    """Peers call another tenant's bucket missing. An operator can describe it, and so is told whose it is."""
+
+    def __exit__(self, *exception: Any) -> None:
+        error, tenant = exception[1], ""
+        found = isinstance(error, NotFound) and re.search(r"bucket '([^']+)' does not exist", str(error))
+        try:
+            with suppress(AtollError):
+                tenant = self.bucket(found[1]).tenant if found else ""
+        finally:
+            super().__exit__(*exception)
+        if found and tenant:
+            raise of_other_tenant(found[1], tenant) from None
+
+
+def of_other_tenant(bucket: str, tenant: str) -> NotFound:
+    return NotFound(
+        f"bucket {bucket!r} belongs to tenant {tenant}; use a key of one of its users", code="NoSuchBucket"
+    )
+
+
 def connect(settings: Settings | None = None) -> Client:
     """A client for the cluster that the options name.
 
@@ -64,7 +86,7 @@ def client_of(profile: Profile, settings: Settings) -> Client:
     """A client for the profile that `resolve(settings)` has returned. It prints its notices on stderr. Use it instead
     of `connect` after `resolve`, as a secret key on stdin can be read only once."""
     patience_s = PATIENCE_S if settings.patience is None else settings.patience
-    client = Client.from_profile(profile, pin=settings.endpoint is not None, patience_s=patience_s)
+    client = _Client.from_profile(profile, pin=settings.endpoint is not None, patience_s=patience_s)
     client.on_trouble(note)
     return client
 

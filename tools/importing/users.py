@@ -178,7 +178,9 @@ class UserImport:
         unlike = list(_differences(person, found, is_bare=is_bare))
         if (found.name, found.tenant) != (name, self._tenant) or not (known or (is_bare and not unlike)):
             raise Conflict(
-                f"tenant {found.tenant} has a user {found.name} with none of its keys, who stays as it is"
+                f"tenant {found.tenant} has a user {found.name} with none of its keys, who stays as it is. All tenants"
+                " share the names of users: delete that user and import again, or create one with another name and the"
+                " same policies, and give it the keys (`atoll key create KEY --user NAME --secret-file FILE`)"
             )
         if known and not any(self._has_secret(name, key) for key in known):
             unlike.append("none of its keys has the export's secret")

@@ -46,7 +46,7 @@ def test_policies_and_groups_are_set_listed_audited_and_deleted(
 ) -> None:
     api, there = Api(cluster), f"?tenant={team}"
     made = api.call("PUT", POLICY, {"policy": allowing("*")}, one="a b", query=there).json
-    assert made in api.call("GET", "/v1/policies", query=there).json["policies"]
+    assert made.pop("new") and made in api.call("GET", "/v1/policies", query=there).json["policies"]
     with pytest.raises(Invalid, match="line 1"):
         root.set_policy("a b", "{", tenant=team)
     assert api.call("PUT", GROUP, {"policies": ["none"]}, one="g", query=there).code == "NoSuchPolicy"

@@ -22,6 +22,7 @@ from tests.support.cli_runner import Atoll, Ran
 from tests.support.cluster_world import PATIENCE_S, ClusterWorld
 from tests.support.documents import FENCE
 from tests.support.s3_world import boto, code_of
+from tests.support.waiting import wait_until
 from tools.cli import apply_changes, candidates, completing, exits, root
 from tools.cli.apply import apply_at_start, wishes
 from tools.cli.common_options import COMPLETE
@@ -142,6 +143,40 @@ def test_actions_without_a_resource_of_their_kind_are_warned_of(desk: Desk) -> N
             assert ran.code == 0 and ran.err.count("warning: ") == warned * count, ran
             assert ran.err.count("for no object: add a resource such as arn:aws:s3:::box/*") == warned * count
     desk.script("policy delete homes vault --yes")
+
+
+def test_without_a_tenant_a_twin_is_called_new_and_another_tenants_bucket_is_named(desk: Desk) -> None:
+    desk.script("tenant create twins")
+    for kind, rest in (("policy", "reading.json"), ("group", "--policy readonly")):
+        line = f"{kind} set twin {rest}"
+        assert desk(f"{line} --tenant twins").err.strip() == f"{kind} twin created in tenant twins"
+        said = desk(line).err
+        assert "created in tenant operators" in said and "add --tenant twins to change that one" in said
+        assert not desk(line).err
+        desk.script(f"{kind} delete twin --yes")
+    desk.script("mb theirs\nbucket set theirs --tenant twins")
+    for line in ("stat theirs/a", "cat theirs/a", "ls theirs", "share theirs", "rm theirs/a"):
+        ran = desk(line)
+        assert ran.code and "belongs to tenant twins" in ran.err and "atoll mb" not in ran.err, ran
+    assert (
+        "another tenant has it" in desk("put home.json theirs/a").err and "twins" in desk("stat theirs").out
+    )
+    desk.script("bucket set theirs --tenant operators\nrb theirs")
+
+
+def test_a_key_follows_its_maker_through_apply(desk: Desk) -> None:
+    desk.script("user create ann --no-password")
+    entry = '[keys.maker]\nuser = "ann"\nsecret-file = "secret"\npolicies = ["%s"]'
+    assert desk.apply(entry % "readwrite").code == 0
+    made = desk("key create --access-key maker --secret-key-file secret -o json")
+    child = json.loads(made.out)["access_key"]
+    assert "what key maker may" in desk("key list --user ann").out
+    assert desk("audit --user ann --kind key.create").lines[-1].endswith("maker")
+    assert desk(f"key check {child} CreateBucket fresh").code == 0
+    assert desk.apply(entry % "readonly").code == 0
+    wait_until(lambda: desk(f"key check {child} CreateBucket fresh").code == 4, "it is narrowed")
+    desk.script("key revoke maker")
+    assert child not in desk("key list --user ann").out
 
 
 def test_policies_and_groups_are_set_shown_completed_and_deleted(

@@ -174,6 +174,7 @@ def test_what_exists_is_neither_changed_nor_used(small: Small, taken: str) -> No
     before = small.keys(small.user), [*client.policies(tenant=tenant)], [*client.groups(tenant=tenant)]
     ran = small.take()
     assert ran.code == PARTLY and f"user {small.user}: not imported" in ran.err, ran.err
+    assert ("and import again" in ran.err) == (taken in ("user", "twin"))
     assert small.keys(small.user) == before[0] and small.keys(small.off) == [small.off]
     assert {*before[1]} <= {*client.policies(tenant=tenant)} and {*before[2]} <= {
         *client.groups(tenant=tenant)
