@@ -6,7 +6,7 @@ import asyncio
 import re
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
@@ -196,7 +196,11 @@ def test_a_journal_that_overflows_is_made_up_for_by_a_comparison(alone: Backed) 
 @pytest.mark.full
 def test_an_older_peer_in_the_place_of_the_leader_does_no_harm(tmp_path: Path) -> None:
     earlier = earlier_code(tmp_path / "earlier", BEFORE_RENAMES)
-    with ClusterWorld(tmp_path / "data") as world, closing(Backed(world, tmp_path / "usb")) as backed:
+    with ClusterWorld(tmp_path / "data", code=earlier) as world, ExitStack() as stack:
+        for peer in range(3):
+            replace_code(world, peer, None)  # the format level stays, so a peer can go back
+        world.wait_all_alive()
+        backed = stack.enter_context(closing(Backed(world, tmp_path / "usb")))
         backed.settle()
         old = backed.leader()
         backed.close()
