@@ -406,10 +406,16 @@ def under_way(made: Made, client: Client, home: Path, into: str) -> Iterator[sub
 def test_a_second_run_reads_no_content_again(
     made: Made, atoll: Atoll, tmp_path: Path, how: signal.Signals
 ) -> None:
-    made, into = made.copied(tmp_path), how.name.lower()
-    with under_way(made, made.client, tmp_path, into) as process:
-        os.kill(process.pid, how)
-        said = process.communicate(timeout=60)[1]
+    made = made.copied(tmp_path)
+    for attempt in range(10):  # on a busy machine the restore may end before the signal
+        into = f"{how.name.lower()}-{attempt}"
+        with under_way(made, made.client, tmp_path, into) as process:
+            os.kill(process.pid, how)
+            said = process.communicate(timeout=60)[1]
+        if made.objects(into) != MANY:
+            break
+    else:
+        pytest.fail("no restore was interrupted")
     assert how == signal.SIGKILL or (process.returncode == 130 and "run this again" in said), said
     assert "Traceback" not in said and "Warning" not in said, said
     for key in made.objects(into):
