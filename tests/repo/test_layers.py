@@ -147,7 +147,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "ring",
         "gossip",
     ),
-    "tools.sim.ring_table": ("ring", "tools.sim.space_table"),
+    "tools.sim.ring_table": ("ring", "tools.sim.space_table", "tools.cli.rules"),
     "tools.sim.space_table": ("ring",),
     "tools.chaos": ("tools", "peer.client", "peer.recovery", "peer.errors"),
     "tools.cli.recover": (

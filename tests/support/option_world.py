@@ -78,7 +78,7 @@ LISTS = {
     "objects": [OBJECT, OBJECT | {"key": "folder/sub/c"}],
     "versions": [OBJECT | one for one in ({"marker": True}, {"version": "2"}, {"version": "null"}, {"key": "folder/sub/c"})],
     "events": [],
-    "providers": [RECORD | {"rules": [], "label": ""}],
+    "providers": [RECORD | {"rules": [], "label": "", "problems": []}],
     "policies": [RECORD], "groups": [RECORD | {"members": ["ann"]}],
 } | {name: [RECORD] for name in ("users", "tenants", "keys", "targets", "shares", "uploads")}  # fmt: skip
 BACKUP = dict.fromkeys(Backup.__annotations__, 0) | dict.fromkeys(("copied_up_to", "as_of"), LONG_AGO) | {
@@ -128,7 +128,7 @@ HANDED_TO: dict[str, dict[str, Any]] = {
     "bench": {"tools.bench.run.run": Stopped},
     "chaos": {"Run": Stopped, "measure": ([], [])},
     "sim gossip": {"measure": Stopped, "stalls": ""},
-    "sim ring": {"measure": Stopped},
+    "sim ring": {"measure": Stopped, "space_rows": Stopped},
     "sim ring-churn": {"Run": SimpleNamespace(loop=None, run=lambda: RESULT), "VirtualHours": nullcontext(), "summary": ""},
     "sim registers": dict.fromkeys(("run_seed", "run_seeds", "hunt"), Stopped),
     "sim objects": dict.fromkeys(("_run_with_progress", "run_seeds"), Stopped),

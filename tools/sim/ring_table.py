@@ -28,6 +28,7 @@ from ring.members import Member
 from ring.placement import place, tolerated
 from ring.shares import fair_shares
 from ring.table import MAX_REPLICAS, Table, moved
+from tools.cli.rules import excludes
 from tools.sim.space_table import HEADINGS, TERABYTE, space_rows
 
 SIZES = (3, 10, 30, 100, 300)
@@ -176,6 +177,7 @@ def _cells(row: Row) -> list[str]:
 @click.option(
     "--space", is_flag=True, help="Show instead what typical clusters hold with an erasure code, in TB."
 )
+@excludes("--space", "--size", "--zones", "--weights")
 def ring_table(
     sizes: tuple[int, ...],
     zones: tuple[int, ...],
@@ -190,8 +192,6 @@ def ring_table(
     # A pipe has no width, and a terminal may be too narrow. Long lines are better than truncated numbers.
     console = Console(width=max(WIDTH, Console().width))
     if space:
-        if sizes or zones or weights:
-            raise click.UsageError("--space has its own clusters; leave out --size, --zones and --weights")
         sheet = Sheet(*HEADINGS, box=box.SIMPLE_HEAD)
         for cells in space_rows(replicas, partition_power):
             sheet.add_row(*cells)

@@ -86,6 +86,7 @@ UNSEEN = (
     r"node remove.* --plan.* --confirm",  # only permits
     r"bucket lock (locked|.*--mode).* --enable|bucket lock box.* --no-default",  # it is so already
     r"backup restore.* --(yes|no-input|output)",  # need a backup: test_backup_restore_command.py
+    r"sim ring --space --seed",  # draws nothing, but was released as accepted
     r"demo --quiet --fast",  # has no pauses
     r"init .* --(found|join|replace|cluster-key-file)",  # as its help says, so that a job can reuse the flags of the peers
     r"serve .* --found",  # empty directories found anyway; for lines that were made for `peer`
