@@ -142,6 +142,7 @@ def _check(report: BackupReport) -> records.BackupCheck | None:
         "read_bytes": check["read_bytes"],
         "found": check["found"],
         "mended": check["mended"],
+        "uncopied": check.get("uncopied", 0),
         "findings": list(check["findings"]),
     }
 
@@ -149,5 +150,5 @@ def _check(report: BackupReport) -> records.BackupCheck | None:
 def _waiting(asked_us: int, everything: bool) -> records.BackupCheck:
     return {
         "asked": iso_time(asked_us), "ended": None, "all": everything, "keys": 0, "read_keys": 0, "read_bytes": 0,
-        "found": 0, "mended": 0, "findings": [],
+        "found": 0, "mended": 0, "uncopied": 0, "findings": [],
     }  # fmt: skip

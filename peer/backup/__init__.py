@@ -9,6 +9,7 @@
     journal       the rows that this peer has committed lately
     continuity    whether the journals have missed a change
     leader        rounds and claims
+    witnesses     whether the target has gone back to an earlier state
     backlog       the keys that wait, and who gets them
     comparison    compares both sides; prunes; checks
     worker        syncs keys for leaders

@@ -66,7 +66,7 @@ class Failure:
     message: str
     since_us: int
     done: int = 0
-    """How many jobs had been done at its last occurrence."""
+    """How many jobs had written something at its last occurrence."""
     own: bool = True
     """Whether it lies with the key: by its cause, or because other keys were copied between two of its failures."""
 
@@ -87,10 +87,10 @@ class Backlog:
     def __init__(
         self, replica: Replica, options: Options, name: str, setting: bytes,
         peers_for: Callable[[int | None], Sequence[str]], terms: Callable[[], tuple[int, int]],
-        ended: Callable[[bool], None],
+        ended: Callable[[bool, Sequence[str]], None],
     ) -> None:  # fmt: skip
         """`peers_for(partition)`: who can sync its keys, the best first. `terms()`: the bytes a second that each busy
-        peer may send, and the claim. `ended(wrote)` is called for each job that is done."""
+        peer may send, and the claim. `ended(wrote, witnesses)` is called for each job that is done."""
         self._replica = replica
         self._env = replica.env
         self._options = options
@@ -104,7 +104,7 @@ class Backlog:
         self._needs: Counter[int] = Counter()
         self._failures: dict[Job, Failure] = {}
         self._delayed: dict[Job, Cancellable] = {}
-        """The jobs that wait after a failure that was not their own."""
+        """The jobs that wait after a failure of the target."""
         self._ticket = self._latest = self._count = 0
         self._closed = False
 
@@ -126,7 +126,7 @@ class Backlog:
         return next((job.order for job in self._jobs.values()), None)
 
     def failure(self) -> tuple[Order, Failure] | None:
-        """The job that has been failing for the longest time. A failure of the target is over once any key is done."""
+        """The job that has been failing for the longest time. A failure of the target is over once any key is written."""
         failing = (
             (job.order, one) for job, one in self._failures.items() if one.own or one.done == self._count
         )
@@ -172,7 +172,7 @@ class Backlog:
             job.again = round if job.again is None else min(job.again, round)
 
     def hurry(self) -> None:
-        """End the pauses that follow failures of the whole target."""
+        """End the pauses that follow failures of the target."""
         for peer in self._peers.values():
             peer.resume_s = 0.0
         for job, timer in list(self._delayed.items()):
@@ -272,7 +272,7 @@ class Backlog:
                     job.again = self._latest + 1
                 if more[0] and len(more) > 2:
                     self._rest(job.order[:3], more[2])
-                self._done(job, more[0])
+                self._done(job, more[0], more[3] if len(more) > 3 else ())
                 continue
             job.again = None
             if status == FAILED:
@@ -309,9 +309,9 @@ class Backlog:
             self._resting.add(key)
             self._env.call_later(rest_s, wake)
 
-    def _done(self, job: Job, wrote: bool) -> None:
+    def _done(self, job: Job, wrote: bool, witnesses: Sequence[str]) -> None:
         self._failures.pop(job, None)
-        self._count += 1
+        self._count += wrote
         watchers, job.watchers = job.watchers[: job.sent_watchers], job.watchers[job.sent_watchers :]
         del self._jobs[job.order[:3]]
         if job.again is not None:
@@ -326,7 +326,7 @@ class Backlog:
         self.release(job.round)
         for watcher in watchers:
             watcher(wrote)
-        self._ended(wrote)
+        self._ended(wrote, witnesses)
 
     def _failed(self, job: Job, cause: str, message: str) -> None:
         before = self._failures.get(job)
@@ -347,5 +347,5 @@ class Backlog:
         if cause == "outrun":  # each try sends for minutes
             delay_s = self._options.retry_most_s * min(5 * job.failures, 15)
         timer = self._env.call_later(delay_s, partial(self._retry, job))
-        if not own:
+        if cause in OF_ALL_KEYS:
             self._delayed[job] = timer

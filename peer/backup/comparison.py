@@ -73,6 +73,9 @@ class Lead(Protocol):
     async def may_read(self) -> None:
         """Wait while the worker is paused."""
 
+    def witnesses(self) -> list[str]:
+        """Files that this leader or the next one will look for."""
+
     async def withdraw(self, folder: str = "", damaged: Sequence[str] = ()) -> None: ...
 
 
@@ -106,7 +109,7 @@ class Comparison:
         )
         self.check = CheckReport(
             all=plan.reads_all, asked_us=plan.asked_us, began_us=now_us, ended_us=0, keys=0, read_keys=0, read_bytes=0,
-            found=0, mended=0, findings=[],
+            found=0, mended=0, uncopied=0, findings=[],
         )  # fmt: skip
         self.pruning_refused = ""
         self.missed: set[str] | None = None if plan.fills else set()
@@ -155,7 +158,7 @@ class Comparison:
         """Return when all that differed is copied, or keeps failing. After an error it may be called again."""
         target, report = self._target, self.report
         report.update({"keys": 0, "bytes": 0, "listed": False, "done_keys": 0, "done_bytes": 0})
-        self.check.update({"read_keys": 0, "read_bytes": 0})
+        self.check.update({"read_keys": 0, "read_bytes": 0, "uncopied": 0})
         self._sample, self._folders, self._unrecorded = [], 0, []
         marks = await target.marks()
         pruning = None
@@ -163,6 +166,7 @@ class Comparison:
             pruning = await marks.pruning(
                 target.store, self._env.wall_us(), target.backup.keep_s, one_clock=bool(target.backup.machine)
             )
+            pruning.spared = self._lead.witnesses
         sums = array("Q", bytes(8 * self._options.groups))
         differing = [area for area in await self._areas() if await self._differs(area, sums, pruning)]
         report["listed"], self.check["keys"] = True, report["keys"]
@@ -172,7 +176,7 @@ class Comparison:
         for name in self._unrecorded:  # last, or a lost record would be mended before it is noticed
             await self._add(_order_of(key_of(name)[0], [name]), None, found=False)
         if pruning is not None:
-            await thin_claims(target.store, marks.pruned_us)
+            await thin_claims(target.store, marks.pruned_us, self._lead.witnesses)
             if pruning.refused:
                 self.pruning_refused = f"the target refused to delete {pruning.refused:,} old files"
         await self._settle(0)
@@ -354,7 +358,9 @@ class Comparison:
         if doubted and wrote and self._is_unchanged(order):
             self._note(f"{label_of(order)}: the target has lost a file of it")
             found = True
-        if wrote is not None:
+        if wrote is None:
+            self.check["uncopied"] += 1
+        else:
             self.check["mended"] += found
             self._count(size is not None, size or 0)
 

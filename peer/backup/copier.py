@@ -67,6 +67,8 @@ class Synced(NamedTuple):
     again (COPIER-3)."""
     listed: int = 0
     """How many files the key's folder had; 0 from `sync_folders`."""
+    witnesses: tuple[str, ...] = ()
+    """The first and the last file that were written."""
 
 
 class Damage(NamedTuple):
@@ -111,8 +113,10 @@ class _Job:
         self.after_us = after_us
         self.distrusted = distrusted
         self.files = self.size = self.listed = self.broken = 0
+        self.witnesses: tuple[str, ...] = ()
 
-    def wrote(self, size: int) -> None:
+    def wrote(self, name: str, size: int) -> None:
+        self.witnesses = (*self.witnesses[:1], name)
         self.files += 1
         self.size += size
 
@@ -150,7 +154,7 @@ class Copier:
         `distrusted`: names of files that count as missing, or that may still arrive (COPIER-4)."""
         job = _Job(area, deletions, after_us, distrusted)
         settled = await self._sync(job, key, noted)
-        return Synced(job.files, job.size, settled, job.listed)
+        return Synced(job.files, job.size, settled, job.listed, job.witnesses)
 
     async def sync_folders(
         self,
@@ -181,7 +185,7 @@ class Copier:
             await self._give_up(job, folder, ())
         keys += await self._keys_of(area, {folder.name: folder for folder in orphaned})  # COPIER-3
         settled = [await self._sync(job, key, NOTHING_NOTED) for key in keys]
-        return Synced(job.files, job.size, all(settled))
+        return Synced(job.files, job.size, all(settled), 0, job.witnesses)
 
     async def prune(self, folder: Folder, pruning: Pruning) -> int:
         """Delete what has been superseded for long enough, and return how many files. `folder` may be an old listing."""
@@ -313,7 +317,7 @@ class Copier:
             await self._store.put(name, data)
         except TargetError as error:
             raise InDoubt(error, name) from None
-        job.wrote(len(data))
+        job.wrote(name, len(data))
 
     async def _send(self, job: _Job, folder: str, item: Item) -> tuple[Content, Sent, str]:
         """Write an item's content. Return its name, what was sent, and the hash of the plain bytes."""
@@ -333,7 +337,7 @@ class Copier:
         finally:
             await close(blocks)
             await close(read)
-        job.wrote(sent.size)
+        job.wrote(content.name, sent.size)
         return content, sent.sent, plain.hash
 
     async def _paced(self, item: Item) -> AsyncIterator[bytes]:

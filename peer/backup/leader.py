@@ -13,6 +13,7 @@ import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any, Final, NamedTuple, cast
 
 from peer.backup import objects
@@ -24,6 +25,7 @@ from peer.backup.journal import Cursor, parts_of
 from peer.backup.options import Options
 from peer.backup.records import Progress
 from peer.backup.target import Target, cause_of
+from peer.backup.witnesses import NEWEST, Witnesses, is_there
 from peer.backup.worker import OF_ALL_KEYS, Order, paused_on
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Unavailable
@@ -48,6 +50,10 @@ QUIET_CLAIM_S: Final = 5.0
 THIN_S: Final = 3600.0
 HURRY_S: Final = 5.0
 """Whoever waits for a failing backup ends its pauses, but at most this often."""
+TRY_S: Final = 10.0
+"""A failure that nothing has confirmed or ended for this long is put to the test by a write."""
+IDLE_LOOKS: Final = 3
+"""An idle leader looks for its witnesses once in so many `look_s`."""
 DAMAGED_MOST: Final = 20
 FORMER_MOST: Final = 10_000
 """How many ids of deleted buckets are remembered."""
@@ -106,6 +112,11 @@ class Leader:
         self._buckets: dict[bytes, Bucket] = {}
         self._former: dict[bytes, Bucket | None] = {}
         self._troubles: dict[str, Failure] = {}
+        self._failing = Failure(*stored.failing) if stored.failing and stored.is_of(target.scope) else None
+        """The last failure of the target or of a key. It is shown until a write succeeds, also by the next leader."""
+        self._failing_s = self._env.now()
+        self._witnesses = Witnesses(())
+        self._witnessed_s, self._has_new_witnesses = -math.inf, False
         self._changed_in = self._stored_in = 0
         """The last round in which anything changed, and the last whose claim was stored."""
         self._wrote_in, self._claimed_in = 0, -1
@@ -131,8 +142,15 @@ class Leader:
 
     def trouble(self) -> Failure | None:
         """Why the claim does not advance."""
-        if self._troubles:
-            return next(iter(self._troubles.values()))
+        failure = next(iter(self._troubles.values()), None) or self._failing_key()
+        if failure is None or self._failing is None:
+            return failure or self._failing
+        return replace(failure, since_us=min(failure.since_us, self._failing.since_us))
+
+    def witnesses(self) -> list[str]:
+        return self._witnesses.names() + self.progress.witnesses
+
+    def _failing_key(self) -> Failure | None:
         if (failing := self.backlog.failure()) is None:
             return None
         order, failure = failing
@@ -200,6 +218,8 @@ class Leader:
         self.progress = await self._host.change(take)
         self.complete_us = self.progress.complete_us and max(self.progress.complete_us, self.complete_us)
         self.was_complete_us = self.progress.was_complete_us
+        self._failing = Failure(*self.progress.failing) if self.progress.failing else None
+        self._witnesses = Witnesses(self.progress.witnesses)
         self._continuity = Continuity(self.progress)
         self._gap = None if self.progress.cursors else frozenset()
         self._damaged, self.leads = self.progress.damaged, True
@@ -233,7 +253,25 @@ class Leader:
     def _failed(self, what: str, error: Exception) -> AtollError:
         known = error if isinstance(error, AtollError) else self._env.failed(f"a backup's {what}", error)
         self._show(what, "peers" if isinstance(known, Unavailable) else cause_of(known), str(known))
+        if self._troubles[what].cause in OF_ALL_KEYS:
+            self._remember(self._troubles[what])
         return known
+
+    def _remember(self, failure: Failure) -> None:
+        if self._failing is None:
+            self._failing, self._failing_s = failure, self._env.now()
+        else:
+            self._failing = replace(failure, since_us=min(failure.since_us, self._failing.since_us))
+
+    def _remember_key(self) -> None:
+        if (failure := self._failing_key()) is not None and failure.cause != "paused":
+            self._remember(failure)
+            self._failing_s = self._env.now()
+
+    def _written(self) -> None:
+        """The target has taken a file."""
+        if self._failing_key() is None:
+            self._failing = None
 
     def _show(self, what: str, cause: str, message: str) -> None:
         before = self._troubles.get(what)
@@ -410,8 +448,12 @@ class Leader:
         limit = self._target.backup.bytes_per_s
         return limit and max(1, limit // max(1, busy))
 
-    def _ended(self, wrote: bool) -> None:
+    def _ended(self, wrote: bool, witnesses: Sequence[str]) -> None:
+        for name in witnesses:
+            self._witnesses.note(name, self._env.now())
+            self._has_new_witnesses = True
         if wrote:
+            self._written()
             self._wrote_in = self._changed_in = self._number
         if not self.backlog:
             self._nudged.set()
@@ -422,50 +464,105 @@ class Leader:
         """Claim the last round that is done: at the target, in the register, and only then to whoever asks."""
         if self._host.paused():
             return
-        await self._store_withdrawal()
+        self._remember_key()
+        await self._store_setbacks()
         await self._look()
+        if self._failing is not None and self._env.now() - self._failing_s >= TRY_S:
+            await self._target.guard(self._options.guard_s)
+            await marks.try_writing(self._target.store)
+            self._written()
         first = self.backlog.first_round()
         done = [one for one in self._rounds if first is None or one.number < first]
         if not done or self._target.held:
             return
         last, withdrawn = done[-1], self._withdrawn
         claimed = await self._claim_there(last)
+        if withdrawn != self._withdrawn:
+            return
         async with self._storing:
             moved = _journals(last.stored) != _journals(self.progress._asdict())
             due = self._stored_in < self._changed_in or moved or claimed or not self.complete_us
             if due and withdrawn == self._withdrawn:
                 await self._store(
                     complete_us=last.time_us, left_out=tuple(self.left_out), damaged=(),
-                    more=self.progress.more_with(0), **last.stored,
+                    more=self._more(0), **last.stored,
                 )  # fmt: skip
                 self._stored_in = last.number
             if withdrawn == self._withdrawn:
                 self.complete_us, self.was_complete_us, self._damaged = last.time_us, 0, ()
         while self._rounds and self._rounds[0].number <= last.number:
             self._rounds.popleft()
+        if claimed and self._claimed_s - self._thinned_s >= THIN_S:
+            await marks.thin_claims(self._target.store, spared=self.witnesses)
+            self._thinned_s = self._claimed_s
+
+    def _more(self, was_complete_us: int) -> dict[str, Any] | None:
+        failure = self._failing
+        failing = [failure.cause, failure.message, failure.since_us] if failure else []
+        return self.progress.more_with(was_complete_us, witnesses=self._witnesses.names(), failing=failing)
 
     async def _claim_there(self, last: _Round) -> bool:
         """Write a claim to the target if one is due. Return whether one was."""
         target, age_s = self._target, self._env.now() - self._claimed_s
         pause_s = QUIET_CLAIM_S if last.number > self._changed_in else CLAIM_S
         due = not self.complete_us or (self._claimed_in < self._wrote_in and age_s >= pause_s)
-        due = due or self._claimed_in < self._wanted_in <= last.number
+        due = due or self._claimed_in < self._wanted_in <= last.number or self._failing is not None
         if not due and age_s < self._options.compare_s:
             return False
         await target.guard(self._options.guard_s)
-        await marks.claim(target.store, last.time_us, target.backup.buckets, self.left_out)
+        if not await self._has_witnesses():
+            return False
+        earlier = self._witnesses.names()
+        name = await marks.claim(target.store, last.time_us, target.backup.buckets, self.left_out)
+        if not await self._has_witnesses():  # it went back just now, and may have got the claim afterwards
+            with suppress(AtollError):
+                await target.store.delete(name)
+            return False
+        self._witnesses.forget(earlier)
+        self._witnesses.note(name, self._env.now())
         self._claimed_in, self._claimed_s, self.claimed_us = last.number, self._env.now(), last.time_us
-        if self._claimed_s - self._thinned_s >= THIN_S:
-            await marks.thin_claims(target.store)
-            self._thinned_s = self._claimed_s
+        self._written()
         return True
 
+    async def _has_witnesses(self) -> bool:
+        """WITNESS-1. If the target lacks one, the claim is withdrawn and everything is compared."""
+        names, lost = self._witnesses.names(), list[str]()
+        has_new, self._has_new_witnesses = self._has_new_witnesses, False
+
+        async def look_for(name: str) -> None:
+            if not await is_there(self._target.store, name):
+                lost.append(name)
+
+        try:
+            await self._replica.throttle.each(names, look_for, NEWEST, rests=False)
+            if lost:
+                await self._guard(0)  # it may only be unplugged
+        except AtollError:
+            self._has_new_witnesses |= has_new
+            raise
+        self._witnessed_s = self._env.now()
+        self._witnesses.forget(self._witnesses.names() if lost else names[:-NEWEST])
+        if lost:
+            log.warning(
+                "backup %s: its target has lost %r, and may have gone back to an earlier state",
+                self._target.backup.name, min(lost),
+            )  # fmt: skip
+            self._miss()
+            await self.withdraw()
+        return not lost
+
     async def _look(self) -> None:
-        """Notice a target that is gone or has another writer, also while nothing changes."""
+        """Notice a target that is gone, has another writer or has gone back, also while no claim is written."""
         failure = self.trouble()
         doubts = failure is not None and failure.cause in _GONE
+        await self._guard(self._options.guard_s if doubts else self._options.look_s)
+        every_s = CLAIM_S if self._has_new_witnesses else IDLE_LOOKS * self._options.look_s
+        if self._env.now() - self._witnessed_s >= every_s:
+            await self._has_witnesses()
+
+    async def _guard(self, within_s: float) -> None:
         try:
-            await self._target.guard(self._options.guard_s if doubts else self._options.look_s)
+            await self._target.guard(within_s)
         except AtollError as error:
             if cause_of(error) in _GONE:
                 self._miss()
@@ -482,15 +579,20 @@ class Leader:
         if damaged and len(self._damaged) < DAMAGED_MOST:
             self._damaged += ([folder, list(damaged)],)
         with suppress(AtollError):  # `_claim` tries again
-            await self._store_withdrawal()
+            await self._store_setbacks()
 
-    async def _store_withdrawal(self) -> None:
+    async def _store_setbacks(self) -> None:
+        """Store a withdrawal, and the beginning or end of a failure."""
         async with self._storing:
-            stored, more = self.progress, self.progress.more_with(self.was_complete_us)
+            stored, more = self.progress, self._more(self.was_complete_us)
             if not self.complete_us and (
-                stored.complete_us or stored.cursors or (stored.damaged, stored.more) != (self._damaged, more)
+                stored.complete_us
+                or stored.cursors
+                or (stored.damaged, stored.was_complete_us) != (self._damaged, self.was_complete_us)
             ):
                 await self._store(complete_us=0, cursors=(), damaged=self._damaged, more=more)
+            elif bool(stored.failing) != (self._failing is not None):
+                await self._store(more=more)
 
     # --- comparisons
 

@@ -24,7 +24,7 @@ SPACE: Final = 20
 LEVEL: Final = 1
 """No format level is needed: an earlier peer stores these rows, and never looks at them."""
 ROWS_MOST: Final = 1000
-WAS_COMPLETE, LEFT = "was_complete_us", "left"
+WAS_COMPLETE, WITNESSES, FAILING, LEFT = "was_complete_us", "witnesses", "failing", "left"
 _SPACE_ID: Final = SPACE.to_bytes(8, "big")
 _BACKUP, _PROGRESS, _RESTORED = b"b", b"p", b"r"
 
@@ -110,9 +110,21 @@ class Progress(NamedTuple):
         """The claim that was withdrawn because the target was gone; 0 if there is a newer one, or a loss is known."""
         return int((self.more or {}).get(WAS_COMPLETE, 0))
 
-    def more_with(self, was_complete_us: int) -> dict[str, Any] | None:
-        more = {name: value for name, value in (self.more or {}).items() if name != WAS_COMPLETE}
-        return more | {WAS_COMPLETE: was_complete_us} if was_complete_us else more or None
+    @property
+    def witnesses(self) -> list[str]:
+        """Files that the target must have (WITNESS-1)."""
+        return list((self.more or {}).get(WITNESSES, ()))
+
+    @property
+    def failing(self) -> list[Any]:
+        """Cause, message and beginning of a failure that no write has ended yet; or nothing."""
+        return list((self.more or {}).get(FAILING, ()))
+
+    def more_with(self, was_complete_us: int, **others: list[Any]) -> dict[str, Any] | None:
+        """`more` with these fields; an empty one is taken out."""
+        given = {WAS_COMPLETE: was_complete_us, **others}
+        more = {name: value for name, value in (self.more or {}).items() if name not in given}
+        return more | {name: value for name, value in given.items() if value} or None
 
     def is_of(self, scope: str) -> bool:
         """False if it is of an earlier backup with the same name."""

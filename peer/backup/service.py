@@ -150,7 +150,8 @@ class Backups:
             stored if stored.is_of(scope) else Progress(asked_us=stored.asked_us, asked_all=stored.asked_all)
         )
         was_complete_us = stored.was_complete_us if stored.scope == scope else 0
-        failure = (leader.trouble() if leader else None) or part.failure
+        before = Failure(*stored.failing) if stored.failing else None
+        failure = (leader.trouble() if leader else None) or part.failure or (None if leader else before)
         oldest = leader.backlog.oldest() if leader else None
         running = leader.comparisons if leader else []
         checks = [one.check for one in running if one.plan.why == "check" or one.check["found"]]

@@ -27,8 +27,8 @@ from peer.replication.workers import Worker
 
 UNKNOWN, RUNS, DONE, LARGER, FAILED = range(5)
 """The outcome of an order begins with one of these. DONE: whether anything was written, whether the key has settled,
-and perhaps how many files its folder had. LARGER: the lane that it needs. FAILED: cause, message, and any file that may
-still arrive. UNKNOWN: it was not tried."""
+and perhaps how many files its folder had, and witnesses. LARGER: the lane that it needs. FAILED: cause, message, and
+any file that may still arrive. UNKNOWN: it was not tried."""
 OF_ALL_KEYS: Final = frozenset(
     {
         "unreachable", "unavailable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "marker",
@@ -196,7 +196,7 @@ class BackupWorker(Worker):
             synced = await target.sync(
                 area, order.key, order.by_folder, noted, order.distrusted, session.after_us
             )
-            outcome = DONE, synced.files > 0, synced.settled, synced.listed
+            outcome = DONE, synced.files > 0, synced.settled, synced.listed, synced.witnesses
             self.did()
             self.last_error = ""
         except LeftOut:

@@ -206,6 +206,8 @@ class Pruning:
         self.horizon = horizon
         self.refused = 0
         """How many deletes the target has refused, as for a lock."""
+        self.spared: Callable[[], Sequence[str]] = tuple
+        """Gives the names that stay for now."""
         self._store = store
         self._pruned_us = pruned_us
         self._in_a_row = 0
@@ -215,12 +217,14 @@ class Pruning:
         return self._in_a_row < REFUSALS_MOST
 
     async def delete(self, run: Sequence[str]) -> int:
-        """Delete files in their order, up to the first that the target refuses. Return how many."""
+        """Delete files in their order, up to the first that is spared or refused. Return how many."""
         if not self.goes_on:
             return 0
         if self._pruned_us < self.horizon.named_us:
             await self._announce()
         for count, name in enumerate(run):
+            if name in self.spared():
+                return count
             if not await _deleted(self._store, name):
                 self.refused += 1
                 self._in_a_row += 1
@@ -315,12 +319,21 @@ async def take_over(store: Store, cipher: Cipher, *, salt: bytes, cluster: str, 
     return marks
 
 
-async def claim(
-    store: Store, time_us: int, buckets: Iterable[str] = (), left_out: Iterable[str] = ()
-) -> None:
-    """Say at the target that the backup is complete up to a time."""
+async def claim(store: Store, time_us: int, buckets: Iterable[str] = (), left_out: Iterable[str] = ()) -> str:
+    """Say at the target that the backup is complete up to a time. Return the file's name."""
     data = msgspec.json.encode(_Claim(FORMAT, tuple(buckets), tuple(left_out)))
-    await store.put(f"{_COMPLETE}{time_text(time_us)}.json", data + b"\n")
+    await store.put(_claim_name(time_us), data + b"\n")
+    return _claim_name(time_us)
+
+
+def _claim_name(time_us: int) -> str:
+    return f"{_COMPLETE}{time_text(time_us)}.json"
+
+
+async def try_writing(store: Store) -> None:
+    """Raise unless the target takes a file."""
+    await store.put(name := f"{TRIAL}again", bytes(1 << 16))
+    await _deleted(store, name)
 
 
 async def read_claims(store: Store, at_us: int | None = None) -> Claims | None:
@@ -334,7 +347,7 @@ async def read_claims(store: Store, at_us: int | None = None) -> Claims | None:
         if first_us < 0:
             break
         best_us = max(best_us, first_us)
-        name = f"{_COMPLETE}{time_text(best_us)}.json"
+        name = _claim_name(best_us)
         try:
             said = _decoded(await store.read(name, MARK_BYTES), _Claim, name)
         except TargetError as error:
@@ -345,10 +358,10 @@ async def read_claims(store: Store, at_us: int | None = None) -> Claims | None:
     return None
 
 
-async def thin_claims(store: Store, pruned_us: int = 0) -> None:
+async def thin_claims(store: Store, pruned_us: int = 0, spared: Callable[[], Sequence[str]] = tuple) -> None:
     """Delete claims but the first one, the last of each of the latest 24 hours, and the last of each day that has not
     been pruned. One that covers other buckets than the one before stays like a day's, if its size shows that. One call
-    deletes at most 10,000."""
+    deletes at most 10,000. `spared()`: names that stay in any case."""
     first_us, last_of_hour, times = -1, dict[int, int](), list[tuple[int, int]]()
     async for time_us, _, entry in _timed(store, _COMPLETE, r"\.json"):
         first_us = time_us if first_us < 0 else min(first_us, time_us)
@@ -362,7 +375,8 @@ async def thin_claims(store: Store, pruned_us: int = 0) -> None:
         at for (_, before), (at, size) in pairwise(times) if size != before and at >= pruned_us - CLAIMED_US
     )
     kept = {first_us, *hourly[-24:], *daily.values(), *others}
-    await _delete_all(store, [f"{_COMPLETE}{time_text(one)}.json" for one, _ in times if one not in kept])
+    names = {_claim_name(one) for one, _ in times if one not in kept}
+    await _delete_all(store, sorted(names.difference(spared())))
 
 
 async def _unwitnessed_us(store: Store, now_us: int, keep_us: int) -> int:

@@ -19,6 +19,8 @@ class CheckReport(TypedDict):
     """Keys of which something was lost or damaged."""
     mended: int
     """Those of them that the cluster could copy again."""
+    uncopied: int
+    """Keys that differ, and whose copy keeps failing."""
     findings: list[str]
     """The first twenty, in words."""
 

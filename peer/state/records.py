@@ -439,8 +439,10 @@ class BackupCheck(TypedDict):
     """Keys of which something was lost or damaged at the target."""
     mended: Count
     """Those of them that were copied again."""
+    uncopied: Count
+    """Keys that the target does not have as they are now, because their copy keeps failing."""
     findings: list[str]
-    """The first of them, in words."""
+    """The first of the lost or damaged ones, in words."""
 
 
 class BackupComparison(TypedDict):

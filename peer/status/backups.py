@@ -73,7 +73,7 @@ class Standing:
         self.behind_s = self._since(report["complete_us"] or self._unclaimed_us())
         self._was_us = 0 if report["complete_us"] else report.get("was_complete_us", 0)
         self.problem, self._cause = report["problem"], report["cause"]
-        if not report["leads"] and not self.problem and self.behind_s > FAILS_LONG_S:
+        if not report["leads"] and self.behind_s > FAILS_LONG_S:
             where = f" of the machine {report['machine']}" if report["machine"] else ""
             self.problem, self._cause = f"no peer{where} is copying now", "peers"
         self._is_late = self.behind_s > (LATE_S if report["complete_us"] else FIRST_LATE_S)

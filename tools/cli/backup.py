@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 FIRST_PAUSE_S, PAUSE_S = 0.1, 1.0
 FAILING_S = 60.0
 """How long a wait goes on while the backup fails, unless --patience is given."""
+FAILED_BEFORE_S = 10.0
+"""The same for a check of a backup that has been failing from the start."""
 NONE = "this cluster has no backup; `atoll backup add` sets one up"
 _NAME = click.argument("name", shell_complete=candidates.backups)
 
@@ -230,10 +232,10 @@ def check(name: str, everything: bool) -> int:
 
     with _connected() as client:
         asked = client.check_backup(name, everything=everything).raw["check"]["asked"]
-        found = _follow(client, name, has_ended, backup_text.checking)
+        found = _follow(client, name, has_ended, backup_text.checking, first_s=FAILED_BEFORE_S)
     told = _told(found)
     emit_one(found.raw, name, backup_text.findings(told))
-    return DONE if has_ended(found) and told["check"] and not told["check"]["found"] else DEGRADED
+    return DONE if has_ended(found) and backup_text.has_passed(told) else DEGRADED
 
 
 @backup.command()
@@ -281,16 +283,18 @@ def _follow(
     reached: Callable[[BackupInfo], bool],
     progress: Callable[[Backup], str],
     at_target: bool = False,
+    first_s: float = FAILING_S,
 ) -> BackupInfo:
-    """Show a backup's progress until it has `reached` the goal, is held back, or keeps failing."""
-    patience_s = FAILING_S if (given := current().patience) is None else given
+    """Show a backup's progress until it has `reached` the goal, is held back, or keeps failing. `first_s`: the patience
+    until it has been seen to work."""
+    given, patience_s = current().patience, first_s
     pause_s, well_s = FIRST_PAUSE_S, time.monotonic()
     with Waiting() as screen:
         while True:
             (found,) = _named(client, name, at_target)
             if not found.raw["problem"]:
-                well_s = time.monotonic()
-            elif time.monotonic() - well_s >= patience_s:
+                well_s, patience_s = time.monotonic(), FAILING_S
+            elif time.monotonic() - well_s >= (patience_s if given is None else given):
                 return found
             if reached(found) or found.state == "held":
                 return found

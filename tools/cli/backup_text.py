@@ -45,11 +45,31 @@ def findings(backup: Backup) -> Lines:
     """The result of a check, or how far it came."""
     check = backup["check"]
     if check is None or not check["ended"]:
-        return [("unfinished", checking(backup)), *_wrong(backup)]
+        goes_on = (
+            f"the check goes on in the cluster; `atoll backup status {backup['name']}` will show its result"
+        )
+        return [
+            ("unfinished", checking(backup)),
+            ("", goes_on),
+            *_lacking(backup["waiting"]),
+            *_wrong(backup),
+        ]
     return [
         ("checked", checking(backup)),
-        *(_wrong(backup) if check["found"] else [("found", "nothing wrong")]),
+        *_lacking(check.get("uncopied", 0)),
+        *([("found", "nothing wrong")] if has_passed(backup) else _wrong(backup)),
     ]
+
+
+def has_passed(backup: Backup) -> bool:
+    """Whether the check has ended, and the target has all that it compared."""
+    check = backup["check"]
+    return check is not None and bool(check["ended"]) and not check["found"] and not check.get("uncopied")
+
+
+def _lacking(keys: int) -> Lines:
+    text = f"{count_text(keys, 'key')} {'is' if keys == 1 else 'are'} not at the target yet"
+    return [("lacking", text)] if keys else []
 
 
 def copying(backup: Backup) -> str:

@@ -1,0 +1,269 @@
+"""A target that goes back to an earlier state, or takes no writes, in simulated time."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+
+from peer.backup.objects import BucketArea
+from peer.backup.worker import Order
+from peer.errors import Corrupt
+from peer.offsite.marks import TRIAL, thin_claims
+from peer.offsite.store import TargetError
+from tests.support.backup_schedules import BUCKETS, ask, contents, put, report, run
+from tools.sim.backup_world import CLAIMS, NAME, BackupWorld
+from tools.sim.target import Change, File, MemoryStore
+
+full = pytest.mark.full
+
+
+def leader(world: BackupWorld) -> Any:
+    return world.backups[world.leader().name]._parts[NAME].leader
+
+
+def reports(world: BackupWorld) -> list[Any]:
+    """Those of the leaders; without one, all."""
+    every = [one for _, one in world._reports()]
+    return [one for one in every if one["leads"]] or every
+
+
+async def waited_for(world: BackupWorld) -> None:
+    """As `status --wait`."""
+    began_s = world.loop.time()
+    for _ in range(100):
+        await asyncio.sleep(1)
+        for one in reports(world):
+            if one["leads"] and world._readings.get(one["claimed_us"], 0) > began_s:
+                return
+            if one["leads"]:
+                leader(world).want_claim()
+    raise AssertionError("no claim comes")
+
+
+def go_back(world: BackupWorld, snapshot: dict[str, File]) -> None:
+    world.target.files.clear()
+    world.target.files.update(snapshot)
+
+
+def claims(world: BackupWorld) -> set[str]:
+    return {name for name in world.target.files if name.startswith(CLAIMS)}
+
+
+@pytest.mark.parametrize(
+    ("claimed", "then"),
+    [
+        (True, "goes on"), (False, "goes on"), (False, "leader dies"), pytest.param(True, "leader dies", marks=full),
+        pytest.param(True, "all restart", marks=full), pytest.param(False, "all restart", marks=full),
+        pytest.param(False, "many keys", marks=full),
+    ],
+)  # fmt: skip
+def test_a_target_that_went_back_gets_no_claim_until_it_has_everything(claimed: bool, then: str) -> None:
+    """Goal (BACKUP-1, WITNESS-1): also if it still has the last claim, and later files arrive."""
+
+    async def schedule(world: BackupWorld) -> None:
+        await waited_for(world)
+        snapshot, before = dict(world.target.files), claims(world)
+        with patch("peer.backup.leader.QUIET_CLAIM_S", 60.0):
+            await put(world, 0)
+            await (waited_for(world) if claimed else world.until_complete())
+            assert contents(world, 0) and (claims(world) != before) == claimed
+            go_back(world, snapshot)
+            untrue: list[str] = []
+
+            def watch(change: Change) -> None:
+                if change.kind == "put" and change.name.startswith(CLAIMS) and not contents(world, 0):
+                    untrue.append(change.name)
+
+            world.target.watchers.append(watch)
+            down = {"leader dies": [world.leader()], "all restart": world.cluster.peers}.get(then, [])
+            for peer in down:
+                peer.crash()
+            for peer in down if then == "all restart" else ():
+                peer.start()
+            for number in range(1, 40 if then == "many keys" else 0):
+                await put(world, number)
+        withdrawn = world.loop.create_task(
+            world.nemesis.until(lambda: any(not one["complete_us"] for one in reports(world)), 1000.0)
+        )
+        await waited_for(world)
+        assert contents(world, 0) and not untrue and withdrawn.done()
+        for peer in down if then == "leader dies" else ():
+            peer.start()
+
+    run(schedule)
+
+
+def test_a_target_that_goes_back_while_a_claim_is_on_its_way_does_not_keep_it() -> None:
+    stored = MemoryStore.put
+
+    async def schedule(world: BackupWorld) -> None:
+        await waited_for(world)
+        snapshot, late = dict(world.target.files), []
+
+        async def overtaken(self: MemoryStore, name: str, data: bytes) -> None:
+            if name.startswith(CLAIMS) and contents(world, 0) and not late:
+                late.append(name)
+                go_back(world, snapshot)
+            await stored(self, name, data)
+
+        with patch.object(MemoryStore, "put", overtaken):
+            await put(world, 0)
+            await waited_for(world)
+        assert contents(world, 0) and late[0] not in world.target.files
+
+    run(schedule)
+
+
+@full
+def test_an_idle_backup_notices_that_its_target_went_back() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        snapshot = dict(world.target.files)
+        await put(world, 0)
+        await asyncio.sleep(20)
+        go_back(world, snapshot)
+        await world.nemesis.until(lambda: bool(contents(world, 0)), 70.0)
+        assert contents(world, 0)
+
+    run(schedule, look_s=20.0)
+
+
+def test_lost_answers_to_claims_and_their_thinning_are_not_taken_for_a_loss() -> None:
+    stored = MemoryStore.put
+
+    async def unanswered(self: MemoryStore, name: str, data: bytes) -> None:
+        await stored(self, name, data)
+        if name.startswith(CLAIMS):
+            raise TargetError("the connection broke", "unreachable")
+
+    async def schedule(world: BackupWorld) -> None:
+        await waited_for(world)
+        gaps, before = world.counts["comparisons: gap"], claims(world)
+        with patch.object(MemoryStore, "put", unanswered):
+            leader(world).want_claim()
+            await asyncio.sleep(8)
+            assert len(claims(world) - before) > 1
+            await thin_claims(world.target, spared=leader(world).witnesses)
+        await waited_for(world)
+        assert world.counts["comparisons: gap"] == gaps and not report(world)["problem"]
+
+    run(schedule)
+
+
+@full
+def test_a_witness_is_not_pruned() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        await waited_for(world)
+        gaps = world.counts["comparisons: gap"]
+        for size in range(1, 40):  # no claim reaches the target for a minute
+            await put(world, 0, size)
+            await asyncio.sleep(1)
+        await waited_for(world)
+        await asyncio.sleep(12)
+        assert world.counts["pruned"] and world.counts["comparisons: gap"] == gaps
+
+    with patch("peer.backup.leader.QUIET_CLAIM_S", 60.0):
+        run(schedule, keep_s=12, check_s=8.0, sample=0)
+
+
+@contextmanager
+def read_only() -> Iterator[None]:
+    async def refused(self: MemoryStore, name: str, data: bytes) -> None:
+        raise TargetError("the file system is read-only", "forbidden")
+
+    with patch.object(MemoryStore, "put", refused):
+        yield
+
+
+def test_a_backup_that_cannot_write_is_failing_until_it_has_written() -> None:
+    """Neither a key that needs no write nor another leader ends that, or makes it younger."""
+
+    async def schedule(world: BackupWorld) -> None:
+        async def stays_failing(seconds: int) -> None:
+            for _ in range(10 * seconds):
+                await asyncio.sleep(0.1)
+                assert {(one["cause"], one["failing_since_us"]) for one in reports(world)} == {said}
+
+        await waited_for(world)
+        with read_only():
+            await put(world, 0)
+            await asyncio.sleep(20)
+            said = "forbidden", report(world)["failing_since_us"]
+            leader(world).backlog.add(Order(BUCKETS[1], b"none"), None, leader(world).number)
+            leader(world).backlog.hurry()
+            await stays_failing(5)
+            (first := world.leader()).crash()
+            await stays_failing(15)
+            first.start()
+            await stays_failing(10)
+        await waited_for(world)
+        assert not report(world)["problem"] and contents(world, 0)
+
+    run(schedule)
+
+
+@full
+def test_a_failure_ends_although_nothing_is_left_to_write() -> None:
+    """A held backup writes no claim."""
+
+    async def schedule(world: BackupWorld) -> None:
+        await world._set(world._backup._replace(generation=1))
+        await asyncio.sleep(10)
+        world.target.faults.down = True
+        await asyncio.sleep(25)
+        assert report(world)["cause"] == "unreachable"
+        world.target.faults.down = False
+        await asyncio.sleep(25)
+        assert not report(world)["problem"] and not any(name.startswith(TRIAL) for name in world.target.files)
+        await world._set(world._backup._replace(generation=0))
+
+    run(schedule, look_s=20.0, retry_most_s=4.0)
+
+
+def test_a_check_counts_the_keys_that_cannot_be_copied() -> None:
+    read = BucketArea.read
+
+    async def failing(self: BucketArea, key: bytes, *noted: Any) -> Any:
+        if key == b"0":
+            raise Corrupt("its chunk is lost")
+        return await read(self, key, *noted)
+
+    async def checked(world: BackupWorld) -> tuple[int, int]:
+        asked_us = await ask(world, lambda _: world.backups[world.leader().name].check(NAME, False))
+        await world.nemesis.until(lambda: (report(world)["checked"] or {}).get("asked_us") == asked_us, 60.0)
+        check = report(world)["checked"]
+        assert check and check["asked_us"] == asked_us
+        return check["uncopied"], check["found"]
+
+    async def schedule(world: BackupWorld) -> None:
+        with patch.object(BucketArea, "read", failing):
+            await put(world, 0)
+            assert await checked(world) == (1, 0)
+        assert await checked(world) == (0, 0)
+
+    run(schedule, retry_most_s=1.0)
+
+
+@full
+def test_waiting_ends_the_pause_of_a_key_that_had_no_room_while_others_had() -> None:
+    stored = MemoryStore.put
+
+    async def tight(self: MemoryStore, name: str, data: bytes) -> None:
+        if name.startswith("extra-a/0@"):
+            raise TargetError("the disk is full", "full")
+        await stored(self, name, data)
+
+    async def schedule(world: BackupWorld) -> None:
+        with patch.object(MemoryStore, "put", tight):
+            await put(world, 0)
+            await asyncio.sleep(4)
+            await put(world, 1)
+            await asyncio.sleep(70)
+        leader(world).want_claim()
+        assert await world.until_complete(6.0)
+
+    run(schedule)
