@@ -62,6 +62,13 @@ CAUSES: Final = {
     "key": ("an object cannot be read", "`atoll backup status {name}` names the object. Repair or delete it."),
 }  # fmt: skip
 """By cause: what is wrong, and what to do."""
+_OF_FOLDERS: Final = {
+    "marker": ("its disk is not mounted, or is another one, or was emptied", CAUSES["marker"][1]),
+    "forbidden": (
+        "its disk is read-only, or its folder denies access",
+        "Mount the backup's disk for writing, and give the peers' user access to the folder.",
+    ),
+}
 _HELD: Final = "it records no deletions since `atoll recover epoch`"
 
 
@@ -95,7 +102,7 @@ class Standing:
         report = self.report
         found: dict[BackupState, tuple[str, str]] = {}
         if self.problem:
-            why, todo = CAUSES.get(
+            why, todo = (CAUSES | _OF_FOLDERS if report["machine"] else CAUSES).get(
                 self._cause, ("its target answers with an error", remedy("backup_failing"))
             )
             found["failing"] = why, todo.format(name=self.name)

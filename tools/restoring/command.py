@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import ipaddress
 import shlex
 import sys
 from collections import Counter
 from collections.abc import Iterator
 from datetime import datetime
+from urllib.parse import urlsplit
 
 from peer.client.restoring import Outcome
 from peer.client.sync import Client
-from peer.errors import AtollError, Invalid
+from peer.errors import AtollError, Invalid, NotFound
 from peer.offsite.ciphers import Cipher
 from tools.cli.common_options import current
 from tools.cli.exits import DONE, PARTLY
@@ -34,6 +36,8 @@ from tools.restoring.source import Source
 NAMED = 5
 """How many objects that would be replaced are named before the question."""
 BUCKETS_SHOWN = 20
+BRIEF_VERSIONS, BRIEF_BYTES = 100, 100_000_000
+"""Up to this much is restored so soon that a warning at the end is enough."""
 
 
 class Command:
@@ -49,6 +53,7 @@ class Command:
             ["--encrypt-to", identities.opens[self._marks.marker.fingerprint]] if identities else ["--plain"]
         )
         reach = ["--to", str(source.address), *(() if source.address.folder else files)]
+        reach += ["--local"] if is_local(source.address.endpoint) else []
         self._take_over = shlex.join(["atoll", "backup", "add", "NAME", *reach, *how, "--confirm"])
         at_us = None if at is None else us_of(at)
         self._claims = source.claims(at_us)
@@ -76,9 +81,11 @@ class Command:
         """Restore, or only list; return the exit code."""
         if TOO_LATE in self._doubts and self._is_vouched_for(client):
             self._doubts.remove(TOO_LATE)
-        for doubt in self._doubts:
-            note(clean(f"warning: {doubt}"))
         plan, backup_id = self._plan, self._marks.marker.id
+        if is_warned := dry_run or not _is_brief(plan):
+            self._warn()
+        if only_current := _only_current(plan, client):
+            note(clean(f"warning: {only_current}"))
         claimed_us = self._claims.last_us if self._claims else 0
         salt = self._source.salt(self._marks) if plan.everything else b""
         may_replace = current().yes
@@ -108,10 +115,13 @@ class Command:
                     else DONE
                 )
             if may_replace := bool(due.counts["replace"]):
+                if not is_warned:
+                    self._warn()
                 confirm(f"Replace {count_text(due.counts['replace'], 'object')}?")
         with Transfers("restored", "version") as progress:
             client.on_trouble(progress.say)
             work = Restore(plan, client, jobs, progress.say, claimed_us)
+            work.only_current = bool(only_current)
             try:
                 if plan.everything:
                     work.begin(backup_id, salt, dry=False)
@@ -128,9 +138,12 @@ class Command:
             self._doubts += doubts_about(plan.at_us, self._claims, pruned_us)  # it has overtaken this restore
         for line in self._ending(work):
             note(clean(line))
-        return work.tally.exit_code(partly=plan.everything) or (
-            PARTLY if work.doubts or self._doubts else DONE
-        )
+        partly = plan.everything or bool(work.damaged or only_current)
+        return work.tally.exit_code(partly=partly) or (PARTLY if work.doubts or self._doubts else DONE)
+
+    def _warn(self) -> None:
+        for doubt in self._doubts:
+            note(clean(f"warning: {doubt}"))
 
     def _is_vouched_for(self, client: Client) -> bool:
         """Whether this cluster writes the backup and calls it complete up to the time. While nothing changes, it tells the
@@ -201,8 +214,15 @@ class Command:
                 f"{count_text(work.accounts_left, 'record')} of accounts, named above, could not be restored; "
                 f"if something is in the way, remove it, and {self._again().removeprefix('to go on, ')}"
             )
-        if work.tally.failed > work.damaged:
+        if work.tally.failed > work.damaged + work.unfit:
             yield f"the restore is not finished, for the reasons above; {self._again()}"
+        elif work.unfit:
+            rest = (
+                ""
+                if work.damaged or work.accounts_left or work.doubts
+                else "; nothing else is left to restore"
+            )
+            yield f"{count_text(work.unfit, 'version')} cannot go there as things are, for the reasons above{rest}"
         elif work.damaged and self._plan.everything:
             yield "all else is restored, but this cluster cannot take a damaged backup over; back up to a new place"
         elif self._plan.everything:
@@ -232,6 +252,41 @@ class Due:
                 yield from (f"  {name}" for name in self.replaced)
                 if counts["replace"] > NAMED:
                     yield f"  and {counts['replace'] - NAMED:,} more; --dry-run lists all"
+
+
+def is_local(endpoint: str) -> bool:
+    """Whether its text shows that `atoll backup add` needs --local for it."""
+    host = urlsplit(endpoint).hostname or ""
+    try:
+        ip = ipaddress.ip_address(host)
+    except ValueError:
+        return host == "localhost" or host.endswith(".localhost")
+    return ip.is_loopback or ip.is_link_local
+
+
+def _is_brief(plan: Plan) -> bool:
+    amounts = [part.amount for part in plan.parts]
+    return (
+        not plan.everything
+        and sum(one.versions for one in amounts) <= BRIEF_VERSIONS
+        and sum(one.size for one in amounts) <= BRIEF_BYTES
+    )
+
+
+def _only_current(plan: Plan, client: Client) -> str:
+    """The warning that the destination takes only current objects; "" if that leaves nothing out."""
+    if plan.everything or (part := plan.parts[0]).amount.versions == part.amount.objects:
+        return ""
+    try:
+        if client.bucket(part.scope.destination).versioning != "off":
+            return ""
+    except NotFound:
+        return ""
+    return (
+        f"the bucket {part.scope.destination} keeps no versions, so it gets only the current objects; for old versions "
+        f"and delete markers ({part.amount.versions - part.amount.objects:,}), enable its versioning, "
+        "or restore into a new bucket"
+    )
 
 
 def _fate(plan: Plan, client: Client) -> str:

@@ -25,6 +25,7 @@ BATCH, BATCH_BYTES = 200, 1 << 20
 PAUSES_S = (1.0, 4.0)
 """Before further attempts, when the client or the store has given up."""
 NOTES_MOST, NAMED_MOST = 100, 20
+OVERTAKEN = "it was written here during the restore, and stays; run this again to replace it"
 IDENTITY_LEVEL = 6
 """From this format level on, a ring takes every kind of account."""
 BEFORE_BUCKETS, AFTER_BUCKETS = (b"1", b"2", b"3"), (b"4",)
@@ -74,6 +75,10 @@ class Restore:
         self.accounts_left = 0
         self.damaged = 0
         """The failures that are due to lost or changed files at the target."""
+        self.unfit = 0
+        """The failures of versions that the cluster does not take as things are, so that another run would not help."""
+        self.only_current = False
+        """Whether the user has been told that the bucket takes neither old versions nor delete markers."""
         self._refused = Counter[str]()
         self._if_restored = ""
         """A note on the present bucket that matters only if a version goes into it."""
@@ -193,7 +198,10 @@ class Restore:
             self._fail(part.scope.bucket, part.bucket)
             return False
         if not self._exists(part.scope.destination):
-            way = "create the bucket with the versioning, lock and encryption that it had, and run this again"
+            way = (
+                f"create the bucket {part.scope.destination} with the versioning, lock and encryption that "
+                f"{part.scope.bucket if part.scope.into else 'it'} had, and run this again"
+            )
             self._fail(part.scope.bucket, Damaged(f"{part.bucket}; to get its objects, {way}"))
             return False
         if not part.scope.into and (tenant := self._client.bucket(part.scope.bucket).tenant) != "operators":
@@ -239,10 +247,7 @@ class Restore:
                     if outcome.outcome != "missing":
                         self._count(version, outcome, progress, sent=False)
                     elif outcome.replaces:
-                        why = (
-                            "it was written here during the restore, and stays; run this again to replace it"
-                        )
-                        self._count(version, Outcome("left", why), progress, sent=False)
+                        self._count(version, Outcome("left", OVERTAKEN), progress, sent=False)
                     else:
                         (wanting if outcome.wants_content else due).append(version)
             for version, outcome in self._ask(due):
@@ -285,7 +290,14 @@ class Restore:
             error = (
                 outcome if isinstance(outcome, AtollError) else Conflict(outcome.why or "it is still missing")
             )
-            if isinstance(outcome, Outcome) and self._is_tiring(outcome.why):
+            is_unfit = isinstance(outcome, Outcome) and outcome.outcome == "left" and outcome.why != OVERTAKEN
+            self.unfit += is_unfit
+            is_told = (
+                is_unfit
+                and self.only_current
+                and (not version.found.current or version.found.record.is_marker)
+            )
+            if is_told or (isinstance(outcome, Outcome) and self._is_tiring(outcome.why)):
                 self.tally.failed += 1
             else:
                 self._fail(version.name + _which(version.found), error)
@@ -329,12 +341,15 @@ class Restore:
 
     def _found(self, folders: Iterable[Folder]) -> Iterator[Found]:
         for folder in folders:
+            records = folder.at(self._plan.at_us)
             if lost := unrecorded(folder, self._plan.at_us, self._claimed_us):
+                newest = records[-1].content if records else None
+                is_older = newest is not None and newest.name < max(lost)  # names begin with their time
                 self._doubt(
                     f"{_name_of(folder.name)}: {listed(lost, 1)} has no record, and is not restored; either the target "
                     "has lost the record, or the object was deleted while it was being copied"
+                    + ("; the key gets an older version in its place" if is_older else "")
                 )
-            records = folder.at(self._plan.at_us)
             for record in records:
                 yield Found(record, record is records[-1], folder.holds_content(record))
 

@@ -235,6 +235,22 @@ def test_a_check_reports_damage_until_one_finds_none(site: ClusterWorld, backup:
 
 
 @pytest.mark.full
+def test_a_wait_does_not_end_before_a_disk_that_went_back_has_everything(
+    atoll: Atoll, backup: Run, disk: Path
+) -> None:
+    """BACKUP-1"""
+    backup("add", "usb", "photos", "--to", disk, *SEALED)
+    backup("status", "--wait")
+    clone = shutil.copytree(disk, disk.with_name("clone"))
+    atoll("put", "-", "photos/since.txt", stdin=bytes(3_000_000))
+    backup("status", "--wait")
+    disk.rename(disk.with_name("away"))
+    clone.rename(disk)
+    backup("status", "--wait")
+    assert len(files(disk / "photos" / "since.txt@")) == 2
+
+
+@pytest.mark.full
 def test_a_plain_backup_that_leaves_something_out_is_not_called_complete(
     site: ClusterWorld, backup: Run, disk: Path
 ) -> None:
@@ -259,6 +275,8 @@ def test_an_unplugged_disk_ends_a_wait_and_becomes_a_warning(
     disk.mkdir()
     atoll("put", "-", "photos/later.txt", stdin=b"later")
     assert "Mount the backup's disk" in backup("status", "--wait", "--patience", "1", code=10).out
+    unfinished = backup("check", "usb", code=10).out
+    assert "the check goes on in the cluster" in unfinished and "nothing wrong" not in unfinished
     assert "Mount its disk" in backup("add", "usb", "--keep", "40d", code=2).err
     wait_until(lambda: "(backup_failing)" in atoll("status").out, "the warning is shown", 180)
     assert "To do: Mount" in atoll("status", "--plain").out and not list(disk.iterdir())

@@ -30,6 +30,7 @@ from tests.support.waiting import wait_until
 from tools.cli.profiles import write_profile
 from tools.dev.layout import peer_environment
 from tools.restoring import sending
+from tools.restoring.command import is_local
 from tools.restoring.plan import doubts_about, us_of
 
 LONG = "2026/" + "x" * 900
@@ -223,6 +224,7 @@ def test_a_time_for_which_the_backup_does_not_vouch_is_restored_but_not_called_c
         ("is after the one", "longer ago than the backup keeps", "never completed")
     ):
         assert ran[number].code == 7 and cause in ran[number].err.splitlines()[-1], ran[number].err
+        assert ran[number].err.count(cause) == 1
         assert made.objects(f"doubt-{number}") == {"2026/sub/b": b"b"}
 
 
@@ -326,6 +328,45 @@ def test_the_lost_record_of_a_replaced_object_is_named_at_its_time(
     assert ran.code == 7 and "docs/2026/a: " in ran.err and "has no record" in ran.err, ran.err
 
 
+def test_an_older_version_in_the_place_of_a_lost_record_is_called_so(
+    made: Made, atoll: Atoll, tmp_path: Path
+) -> None:
+    made = made.copied(tmp_path)
+    made.files("docs/2026/a", "record")[-1].unlink()
+    ran = atoll(*made.target.restore, "docs/2026/a", "--into", "older")
+    assert ran.code == 7 and "an older version in its place" in ran.err, ran.err
+    assert made.objects("older") == {"2026/a": b"a"}
+
+
+def test_another_run_is_not_advised_for_a_key_that_becomes_too_long(made: Made, atoll: Atoll) -> None:
+    ran = atoll(*made.target.restore, "docs", "--into", f"longer/{'y' * 200}")
+    assert ran.code == 7 and "1 version cannot go there" in ran.err and "again" not in ran.err, ran.err
+
+
+@pytest.mark.full
+def test_a_bucket_without_versions_is_said_to_get_only_current_objects(
+    made: Made, atoll: Atoll, tmp_path: Path
+) -> None:
+    client, target = made.client, Target.folder(tmp_path / "second")
+    for bucket in ("kept", "flat"):
+        client.create_bucket(bucket, shards=1)
+    client.set_versioning("kept", enabled=True)
+    for key, body in (("a", b"1"), ("a", b"2"), ("b", b"3")):
+        client.put("kept", key, body)
+    client.delete("kept", "b")
+    succeed(made.world, *target.add, "kept")
+    claimed_at_target(made.world, target)
+    client.remove_backup("offsite")
+    ran = atoll(*target.restore, "kept", "--into", "flat")
+    assert ran.code == 7 and ran.err.count("keeps no") == 1 and "again" not in ran.err, ran.err
+    assert made.objects("flat") == {"a": b"2"}
+
+
+def test_which_addresses_need_local_in_the_line_that_takes_a_target_over() -> None:
+    assert all(map(is_local, ("http://127.0.0.1:9000", "http://[::1]", "http://localhost:9000")))
+    assert not any(map(is_local, ("", "https://s3.example.org", "http://10.0.0.7")))
+
+
 def cut(file: Path) -> None:
     file.write_bytes(file.read_bytes()[:-9])
 
@@ -357,7 +398,8 @@ def test_objects_outlive_the_record_of_their_bucket(made: Made, atoll: Atoll, tm
     made = made.copied(tmp_path)
     shutil.rmtree(Path(made.target.address, ".buckets/docs@"))
     line = (*made.target.restore, "docs", "--into", "by-hand")
-    assert "create the bucket" in atoll(*line).err
+    ran = atoll(*line)
+    assert ran.code == 7 and "create the bucket by-hand" in ran.err, ran.err
     made.client.create_bucket("by-hand")
     assert atoll(*line).code == 7 and made.objects("by-hand") == DOCS
 

@@ -65,6 +65,13 @@ def test_a_withdrawn_claim_is_told_but_not_made() -> None:
     assert (summary["state"], summary["copied_up_to"]) == ("failing", None) and summary["was_copied_up_to"]
 
 
+@pytest.mark.parametrize(("cause", "said"), [("marker", "not mounted"), ("forbidden", "read-only")])
+def test_a_folder_fails_in_the_words_of_disks(cause: str, said: str) -> None:
+    for machine in ("nas-1", ""):
+        told = Standing(report(**FAILS | {"cause": cause, "machine": machine}), NOW).summary()["told"]
+        assert (said in told) == bool(machine)
+
+
 def test_every_cause_of_a_target_has_its_words() -> None:
     assert set(get_args(Cause)) - set(CAUSES) == {"other"}
 

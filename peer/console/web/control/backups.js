@@ -20,7 +20,7 @@ const row = ({ name, state, look, told, copied_up_to, was_copied_up_to, checked 
     { class: look },
     h("div", {}, h("span", {}, `Backup ${name}`), h("b", {}, state[0].toUpperCase() + state.slice(1))),
     h("p", {}, told),
-    dated(was_copied_up_to ? "Had copied up to" : "Copied up to", copied_up_to ?? was_copied_up_to, "Not yet"),
+    dated(was_copied_up_to ? "Was up to" : "Copied up to", copied_up_to ?? was_copied_up_to, "Not yet"),
     dated("Last checked", checked, "Not yet"),
   );
 
