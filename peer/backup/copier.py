@@ -53,6 +53,8 @@ BROKEN_MOST: Final = 2
 """So many contents may break off, because their bytes are gone, before a sync gives up."""
 UNREAD_MOST: Final = 5
 """So many versions of a key may be unreadable before a sync gives up on the older ones."""
+RECENT_US: Final = 600 * SECOND_US
+"""An older file is no witness: the target may have moved it to where it cannot be read at once."""
 
 Pace = Callable[[int], Awaitable[None]]
 """Waits until so many more bytes may be transferred."""
@@ -68,7 +70,8 @@ class Synced(NamedTuple):
     listed: int = 0
     """How many files the key's folder had; 0 from `sync_folders`."""
     witnesses: tuple[str, ...] = ()
-    """The first and the last file that were written."""
+    """The first and the last file that were written. Without any, the folder's newest if it is recent: its writer may
+    have died, or got no answer."""
 
 
 class Damage(NamedTuple):
@@ -116,7 +119,7 @@ class _Job:
         self.witnesses: tuple[str, ...] = ()
 
     def wrote(self, name: str, size: int) -> None:
-        self.witnesses = (*self.witnesses[:1], name)
+        self.witnesses = (self.witnesses[0], name) if self.files else (name,)
         self.files += 1
         self.size += size
 
@@ -235,6 +238,7 @@ class Copier:
                 await self._write(job, key, folder, items)
                 copied = True
                 if job.files == files:
+                    job.witnesses = job.witnesses or self._recent(folder)
                     return True
                 if (
                     self._by_digest(job.area, key, await job.area.read(key)).keys() == items.keys()
@@ -245,6 +249,10 @@ class Copier:
         if not copied:
             raise Outrun if job.broken == BROKEN_MOST else Changed
         return False
+
+    def _recent(self, folder: Folder) -> tuple[str, ...]:
+        newest = max(folder.entries.values(), key=lambda entry: entry.modified_us, default=None)
+        return (newest.name,) if newest and self._env.wall_us() - newest.modified_us < RECENT_US else ()
 
     async def _write(self, job: _Job, key: bytes, folder: Folder, items: dict[str, Item]) -> None:
         latest = {record.slot: record for record in folder.at()}

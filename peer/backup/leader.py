@@ -454,6 +454,7 @@ class Leader:
             self._has_new_witnesses = True
         if wrote:
             self._written()
+        if wrote or witnesses:
             self._wrote_in = self._changed_in = self._number
         if not self.backlog:
             self._nudged.set()

@@ -98,23 +98,31 @@ def test_a_target_that_went_back_gets_no_claim_until_it_has_everything(claimed: 
     run(schedule)
 
 
-def test_a_target_that_goes_back_while_a_claim_is_on_its_way_does_not_keep_it() -> None:
+@pytest.mark.parametrize("answered", [True, False])
+def test_a_target_that_goes_back_while_a_claim_is_on_its_way_does_not_keep_it(answered: bool) -> None:
+    """Also if the key's writer has died before it told anybody."""
     stored = MemoryStore.put
 
     async def schedule(world: BackupWorld) -> None:
         await waited_for(world)
-        snapshot, late = dict(world.target.files), []
+        snapshot, late, dead = dict(world.target.files), [], []
 
         async def overtaken(self: MemoryStore, name: str, data: bytes) -> None:
             if name.startswith(CLAIMS) and contents(world, 0) and not late:
                 late.append(name)
                 go_back(world, snapshot)
             await stored(self, name, data)
+            if not answered and not late and "_record_" in name:
+                dead.extend(one for one in world.cluster.peers if world.views[one.name] is self)
+                world.loop.call_soon(dead[0].crash)
+                await asyncio.sleep(1000)
 
         with patch.object(MemoryStore, "put", overtaken):
             await put(world, 0)
             await waited_for(world)
         assert contents(world, 0) and late[0] not in world.target.files
+        for peer in dead:
+            peer.start()
 
     run(schedule)
 
