@@ -6,6 +6,7 @@ import re
 import shutil
 import subprocess
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -150,9 +151,14 @@ def test_a_failed_disk_starts_on_a_new_mount_and_a_small_one_replaces_it_on_requ
         store(machine)
         disk, before, pid = machine.disks[1], members(machine), machine.peer_pid(1)
 
+        def is_put() -> bool:
+            with suppress(ConnectionError):  # the peer of the failed disk may get the request, and end
+                return machine.call("PUT", OBJECT, BODY).status == 200
+            return False
+
         def fail() -> None:
             cut_off(disk)
-            wait_until(lambda: machine.call("PUT", OBJECT, BODY).status == 200, "a put")
+            wait_until(is_put, "a put")
 
         fail()
         said(machine, "disk_failed", str(disk))
