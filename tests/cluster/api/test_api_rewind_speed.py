@@ -17,7 +17,7 @@ from tests.support.rewinds import Drive, now
 from tests.support.throughput import store_small
 from tools.bench.target import cpu_of_pid
 
-KEYS = 20_000
+KEYS = 100_000
 CLIENTS = 32
 
 
