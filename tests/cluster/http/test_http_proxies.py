@@ -206,7 +206,8 @@ def test_policies_judge_the_client_and_warn_of_a_proxy_that_is_not_trusted(peer:
     assert unsigned(peer, STRANGER, "GET", ("/near/a", {})) == [403] and not warnings()
     assert unsigned(peer, STRANGER, "GET", *clients, *schemes) == [403] * 6
     (warning,) = warnings()
-    assert STRANGER in warning and "aws:SourceIp" in warning and warning in peer.place(0).log.read_text()
+    assert STRANGER in warning and "aws:SourceIp" in warning
+    wait_until(lambda: warning in peer.place(0).log.read_text(), "it is logged")
 
 
 def test_events_name_the_client_of_each_request_on_a_proxys_connection(peer: ClusterWorld) -> None:

@@ -88,6 +88,7 @@ def test_without_a_terminal_logs_are_json(tmp_path: Path) -> None:
     """Goal: a log that does not go to a terminal is JSON by default."""
     with ClusterWorld(tmp_path, 1, environment={"ATOLL_LOG_FORMAT": "auto"}) as alone:
         log = alone.place(0).log
+        wait_until(lambda: "}\n" in log.read_text(), "a line is logged")
         spoken = [line for line in log.read_text().splitlines() if line.startswith("{")]
         assert [json.loads(line)["level"] for line in spoken] and all(
             json.loads(line)["peer"] for line in spoken
