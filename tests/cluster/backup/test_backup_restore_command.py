@@ -24,6 +24,7 @@ from peer.offsite.marks import Claim, Claims
 from peer.offsite.names import time_text
 from tests.support import forked
 from tests.support.cli_runner import Atoll, Ran
+from tests.support.cli_watching import interruptible
 from tests.support.cluster_world import ClusterWorld
 from tests.support.drills import Target, backed_up, claimed_at_target, site, succeed
 from tests.support.waiting import wait_until
@@ -451,7 +452,7 @@ def test_a_second_run_reads_no_content_again(
     made = made.copied(tmp_path)
     for attempt in range(10):  # on a busy machine the restore may end before the signal
         into = f"{how.name.lower()}-{attempt}"
-        with under_way(made, made.client, tmp_path, into) as process:
+        with interruptible(), under_way(made, made.client, tmp_path, into) as process:
             os.kill(process.pid, how)
             said = process.communicate(timeout=60)[1]
         if made.objects(into) != MANY:
