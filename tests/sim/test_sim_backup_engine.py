@@ -221,7 +221,7 @@ def test_a_check_finds_the_lost_content_of_an_earlier_state_without_its_sample()
         lost = world.target.files.pop(name)
         await ask(world, lambda _: world.backups[world.leader().name].check(NAME, False))
         await world.nemesis.until(lambda: bool(report(world)["checked"]), 20.0)
-        (finding,) = report(world)["checked"]["findings"]  # type: ignore[index]
+        (finding,) = report(world)["checked"]["findings"]
         assert finding.startswith("extra-a/0: ") and "an earlier state" in finding
         world.target.files[name] = lost
 
