@@ -6,6 +6,7 @@ failures, logs       unexpected errors; the format of the log
 requestid            the client's request that a task works for
 system               the names of `os` and `socket` that differ between builds of Python
 accepting, addresses     listening sockets; hosts and networks
+authorities          trust in the certificate authorities that an operator names
 machine              the sockets and the memory that the peers of one machine share
 caches, durations    dicts with a limit; histograms
 etag, times, textfile    formats: ETags, times, the files that people write

@@ -43,6 +43,7 @@ def trust(ca_file: str | None = None) -> Trust:
         made.load_default_certs()
         return made
     made.source = file
+    made.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the file may hold an intermediate authority
     try:
         content = Path(file).read_bytes()
         plain = plain_bytes(content, f"the CA file {file}")

@@ -26,6 +26,7 @@ import aiohttp
 from aiohttp.abc import AbstractResolver, AbstractStreamWriter
 from yarl import URL
 
+from peer.base.authorities import as_named
 from peer.base.sigv4 import UNSIGNED, V4, signature_of, signing_key, text_to_sign
 from peer.base.system import TCP_USER_TIMEOUT
 from peer.errors import Invalid
@@ -323,7 +324,7 @@ def _trusting(ca: str) -> ssl.SSLContext:
     certificates = re.findall(r"-----BEGIN CERTIFICATE-----[ -~\s]+?-----END CERTIFICATE-----", ca, re.ASCII)
     if certificates:
         with suppress(ssl.SSLError):
-            return ssl.create_default_context(cadata="\n".join(certificates))
+            return as_named(ssl.create_default_context(cadata="\n".join(certificates)))
     raise _invalid("the CA file holds no certificate as PEM, or a damaged one")
 
 

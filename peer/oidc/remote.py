@@ -21,6 +21,7 @@ import msgspec
 
 from peer import __version__
 from peer.accounts.providers import Provider
+from peer.base.authorities import as_named
 from peer.errors import Invalid, Unavailable
 from peer.notifications.guard import check_url, guarded_socket
 from peer.notifications.webhook import Resolver
@@ -125,7 +126,7 @@ class Remote:
     def __init__(self, env: Env, provider: Provider) -> None:
         self._env = env
         self._issuer, self._local = provider.issuer, provider.local
-        self._trust = ssl.create_default_context(cadata=provider.ca) if provider.ca else True
+        self._trust = as_named(ssl.create_default_context(cadata=provider.ca)) if provider.ca else True
         self._turns = asyncio.Semaphore(AT_ONCE)
         self.document = _Fetched(env, self._document)
         self.keys = _Fetched(env, self._keys)
