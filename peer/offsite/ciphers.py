@@ -21,6 +21,7 @@ SLICE_BYTES: Final = 256 << 10
 """What pyrage gets at a time. It holds the GIL while it works, so the event loop waits for that long."""
 _PUBLIC: Final = "give the public key, which begins with age1, ssh-ed25519 or ssh-rsa"
 _PRIVATE: Final = "give the file that `age-keygen -o FILE` has written, or a private SSH key"
+_POST_QUANTUM: Final = "a post-quantum key of `age-keygen -pq`, which Atoll cannot use"
 
 
 class Cipher(Protocol):
@@ -74,6 +75,8 @@ def for_recipient(text: str) -> Cipher:
     if len(lines) != 1:
         raise _invalid(f"a backup is encrypted to one key, not to {len(lines)}; {_PUBLIC}")
     words = lines[0].split()
+    if words[0].lower().startswith("age1pq1"):
+        raise _invalid(f"that is {_POST_QUANTUM}; make a key with `age-keygen -o FILE`, without -pq")
     if words[0].lower().startswith("age1"):
         public = lines[0].lower()
         why = "it is incomplete, has a typing error, or is for a plugin; `age-keygen -y FILE` prints it again"
@@ -107,6 +110,8 @@ def for_identities(text: str) -> Cipher:
         except pyrage.IdentityError:
             if line.startswith(("age1", "ssh-")):
                 what = "a public key, which opens nothing"
+            elif line.startswith("AGE-SECRET-KEY-PQ-"):
+                what = _POST_QUANTUM
             elif line.startswith("AGE-PLUGIN-"):
                 what = "for a plugin of age, which Atoll does not run"
             else:
