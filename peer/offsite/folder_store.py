@@ -40,6 +40,9 @@ LEFTOVER_S: Final = 3600
 """A file in INCOMING that has not grown for so long was left by a crash."""
 PROBED: Final = ("a", "A", "\u00e4", "\U0001f3dd", "a %+=,;'&#()[]~@", "n" * 255)
 """Names that a file system must take, and keep apart."""
+OF_WINDOWS: Final = "aux"
+"""A name that NTFS refuses if it is mounted with `windows_names`."""
+_MOUNT_ANEW: Final = "if it is NTFS, mount it without the option windows_names"
 _FOLDER: Final = os.O_RDONLY | os.O_DIRECTORY
 _ABSENT: Final = (FileNotFoundError, NotADirectoryError)
 
@@ -263,6 +266,8 @@ class FolderStore:
             return TargetError(f"{what}; {remedy}", "forbidden")
         if error.errno in (errno.ENOTDIR, errno.ELOOP, errno.EISDIR):
             return TargetError(f"{what}; a file, folder or link of somebody else is in the way")
+        if error.errno == errno.EINVAL and verb == "write":
+            return TargetError(f"{what}; the file system refuses this name: {_MOUNT_ANEW}")
         return TargetError(f"{what}; check the disk")
 
     # --- what follows runs in the thread of an errand
@@ -414,6 +419,20 @@ class FolderStore:
                 held.callback(_unlink, folder, name.encode())
             if {os.fsencode(name) for name in os.listdir(folder)} != {name.encode() for name in PROBED}:
                 raise self._unfit("changes the names of files")
+            # A backup that is there already must still take new settings.
+            if not os.path.exists(os.path.join(self._root, OWN, b"backup.json")):
+                self._try_windows_name(folder)
+
+    def _try_windows_name(self, folder: int) -> None:
+        try:
+            os.close(_create(folder, OF_WINDOWS.encode()))
+        except OSError as error:
+            if error.errno != errno.EINVAL:
+                raise
+            raise TargetError(
+                f"the file system of {self._shown} refuses names such as {OF_WINDOWS!a}, which keys may have; {_MOUNT_ANEW}"
+            ) from None
+        _unlink(folder, OF_WINDOWS.encode())
 
     def _unfit(self, why: str) -> TargetError:
         return TargetError(

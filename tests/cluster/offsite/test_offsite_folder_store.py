@@ -162,6 +162,28 @@ def test_a_file_system_that_does_not_keep_names_is_refused(
     assert words in str(error) and "exFAT" in str(error) and not root.exists()
 
 
+def test_ntfs_with_windows_names_gets_no_new_backup(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """ntfs-3g answers EINVAL for the names of Windows' devices."""
+
+    def refusing(real: Callable[..., object]) -> Callable[..., object]:
+        def call(folder: int, name: bytes, **options: bool) -> object:
+            if name == b"aux":
+                raise OSError(errno.EINVAL, "Invalid argument")
+            return real(folder, name, **options)
+
+        return call
+
+    for name in ("_create", "_move"):
+        monkeypatch.setattr(folder_store, name, refusing(getattr(folder_store, name)))
+    store = FolderStore(str(root))
+    assert "windows_names" in str(failure(store.probe())) and not root.exists()
+
+    (root / ".atoll").mkdir(parents=True)
+    (root / ".atoll/backup.json").touch()
+    asyncio.run(store.probe())
+    assert "windows_names" in str(failure(store.put("src/aux/x.c@/file", b"")))
+
+
 def test_a_killed_writer_leaves_no_half_file_and_is_cleaned_up_after(store: FolderStore, root: Path) -> None:
     program = f"""
 import asyncio, os
