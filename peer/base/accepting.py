@@ -10,6 +10,7 @@ import socket
 from collections.abc import Callable
 from typing import Any, NoReturn
 
+from peer.base.failures import caught
 from peer.errors import StartupError
 
 log = logging.getLogger(__name__)
@@ -22,7 +23,7 @@ async def accept(
     listening: socket.socket, name: object, accepted: Callable[[socket.socket, Any], None]
 ) -> NoReturn:
     """Call `accepted(socket, address)` for each connection, until cancelled. `name` names the port in the log. A failed
-    accept is tried again, and raises nothing. An exception of `accepted` ends the loop."""
+    accept is tried again, and raises nothing. An exception of `accepted` is reported, and closes that connection."""
     loop = asyncio.get_running_loop()
     while True:
         try:
@@ -32,7 +33,11 @@ async def accept(
                 log.error("cannot accept on %s: %s", name, error.strerror)
                 await asyncio.sleep(EXHAUSTED_PAUSE_S)
             continue
-        accepted(sock, address)
+        try:
+            accepted(sock, address)
+        except Exception as error:  # noqa: BLE001 - the port must stay open
+            caught(f"a connection to {name} failed", error, fault=True)
+            sock.close()
 
 
 def unusable_port(error: OSError, host: str, port: int, use: str, option: str) -> StartupError:

@@ -13,6 +13,7 @@ import asyncio
 import logging
 import threading
 import time
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -24,6 +25,7 @@ AGAIN_S = 60.0
 REPORTED_S = 300.0
 """A place is reported until there was no fault for this long."""
 REPORTED_MOST = 8
+RESTART_S = 1.0
 PACKAGES = ("peer", "ring", "gossip")
 _OUTSIDE = (AtollError, OSError)
 
@@ -57,11 +59,11 @@ class Failures:
         self._refusals: dict[Key, _Place] = {}
         self._lock = threading.Lock()
 
-    def caught(self, what: str, error: BaseException) -> None:
+    def caught(self, what: str, error: BaseException, *, fault: bool = False) -> None:
         """Count an unexpected error, and log it unless its place (its type, and its line in this project) was logged
-        within the last AGAIN_S. `what` says in words what failed."""
+        within the last AGAIN_S. `what` says in words what failed. `fault`: it is one whatever its type."""
         name, where = type(error).__name__, line_of(error)
-        fault = not isinstance(error, _OUTSIDE)
+        fault = fault or not isinstance(error, _OUTSIDE)
         times = self._count(self._places, (name, where), fault)
         if times == 1:
             log.error("%s (%s at %s)", what, name, where, exc_info=error)
@@ -121,6 +123,17 @@ class Failures:
         task = context.get("future") or context.get("task")
         name = f" ({task.get_name()})" if isinstance(task, asyncio.Task) else ""
         return self.caught(f"{context['message']}{name}", error)
+
+
+async def supervised(run: Callable[[], Awaitable[object]], name: str) -> None:
+    """Run a loop until it returns or is cancelled. Any exception is a fault, and the loop begins anew after RESTART_S."""
+    while True:
+        try:
+            await run()
+            return
+        except Exception as error:  # noqa: BLE001 - the loop must go on
+            caught(f"the loop {name!r} failed, and begins anew", error, fault=True)
+        await asyncio.sleep(RESTART_S)
 
 
 def in_short(error: BaseException) -> str:

@@ -29,6 +29,7 @@ from gossip.record import Record
 from gossip.roster import Rng
 from gossip.swim import Swim
 from peer.base.addresses import address_text
+from peer.base.failures import RESTART_S, caught, supervised
 from peer.errors import AtollError, ProtocolError, Refused
 from peer.membership.addressbook import Address, AddressBook
 from peer.membership.datagrams import Datagrams
@@ -154,7 +155,7 @@ class Membership:
         # A new one, whose clock starts now: the time since the constructor must not count as a pause of the process.
         self._swim = self._new_swim(self._swim.me)
         self._running = True
-        self._spawn(self._find_others(), "gossip contacts")
+        self._spawn(supervised(self._find_others, "gossip contacts"), "gossip contacts")
         self._flush()
 
     async def stop(self, leave: bool) -> None:
@@ -253,9 +254,15 @@ class Membership:
     def _on_timer(self) -> None:
         """Read up to DRAIN_TIMER datagrams, then let the state machine handle its timers."""
         self._timer = None
-        self._datagrams.drain(DRAIN_TIMER)
-        self._swim.tick(time.monotonic())
-        self._flush()
+        try:
+            self._datagrams.drain(DRAIN_TIMER)
+            self._swim.tick(time.monotonic())
+            self._flush()
+        except Exception as error:  # noqa: BLE001 - without its timer gossip would stop
+            caught("a step of gossip failed", error, fault=True)
+            if self._timer is None and self._running:
+                self._timer_at = time.monotonic() + RESTART_S
+                self._timer = asyncio.get_running_loop().call_later(RESTART_S, self._on_timer)
 
     async def handle_exchange(self, payload: bytes) -> bytes:
         """Return the reply to another peer's gossip request over TCP: a probe, or a member list, which is merged first.

@@ -322,6 +322,8 @@ class BulkClient:
         """Check progress (every PROGRESS_S), fail the transfers whose deadline has passed, close connections idle for
         IDLE_S, and free unused buffers. Schedules itself again while transfers or connections remain."""
         self._ticker = None
+        if self._running or self._waiting:
+            self._watch(TICK_S)  # first, so that an exception leaves no transfer without its deadline
         now = self._loop.time()
         if now - self._checked >= PROGRESS_S:
             self._checked = now
@@ -340,9 +342,7 @@ class BulkClient:
                 route.idle.pop(0).close()
             if not route.idle and not route.active and not route.waiting and now >= route.retry_at:
                 del self._members[route.id]
-        if self._running or self._waiting:
-            self._watch(TICK_S)
-        elif self._members:
+        if self._members:
             self._watch(IDLE_S / 4)
         if now - self._trimmed > IDLE_S / 4:
             self._trimmed = now

@@ -317,17 +317,16 @@ class Peers:
         now = self._loop.time()
         if now - self._sweep_due > SWEEP_INTERVAL_S:
             now = self._sweep_due - SWEEP_INTERVAL_S
-        busy = False
-        for link in list(self._links):
-            if link.pending:
-                link.expire(now)
-                busy = busy or bool(link.pending)
-        for member_id, route in list(self._routes.items()):
-            if route.waiting:
-                self._expire_waiting(member_id, route, now)
-                busy = busy or bool(route.waiting)
-        if busy:
-            self.watch()
+        try:
+            for link in list(self._links):
+                if link.pending:
+                    link.expire(now)
+            for member_id, route in list(self._routes.items()):
+                if route.waiting:
+                    self._expire_waiting(member_id, route, now)
+        finally:
+            if any(link.pending for link in self._links) or any(one.waiting for one in self._routes.values()):
+                self.watch()
 
     def _expire_waiting(self, member_id: str, route: _Route, now: float) -> None:
         """Fail the calls to one peer whose deadline passed while they waited for a connection."""

@@ -18,6 +18,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from peer.base.durations import LAG_S, Durations
+from peer.base.failures import caught
 from peer.state import records
 
 log = logging.getLogger(__name__)
@@ -60,9 +61,9 @@ class LoopLag:
 
     def start(self, loop: asyncio.AbstractEventLoop) -> None:
         """Start the beat and the watching thread. Call this on the loop's thread."""
-        self._loop_thread = threading.get_ident()
+        self._loop_thread, self._ending = threading.get_ident(), threading.Event()
         self._beat_s = self._looked_s = self._now()
-        threading.Thread(target=self._watch, name="loop-lag", daemon=True).start()
+        threading.Thread(target=self._watch, args=(self._ending,), name="loop-lag", daemon=True).start()
         self._beat(loop)
 
     def stop(self) -> None:
@@ -91,8 +92,8 @@ class LoopLag:
 
     def _beat(self, loop: asyncio.AbstractEventLoop) -> None:
         """Run `beat`, and schedule the next one."""
-        self.beat()
         self._timer = loop.call_later(BEAT_S, self._beat, loop)
+        self.beat()
 
     def beat(self) -> None:
         """Note that the loop runs. A beat that is at least LATE_S late ends a standstill, which is logged and passed to
@@ -114,10 +115,13 @@ class LoopLag:
 
     # --- in the thread
 
-    def _watch(self) -> None:
+    def _watch(self, ending: threading.Event) -> None:
         """Runs in the thread: calls `check` every BEAT_S, until `stop`."""
-        while not self._ending.wait(BEAT_S):
-            self.check()
+        while not ending.wait(BEAT_S):
+            try:
+                self.check()
+            except Exception as error:  # noqa: BLE001 - the loop must go on
+                caught("a look at the event loop failed", error)
 
     def check(self) -> bool:
         """Log the loop's stack if a beat is LATE_S overdue, once for each standstill, unless the whole process was

@@ -26,6 +26,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from peer.base.failures import caught
 from peer.errors import AtollError, Corrupt, Full, ReadOnly, StartupError, Unavailable
 from peer.storage import sqlite_connections as connections
 from peer.storage.ballast import Space, Unlimited
@@ -526,6 +527,8 @@ class Checkpointer:
                 self._sync()  # SQLite itself syncs only once all is copied, while the writer waits
             except sqlite3.Error as error:
                 self._failed(error)
+            except Exception as error:  # noqa: BLE001 (without this thread the log would grow for ever)
+                caught("a checkpoint failed", error, fault=True)
             with self._wake:
                 self._wanted = False
                 self._wake.notify_all()

@@ -120,12 +120,12 @@ class AntiEntropy(Worker):
     def _beat(self) -> None:
         """Check now, and every BEAT_S from now on, whether this process was suspended for more than STOOD_STILL_S. If
         so, compare with all members (`returned`): it has missed writes, although it saw no member go away."""
+        self.env.call_later(BEAT_S, self._beat)
         now, epoch = self.env.now(), self._epoch()
         if now - self._beat_s > BEAT_S + STOOD_STILL_S and epoch is not None:
             for member in epoch.members:
                 self.returned(member.id)
         self._beat_s = now
-        self.env.call_later(BEAT_S, self._beat)
 
     def compare_soon(self, member: str, dataset: int, partition: int) -> None:
         """Have this partition compared with `member` before all queued tasks, because a read found that this peer lacks
