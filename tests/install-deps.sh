@@ -5,6 +5,7 @@ set -euo pipefail
 need=()
 command -v strace >/dev/null || need+=(strace)
 command -v curl >/dev/null || need+=(curl)
+command -v cc >/dev/null || need+=(gcc libc6-dev)
 command -v tmux >/dev/null || need+=(tmux)
 command -v systemd-analyze >/dev/null || need+=(systemd)
 command -v rclone >/dev/null || need+=(rclone)

@@ -66,8 +66,9 @@ class Passes:
         return PREFIX + url_text(sealed)
 
     def is_of_machine(self, secret: str) -> bool:
-        """Whether this is the secret of a valid pass of a machine (`machine`)."""
-        return is_machine_secret(self._sealer, secret, self._env.wall_us() // SECOND_US)
+        """Whether this is the secret of a valid pass of a machine (`machine`). One of this machine has its clock."""
+        times = self._env.wall_us(), self._env.own_us()
+        return any(is_machine_secret(self._sealer, secret, now_us // SECOND_US) for now_us in times)
 
     def open(self, text: str, *, renews: bool = False) -> Pass:
         """Return the content of a pass. With `renews`, accept it until RENEWED_S after its end. Raises Denied (401) if

@@ -111,9 +111,10 @@ class Sessions:
         new password (SESSION-1)."""
         return session.generation != user.generation or self.is_over(session)
 
-    def is_over(self, session: Session) -> bool:
+    def is_over(self, session: Session, now_us: int | None = None) -> bool:
         """Whether a session is too old, or was not used for too long."""
-        return self._env.wall_us() >= min(session.until_us, session.used_us + self._idle_us)
+        now_us = self._env.wall_us() if now_us is None else now_us
+        return now_us >= min(session.until_us, session.used_us + self._idle_us)
 
     def note_use(self, session: Session) -> None:
         """Store in the background that a session was used, unless that was stored a short while ago."""

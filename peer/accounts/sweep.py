@@ -92,7 +92,8 @@ def rules(accounts: Accounts, buckets: Buckets) -> Sequence[Rule[Any]]:
 
     return (
         Rule(
-            table=tables.users, over=lambda _, user: users.is_stale(user), remove=partial(delete_user, accounts, buckets)
+            table=tables.users, over=lambda now_us, user: users.is_stale(user, now_us),
+            remove=partial(delete_user, accounts, buckets),
         ),
         Rule(table=tables.tenants, owner=made_for, remove=partial(delete_tenant, accounts, buckets)),
         Rule(table=tables.policies, owner=tenant_of),
@@ -104,7 +105,7 @@ def rules(accounts: Accounts, buckets: Buckets) -> Sequence[Rule[Any]]:
         Rule(table=tables.links, owner=user_of, over=ended(links.KEPT_S)),
         Rule(table=tables.proofs, owner=user_of, over=ended()),
         Rule(table=tables.tries, over=ended()),
-        Rule(table=tables.sessions, owner=user_of, over=lambda _, session: accounts.sessions.is_over(session)),
+        Rule(table=tables.sessions, owner=user_of, over=lambda now_us, one: accounts.sessions.is_over(one, now_us)),
         Rule(table=tables.audit, over=lambda now_us, row: row.time_us <= now_us - KEPT_S * SECOND_US, in_order=True),
     )  # fmt: skip
 
@@ -135,6 +136,8 @@ class Sweep(PassWorker):
         """Examine the next records, and remove those that have expired or lost their owner. Do nothing unless a pass is
         due, the ring is not changing, and its format level allows accounts. Return whether to go on at once."""
         epoch = self._replica.epoch
+        if not self.env.clocks.known:
+            return False
         if epoch.previous is not None or epoch.format_level < LEVEL or self.env.now() < self._next_s:
             return False  # while owners change, a new one may not have its rows yet
         if self._rule == len(self._rules):
@@ -170,7 +173,7 @@ class Sweep(PassWorker):
         """Look at the next records of a shard, and add removals that may be needed to `jobs`. A record that cannot be
         decoded is reported (`_failed`) and skipped. Return the row to go on with; b"" at the end, and with
         `rule.in_order` at the first valid record."""
-        now_us, seen = self.env.wall_us(), 0
+        now_us, seen = self.env.clocks.cautious_us(), 0
         for row, payload in self._own.live(prefix, self._row):
             if seen == ROWS_A_PAGE:
                 return row

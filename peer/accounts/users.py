@@ -224,9 +224,10 @@ class Users:
         passed_us = self._env.wall_us() - user.created_us if user.state == NEW else 0
         return NEW_FOR_S - passed_us / SECOND_US
 
-    def is_stale(self, user: User) -> bool:
+    def is_stale(self, user: User, now_us: int | None = None) -> bool:
         """Whether a user was not activated in time, so that others may take its names (USER-3)."""
-        return user.state == NEW and self._env.wall_us() > user.created_us + (NEW_FOR_S + SLACK_S) * SECOND_US
+        now_us = self._env.wall_us() if now_us is None else now_us
+        return user.state == NEW and now_us > user.created_us + (NEW_FOR_S + SLACK_S) * SECOND_US
 
     # --- changing
 

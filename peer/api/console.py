@@ -89,9 +89,11 @@ def check_origin(call: Call) -> web.Response | None:
     origin = call.request.headers.get("Origin")
     if origin is None or origin not in call.context.endpoints.origins:
         return None
-    call.extra_headers = for_other_page(origin)
+    call.extra_headers |= for_other_page(origin)
     if call.method == "OPTIONS" and "Access-Control-Request-Method" in call.request.headers:
-        call.extra_headers = preflight(origin, call.request.headers.get("Access-Control-Request-Headers", ""))
+        call.extra_headers |= preflight(
+            origin, call.request.headers.get("Access-Control-Request-Headers", "")
+        )
         return web.Response(status=204)
     return None
 

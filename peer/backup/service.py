@@ -90,7 +90,7 @@ class Backups:
 
     def begin(self) -> None:
         self._begun = True
-        self._env.spawn(self._run(), "backups")
+        self._env.spawn_loop(self._run, "backups")
 
     async def close(self) -> None:
         """Close the stores, after the peer's tasks have ended."""

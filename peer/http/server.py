@@ -9,6 +9,7 @@ import asyncio
 import logging
 import socket
 from abc import ABC, abstractmethod
+from email.utils import formatdate
 from functools import partial
 from time import perf_counter
 from typing import Any, ClassVar, Generic, TypeVar
@@ -161,6 +162,8 @@ class Server(ABC, Generic[ContextT]):
             call.request = self.context.proxies.seen_through(request)
             call.forwarded = call.request is not request
             ADDRESS.set(call.request.remote or "")
+        if self.context.replica.env.clocks.corrects:  # browsers and SDKs set their time by it
+            call.extra_headers[hdrs.DATE] = formatdate(self.context.replica.env.wall_us() / 1e6, usegmt=True)
         code, ended = GONE, OK
         try:
             if hdrs.TRANSFER_ENCODING in request.headers:

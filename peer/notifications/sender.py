@@ -142,8 +142,9 @@ class Plan(NamedTuple):
 
 
 def plan_for(
-    found: Sequence[Waiting], target: Target | None, count: int, busy: Collection[bytes], now_us: int
-) -> Plan:
+    found: Sequence[Waiting], target: Target | None, count: int, busy: Collection[bytes], now_us: int,
+    cautious_us: int | None = None,
+) -> Plan:  # fmt: skip
     """Sort `found`, the first events of a queue, into those to send, to drop unsent (NOTIFY-3), to delete as
     duplicates, or to settle. Changes nothing.
 
@@ -157,7 +158,9 @@ def plan_for(
         chain, event = one.chain, one.event
         if chain in busy:
             continue
-        if number < count - LANE_MOST or is_over(event, target, now_us):
+        if number < count - LANE_MOST or is_over(
+            event, target, now_us if cautious_us is None else cautious_us
+        ):
             plan.dropped.append(one)
         elif event.state != ANNOUNCED:
             if chain not in undecided:  # otherwise an earlier change may have to be sent first (NOTIFY-2)
@@ -355,7 +358,8 @@ class Sender(Worker):
             return
         count = await self._count(queue, line.waiting.get(lane, (0, 0))[0], len(found))
         # Events that were sent while the rows were read may still be among the rows.
-        plan = plan_for(found, line.target, count, busy | self._busy, self.env.wall_us())
+        times = self.env.wall_us(), self.env.clocks.cautious_us()
+        plan = plan_for(found, line.target, count, busy | self._busy, *times)
         line.note_waiting(lane, count, found, plan.dropped)
         for chain in plan.chains.values() if line.may_send(self.env.now()) else ():
             self._busy.add(chain.id)

@@ -349,7 +349,7 @@ class History:
         row = row_named(version)
         if row is None:
             return None
-        now_us = self._replica.env.wall_us()  # one time for all judgements, as a lock could end in between
+        now_us = self._replica.env.clocks.cautious_us()  # once, as a lock could end between two judgements
 
         def locked(head: Head) -> Denied | None:
             """Return the error if the version's lock forbids its removal; None if it does not."""

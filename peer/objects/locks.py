@@ -49,15 +49,13 @@ class Lock(NamedTuple):
         return (others if self == UNLOCKED else others | {LOCK: list(self)}) or None
 
     def refusal(self, now_us: int, *, bypass: bool = False) -> Denied | None:
-        """Return why the version cannot be removed now; None if it can. `bypass`: the user may end retention in governance
-        mode."""
+        """Return why the version cannot be removed at this cautious time (CLOCK-2); None if it can. `bypass`: the user
+        may end retention in governance mode."""
         if self.held:
             return Denied("the version has a legal hold; remove that first", code=LOCKED)
         if self.mode and self.until_us > now_us and not (bypass and self.mode == GOVERNANCE):
-            ends = iso_time(self.until_us)
-            return Denied(
-                f"the version is kept until its retention ends, at {ends} ({self.mode} mode)", code=LOCKED
-            )
+            why = f"the version is kept until its retention ends, at {iso_time(self.until_us)} ({self.mode} mode)"
+            return Denied(why if now_us else f"{why}; this peer is still comparing its clock", code=LOCKED)
         return None
 
     def change_refusal(self, wanted: Lock, now_us: int, *, bypass: bool) -> Denied | None:

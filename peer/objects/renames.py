@@ -204,7 +204,7 @@ class Renames:
 
     def _check_lock(self, head: Head) -> None:
         lock = Lock.of(head.more)
-        if lock.refusal(self._replica.env.wall_us()):
+        if lock.refusal(self._replica.env.clocks.cautious_us()):
             why = (
                 "has a legal hold"
                 if lock.held
@@ -260,7 +260,7 @@ class Renames:
         with callers.acting_for(intent.tenant):  # RENAME-5
             for tries in range(TRIES):
                 head, is_current, is_free = await self._leaving(intent)
-                if head is None or Lock.of(head.more).refusal(self._replica.env.wall_us()):
+                if head is None or Lock.of(head.more).refusal(self._replica.env.clocks.cautious_us()):
                     await self._end(intent)
                     return Moved(copy, head is None and is_free)
                 if head.tags != tags:

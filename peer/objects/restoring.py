@@ -217,7 +217,7 @@ class _Restore:
             return "the bucket keeps no old versions; enable its versioning first"
         if self._saved.encrypted and not known.key_number and not saved.is_marker:
             return "it comes from an encrypted bucket, and this bucket is not encrypted; encrypt it first"
-        if Default.of(known) is None and Lock.of(saved.more).refusal(self._replica.env.wall_us()):
+        if Default.of(known) is None and Lock.of(saved.more).refusal(self._replica.env.clocks.cautious_us()):
             return "it is locked, and this bucket has no object lock; enable that first"
         return ""
 
@@ -235,7 +235,7 @@ class _Restore:
             return head
         more = {name: value for name, value in (head.more or {}).items() if name != ACL}
         more |= {ACL: acl} if (acl := (wanted.more or {}).get(ACL)) else {}
-        lock = _stronger(Lock.of(head.more), Lock.of(wanted.more), self._replica.env.wall_us())
+        lock = _stronger(Lock.of(head.more), Lock.of(wanted.more), self._replica.env.clocks.cautious_us())
         return head._replace(tags=wanted.tags, more=lock.into(more))
 
     async def _store(self, known: Bucket, versions: History, head: Head) -> Version:

@@ -277,7 +277,7 @@ class Objects:
             nonlocal refusal
             old = Lock.of(head.more)
             new = change(old)
-            refusal = old.change_refusal(new, self._env.wall_us(), bypass=bypass)
+            refusal = old.change_refusal(new, self._env.clocks.cautious_us(), bypass=bypass)
             return head if refusal else head._replace(more=new.into(head.more))
 
         if Default.of(await self.buckets.find(bucket, fresh=True)) is None:

@@ -190,8 +190,10 @@ class Upkeep(PassWorker):
     async def step(self) -> bool:
         """If a pass is due, do its next step, and return whether to go on at once. A pass searches for rows of deleted
         buckets, then examines the rows of each bucket and does the jobs that they need. Does nothing while the ring
-        changes."""
+        changes, or the time is not known."""
         epoch = self._replica.epoch
+        if not self.env.clocks.known:
+            return False
         if epoch.previous is not None or self.env.now() < self._next_s:
             return False  # while owners change, a new one may lack rows
         if self._partition < 1 << epoch.partition_power:
@@ -278,7 +280,7 @@ class Upkeep(PassWorker):
         content = await self._objects.settings.of(bucket, SETTING)
         rules = Lifecycle(()) if content is None else Lifecycle.decode(content, self._day_s)
         mark, last = self._mark_of(bucket, content), self._visited.get(bucket.id)
-        if last is None or last.mark != mark or last.due_us <= self.env.wall_us():
+        if last is None or last.mark != mark or last.due_us <= self.env.clocks.cautious_us():
             self._visited.pop(bucket.id, None)
             self._visit, self._due_us = ExaminedBucket(bucket, rules), inf
             self._mark = None if _bucket_of(self._at.row) == bucket.id else mark
@@ -337,7 +339,7 @@ class Upkeep(PassWorker):
         decoded, whose error goes to `_failed`. Return a row key below which the scan may skip all rows; b"" if no row
         was judged."""
         self.detail["rows"] += len(page)
-        now_us, passed, job = self.env.wall_us(), b"", None
+        now_us, passed, job = self.env.clocks.cautious_us(), b"", None
         for row, stored in page:
             if row >= passed and (payload := intact_payload(row, stored)) is not None:
                 try:
@@ -467,7 +469,7 @@ class Upkeep(PassWorker):
         delete marker that was the key's only version. The first error, such as a Conflict, is raised and leaves the
         rest to the next pass."""
         bucket, rules = visit
-        now_us = self.env.wall_us()
+        now_us = self.env.clocks.cautious_us()
         judge, after, more = VersionsOfKey(rules, key, now_us), "", True
         while more:
             lister = VersionLister(
@@ -477,7 +479,7 @@ class Upkeep(PassWorker):
             for version in page.entries:
                 lock = Lock.of(version.head.more)
                 self._again(rules.next_change_us(key, version.head, now_us))
-                if judge.expired(version.head) and not lock.refusal(self.env.wall_us()):
+                if judge.expired(version.head) and not lock.refusal(self.env.clocks.cautious_us()):
                     await self._remove(bucket, key, Conditions(judged=version.head, old=True))
                 elif lock.until_us > now_us:
                     self._again(lock.until_us)
@@ -539,7 +541,7 @@ class Upkeep(PassWorker):
             except Corrupt as error:  # most likely written by a newer version
                 self._failed(error)
                 continue
-            if made is not None and made < self.env.wall_us() - KEY_AGE_S * 1e6:
+            if made is not None and made < self.env.clocks.cautious_us() - KEY_AGE_S * 1e6:
                 yield row, NO_GATE
 
     def _rows_of(self, space: Space) -> Iterator[tuple[bytes, bytes]]:

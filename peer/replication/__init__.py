@@ -4,6 +4,7 @@ Start at `registers.coordinator`, which shows how a key changes, then `replica`,
 
 Each line may import only the lines above it:
 
+    clocks                          the time, and the cautious time for whatever destroys
     env, ballot, keys, value        clock, randomness, network and disk as interfaces; what a register holds
     fields, messages                the messages between replicas, checked when they arrive
     meta                            what a peer stores about itself, with checksums
@@ -17,6 +18,7 @@ Each line may import only the lines above it:
     copying/                        finds and fetches the differences between two owners
     garbage/                        removes chunks that nothing references, and old tombstones
     replica                         one peer's registers, epochs and identity together
+    timekeeper                      reads the clocks of other peers
     ownrows                         this peer's copies of rows, for workers that look for something to do
     healing/                        the workers that restore missing copies and carry out changes of the ring
 

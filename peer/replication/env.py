@@ -11,6 +11,7 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import Any, Protocol, TypeVar
 
 from peer.errors import AtollError
+from peer.replication.clocks import Clocks
 from ring.epoch import Epoch
 
 T = TypeVar("T")
@@ -107,8 +108,14 @@ class Env(Protocol):
         """Monotonic seconds."""
 
     def wall_us(self) -> int:
-        """The wall clock, in microseconds since 1970. It may jump, so correctness does not depend on it. It is used for
-        ballots, for times that are shown, and to decide when some background work is due."""
+        """The time (CLOCK-1), in microseconds since 1970. It may jump, and be wrong: whatever destroys or unlocks takes
+        `clocks.cautious_us` instead."""
+
+    def own_us(self) -> int:
+        """This machine's wall clock, uncorrected."""
+
+    @property
+    def clocks(self) -> Clocks: ...
 
     def call_later(self, delay_s: float, callback: Callable[[], None]) -> Cancellable:
         """Have `callback` called on the event loop in `delay_s` seconds. Returns the timer."""
@@ -118,6 +125,9 @@ class Env(Protocol):
 
     def spawn(self, coro: Coroutine[Any, Any, Any], name: str) -> asyncio.Task[Any]:
         """Run a task. A failure that nothing awaits is logged. The task is cancelled when the peer closes."""
+
+    def spawn_loop(self, run: Callable[[], Coroutine[Any, Any, Any]], name: str) -> asyncio.Task[Any]:
+        """As `spawn`, but an exception is reported as a fault, and `run` begins anew."""
 
     async def sleep(self, delay_s: float) -> None:
         """Wait for `delay_s` seconds; with 0, only let other tasks run."""

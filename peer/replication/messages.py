@@ -25,6 +25,7 @@ BOOTS = 20
 ADD_REF, STORE_CHUNK, ADD_REFS = 30, 31, 32
 ADD_FRAGMENT_REFS, LOCATE, CODED = 33, 34, 35
 INFO, WORKERS, LOG, HOLDS, HISTORY, METRICS = 40, 41, 42, 43, 44, 45
+CLOCK = 49
 COPY_DIGESTS, COPY_LEAVES, COPY_LIST, COPY_FETCH = 50, 51, 52, 53
 HINTS, HINTED, HINT_KEEP, REPAIR = 60, 61, 62, 63
 PURGE_PROMISE, PURGE, FLOORS = 75, 76, 77
@@ -448,6 +449,13 @@ class Info(NamedTuple):
     tag: f.Tag
 
 
+class Clock(NamedTuple):
+    """Reply: OK, the replier's own clock, the time that it trusts | None; `starting`: the sender has heard no clock yet"""
+
+    tag: f.Tag
+    starting: f.Flag
+
+
 class Workers(NamedTuple):
     """Reply: OK, [a map about a worker]"""
 
@@ -536,7 +544,7 @@ RECORDS: Mapping[int, type[Message]] = {
     COPY_LEAVES: CopyLeaves, COPY_LIST: CopyList, COPY_FETCH: CopyFetch, HINTS: Hints, HINTED: Hinted,
     HINT_KEEP: HintKeep, REPAIR: Repair, PURGE_PROMISE: PurgePromise, PURGE: Purge, FLOORS: Floors,
     NAMED: Named, ATTEMPTS: Attempts, DROP: Drop, REFERENCES: References, HELD: Held, USAGE: Usage, HISTORY: History,
-    METRICS: Metrics,
+    METRICS: Metrics, CLOCK: Clock,
     BACKUP_PULL: BackupPull, BACKUP_SYNC: BackupSync, BACKUP_WAKE: BackupWake, BACKUP_SET: BackupSet,
     FOUNDING: Founding, ADD_FRAGMENT_REFS: AddFragmentRefs, LOCATE: Locate, CODED: Coded,
 }  # fmt: skip
@@ -544,7 +552,7 @@ RECORDS: Mapping[int, type[Message]] = {
 
 GROW = {
     EPOCH_RELEASE, EPOCH_DECIDED, EPOCH_GET, MERGED, INFO, HOLDS, COPY_FETCH, HINT_KEEP, PURGE, FLOORS, NAMED, ATTEMPTS,
-    DROP, REFERENCES, HELD, USAGE, HISTORY, FOUNDING, METRICS, LOCATE, CODED,
+    DROP, REFERENCES, HELD, USAGE, HISTORY, FOUNDING, METRICS, LOCATE, CODED, CLOCK,
     BACKUP_PULL, BACKUP_SYNC, BACKUP_WAKE,
 }  # fmt: skip
 """Operations to which a later version may add fields: unknown ones at the end are ignored. Other operations are refused

@@ -39,6 +39,7 @@ _WHAT = {
     b"floors/": "which tombstones were purged",
     b"adopting": "whether its segments are being read for chunks",
     b"segments/newest": "the highest id of a segment",
+    b"clock": "the time that it trusts",
     b"scrub": "how far everything was checked",
     b"garbage/walk": "how far garbage was looked for",
     b"upkeep/walk": "how far its buckets were looked after",

@@ -158,7 +158,7 @@ class Replica:
         without a deadline for a majority of them. Raises Amnesia if its disk is an old copy."""
         assert self.epochs.current is not None, "found or join first"
         await self.identity.confirm(lambda: self.epoch)
-        self.env.spawn(self.identity.report(lambda: list(self.epoch.voters())), "boot reports")
+        self.env.spawn_loop(partial(self.identity.report, lambda: list(self.epoch.voters())), "boot reports")
 
     def serve(self, kind: type[M], handler: Handler[M], *, votes: bool = True) -> None:
         """Set the `handler` for messages of this kind. With `votes`, it gets only messages with the tag of this peer's

@@ -283,7 +283,7 @@ class Workers:
         worker.per_second = self._rates.get(worker.name, worker.per_second) or None
         worker.paused = worker.name in self._paused
         self._states[worker.name] = "idle"
-        self._env.spawn(self._run(worker), f"worker {worker.name}")
+        self._env.spawn_loop(partial(self._run, worker), f"worker {worker.name}")
 
     @property
     def names(self) -> list[str]:

@@ -43,6 +43,7 @@ from peer.replication.healing.service import Healing, HealingOptions
 from peer.replication.healing.storage import Storage
 from peer.replication.hints import Hints
 from peer.replication.replica import Listeners, Replica
+from peer.replication.timekeeper import Timekeeper
 from peer.rpc.bulkclient import BulkClient
 from peer.rpc.bulkserver import BulkServer
 from peer.rpc.exchange import Exchange
@@ -166,6 +167,7 @@ class Assembly:
         hints = Hints(self.env, self.rows, config.capacity_bytes or self._directory.total_bytes)
         listeners = Listeners(self.changes.epoch, self._end, hints.missed, self.changes.level)
         self.replica = Replica(self.env, self.network, self.rows, self.me, listeners)
+        self.timekeeper = Timekeeper(self.replica, self.rows)
         self.stats = Stats()
         hello, address_of = self.network.hello, self.network.address_of
         self.peers = Peers(hello, self.key, partial(answer, self.replica), address_of, stats=self.stats)

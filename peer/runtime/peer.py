@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
+from typing import Any
 
 from peer import __version__
 from peer.accounts.first import make_first
@@ -43,6 +45,8 @@ from ring.epoch import Epoch
 log = logging.getLogger("atoll.peer")
 
 SAFE_EVERY_S = 1.0
+LAST_WRITE_S = 15.0
+"""Long enough for a disk to spin up."""
 
 
 class Peer:
@@ -115,6 +119,7 @@ class Peer:
         write_files(self._directory, config, self.me, self._replica.epoch)
         if parts.api_port is not None and self._directory.read_json(ROOT_FILE) is None:
             write_root_key(self._directory, self._replica.epoch)  # every disk of `atoll serve` has it
+        await parts.timekeeper.compare()  # before the first certificate and the first stamp
         self._secure()
         await self._start_gossip()
         await parts.api.start(config.host, config.api_port, self._running.certificates, parts.api_port)
@@ -169,11 +174,13 @@ class Peer:
         parts = self._parts
         cluster_id = self._replica.epoch.cluster_id
         secret = b"" if parts.sources.board is None else parts.sources.board.secret
-        found = tls_options.certificates(self._config, parts.key, cluster_id, self._directory.path, secret)
+        found = tls_options.certificates(
+            self._config, parts.key, cluster_id, self._directory.path, secret, lambda: parts.env.wall_us() / 1e6
+        )  # fmt: skip
         if found is not None:
             self._running.certificates = found
             parts.vitals.flag([(TLS, True)])
-            parts.env.spawn(found.watch(), "certificates")
+            parts.env.spawn_loop(found.watch, "certificates")
 
     async def _start_gossip(self) -> None:
         """Start gossip with this peer's record, and contact the seeds in the background. Raises StartupError if the UDP
@@ -191,19 +198,25 @@ class Peer:
     def _run_tasks(self) -> None:
         """Start the peer's background tasks."""
         parts, directory = self._parts, self._directory
-        spawn = parts.env.spawn
         self._ran = True
-        spawn(self._confirm(), "identity")
-        spawn(parts.census.run(self._replica.throttle), "census")
-        housekeeping = do_housekeeping(directory, parts.rows, parts.files, parts.sources.pools, self._full)
-        spawn(housekeeping, "housekeeping")
-        spawn(parts.vitals.watch(), "vitals")
-        spawn(rejoin.keep_ring(directory, self.me, lambda: self._replica.epoch, parts.book), "ring notes")
-        spawn(parts.reporter.watch(partial(watched, parts.sources)), "journal")
-        spawn(parts.health_journal.watch(), "health journal")
-        spawn(parts.history.watch(), "history")
-        spawn(self._watch_address(), "own address")
-        spawn(parts.keys.watch(), "master keys")
+        parts.env.spawn(self._confirm(), "identity")
+        loops: dict[str, Callable[[], Coroutine[Any, Any, None]]] = {
+            "census": partial(parts.census.run, self._replica.throttle),
+            "housekeeping": partial(
+                do_housekeeping, directory, parts.rows, parts.files, parts.sources.pools, self._full
+            ),
+            "vitals": parts.vitals.watch,
+            "ring notes": partial(
+                rejoin.keep_ring, directory, self.me, lambda: self._replica.epoch, parts.book
+            ),
+            "journal": partial(parts.reporter.watch, partial(watched, parts.sources)),
+            "health journal": parts.health_journal.watch,
+            "history": parts.history.watch,
+            "own address": self._watch_address,
+            "master keys": parts.keys.watch,
+        }
+        for name, run in loops.items():
+            parts.env.spawn_loop(run, name)
 
     async def _confirm(self) -> None:
         """Wait until this peer may vote, then start its background work, including the creation of `first_user`. If its
@@ -211,6 +224,7 @@ class Peer:
         try:
             await self._replica.confirm()
             log.info("identity confirmed: start %d", self._replica.identity.boot)
+            self._parts.env.spawn_loop(self._parts.timekeeper.run, "clocks")
             self._parts.healing.begin(self._adopting)
             with as_system():  # their tasks inherit it
                 for worker in (self._parts.upkeep, self._parts.sweep, self._parts.sender):
@@ -220,7 +234,7 @@ class Peer:
             self._parts.env.spawn(self._parts.widened.look(), "widened denies")
             self._parts.healing.workers.add(self._parts.accounts.counting)
             if self._parts.keys.founding:
-                self._parts.env.spawn(self._turn_on_encryption(), "encryption")
+                self._parts.env.spawn_loop(self._turn_on_encryption, "encryption")
             if name := self._config.first_user:
                 first = make_first(
                     self._parts.env, self._parts.accounts.users, name, self._config.first_user_password
@@ -305,7 +319,7 @@ class Peer:
             self._end(rejoin.Forgot(reason))
         elif not self._running.damage:
             self._running.damage = reason
-            self._parts.env.spawn(self._leave_when_safe(reason), "damaged database")
+            self._parts.env.spawn_loop(partial(self._leave_when_safe, reason), "damaged database")
 
     async def _leave_when_safe(self, reason: str) -> None:
         """Wait, without a time limit, until every partition keeps its majority and k holders without this peer,
@@ -327,6 +341,8 @@ class Peer:
         if membership is not None:
             await membership.stop(leave=not membership.superseded)
         await parts.listener.close()
+        with suppress(TimeoutError):
+            await asyncio.wait_for(parts.timekeeper.stop(), LAST_WRITE_S)
         await parts.env.close()
         for part in (parts.backups, parts.peers, parts.exchange, parts.bulk, parts.bulk_server):
             await part.close()

@@ -14,8 +14,9 @@ from itertools import islice
 from typing import Any, TypeVar
 
 from peer.base.buffers import Buffer
-from peer.base.failures import caught, in_short
+from peer.base.failures import caught, in_short, supervised
 from peer.errors import AtollError, Unavailable
+from peer.replication.clocks import Clocks
 from peer.replication.env import Awaited
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.records import Extent, payload_name
@@ -42,9 +43,10 @@ class LoopEnv:
         self.now = loop.time
         self.call_later = loop.call_later
         self.future = partial(Awaited, loop=loop)
+        self.clocks = Clocks(self.own_us, self.now)
+        self.wall_us = self.clocks.time_us
 
-    def wall_us(self) -> int:
-        """The wall clock, in microseconds since 1970. It may jump."""
+    def own_us(self) -> int:
         return time.time_ns() // 1000
 
     def spawn(self, coro: Coroutine[Any, Any, Any], name: str) -> asyncio.Task[Any]:
@@ -53,6 +55,9 @@ class LoopEnv:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
+
+    def spawn_loop(self, run: Callable[[], Coroutine[Any, Any, Any]], name: str) -> asyncio.Task[Any]:
+        return self.spawn(supervised(run, name), name)
 
     async def sleep(self, delay_s: float) -> None:
         """Wait for `delay_s` seconds without blocking the loop."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import logging
 import socket
+import time
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -28,7 +30,12 @@ def check(config: PeerConfig) -> None:
 
 
 def certificates(
-    config: PeerConfig, cluster_key: bytes, cluster_id: str, directory: Path, machine_secret: bytes = b""
+    config: PeerConfig,
+    cluster_key: bytes,
+    cluster_id: str,
+    directory: Path,
+    machine_secret: bytes = b"",
+    clock: Callable[[], float] = time.time,
 ) -> Certificates | None:
     """The certificates that the options ask for; None without TLS.
 
@@ -38,7 +45,7 @@ def certificates(
     Peers with the same `machine_secret` show the same certificate, because a browser accepts one for each address.
     """
     if config.tls_cert is not None and config.tls_key is not None:
-        return Certificates(Files(config.tls_cert, config.tls_key))
+        return Certificates(Files(config.tls_cert, config.tls_key), clock)
     if not config.tls:
         return None
     from peer.tls.authority import LIFE, Authority  # X.509 takes 2 MiB, which a peer without TLS saves
@@ -47,12 +54,11 @@ def certificates(
     every_s = RENEWED_AT * LIFE.total_seconds()
 
     def issue(now_s: float) -> Pair:
-        if not machine_secret:
-            return authority.issue(names_of(config), now_s)
-        names = names_of(replace(config, name=config.zone))
+        """It is valid from the beginning of its period, so also if the clock is set back within that."""
+        names = names_of(replace(config, name=config.zone) if machine_secret else config)
         return authority.issue(names, now_s // every_s * every_s, secret=machine_secret)
 
-    found = Certificates(Issued(issue, authority.pem, every_s))
+    found = Certificates(Issued(issue, authority.pem, every_s, clock), clock)
     path = directory / CA_FILE
     try:
         if not exists(path) or path.read_bytes() != authority.pem:

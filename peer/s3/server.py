@@ -57,7 +57,7 @@ class S3Server(Server[S3Context]):
             return await sts.answer(call, query)
         if hdrs.ORIGIN in request.headers:
             with suppress(NotFound):  # the request may be about to create the bucket
-                call.extra_headers = await cors.headers_for(
+                call.extra_headers |= await cors.headers_for(
                     context, call.bucket, request.headers, call.method
                 )
         now_s = context.replica.env.wall_us() / SECOND_US

@@ -137,6 +137,10 @@ class Report(TypedDict, total=False):
     journal: list[int]
     """The mark of its last entry."""
     wall_us: int
+    own_us: int
+    """Its machine's clock, uncorrected."""
+    leap: tuple[float, float] | None
+    """`clocks.Leap`."""
     condition: Condition
     network: Network | None
     tls: Certificate | None

@@ -45,6 +45,8 @@ def about(sources: Sources) -> Report:
         "forgetful": sorted(running.forgetful),
         "journal": list(sources.journal.newest),
         "wall_us": replica.env.wall_us(),
+        "own_us": replica.env.own_us(),
+        "leap": replica.env.clocks.leap(),
         "network": interface_of(replica.epoch.member(replica.me)),
         "encryption": running.keys.info() if running.keys is not None else None,
         "notifications": running.notifications(),

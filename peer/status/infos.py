@@ -99,13 +99,14 @@ class Infos:
         """Send a message through the replica. Before `done` is called, the member's entry in `offsets` is set from the
         answer, or removed if the answer has no usable time."""
         env = self._replica.env
-        sent_s, sent_us = env.now(), env.wall_us()
+        sent_s, sent_us = env.now(), env.own_us()
 
         def got(reply: Any) -> None:
             """Set or remove the member's entry in `offsets`, then pass the reply or error to `done`."""
             self.offsets.pop(member, None)
             if not isinstance(reply, AtollError) and reply[0] == OK and "wall_us" in reply[1]:
-                offset = offset_s(reply[1]["wall_us"], sent_us, env.now() - sent_s)
+                theirs_us = reply[1].get("own_us", reply[1]["wall_us"])  # an older version corrects nothing
+                offset = offset_s(theirs_us, sent_us, env.now() - sent_s)
                 if offset is not None:
                     self.offsets[member] = offset
             done(reply)

@@ -294,12 +294,13 @@ class Snapshot:
         last answer had a usable time.
 
         The median shows which clock is wrong, even if it is this peer's own. With two clocks that cannot be known, and
-        the faster one is reported as ahead.
+        the faster one is reported as ahead. Of several machines each has one vote.
         """
         offsets = {m.id: self._offsets[m.id] for m in self.answering if m.id in self._offsets} | {
             self.me: 0.0
         }
-        middle = median_low(offsets.values())
+        machines = ([offsets[one.id] for one in own if one.id in offsets] for own in self.machines.values())
+        middle = median_low([median_low(one) for one in machines if one] or [0.0])
         return {member: round(offset - middle, 3) for member, offset in offsets.items()}
 
     @cached_property

@@ -26,6 +26,7 @@ BELOW_REPLICATION = ("ring", *BASE, "peer.storage.records")
 REPLICATION_BASE = tuple(
     f"peer.replication.{module}"
     for module in (
+        "clocks",
         "env",
         "fields",
         "messages",
@@ -70,6 +71,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.replication.copying": replication("copying", "registers"),
     "peer.replication.garbage": replication("garbage", "registers", "chunks", "copying"),
     "peer.replication.replica": replication("agreement", "registers", "copying", "garbage"),
+    "peer.replication.timekeeper": replication("replica"),
     "peer.replication.ownrows": (*BELOW_REPLICATION, "peer.replication"),
     "peer.replication.healing": (*BELOW_REPLICATION, "peer.replication"),
     "peer.objects": peer_rooms("objects", "replication"),

@@ -126,6 +126,9 @@ class Machines:
         self._now_s += 1
         return self._now_s
 
+    def own_us(self) -> int:
+        return self.wall_us()
+
     def wall_us(self) -> int:
         return 1_800_000_000_000_000
 

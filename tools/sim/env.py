@@ -13,6 +13,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from peer.errors import AtollError
+from peer.replication.clocks import Clocks
 from peer.replication.env import Awaited
 from tools.sim import loop
 from tools.sim.loop import VirtualLoop
@@ -59,6 +60,7 @@ class SimEnv:
         self._origin_s = self.rng.random() * MONOTONIC_SPREAD_S
         self._late: list[Callable[[], object]] = []
         self._tasks: dict[asyncio.Task[Any], None] = {}
+        self.clocks = Clocks(lambda: self.own_us(), self.now)
 
     # Called by the peer
 
@@ -67,6 +69,9 @@ class SimEnv:
         return self._origin_s + self.loop.now
 
     def wall_us(self) -> int:
+        return self.clocks.time_us()
+
+    def own_us(self) -> int:
         """The simulated wall clock in microseconds, including this peer's skew."""
         return int((WALL_START_S + self.loop.now + self.skew_s) * 1e6)
 
@@ -97,6 +102,10 @@ class SimEnv:
         if self.dead:
             task.cancel()
         return task
+
+    def spawn_loop(self, run: Callable[[], Coroutine[Any, Any, Any]], name: str) -> asyncio.Task[Any]:
+        """Run it once, so that a bug in the software fails the run."""
+        return self.spawn(run(), name)
 
     async def sleep(self, seconds: float) -> None:
         """Sleep in virtual time. If the peer is paused at the end, sleep on until it resumes."""

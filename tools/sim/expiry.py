@@ -15,9 +15,11 @@ from peer.objects.heads import Bucket, Head
 from peer.objects.lifecycle import Lifecycle
 from peer.objects.store import Objects
 from peer.objects.upkeep import Upkeep
+from peer.replication.clocks import AGREE_S
 from peer.replication.env import RowStore
 from peer.replication.replica import Replica
 from tools.sim import linear, versioned
+from tools.sim.env import WALL_START_S
 from tools.sim.linear import Op
 
 KEYS = ("k0", "k1", "k2", "k3")
@@ -25,6 +27,8 @@ KEYS = ("k0", "k1", "k2", "k3")
 PAUSE_S = 1.0
 BY_AGE_ALONE = "expired_by_age_alone"
 """Switches this safeguard off: the deletion names no version."""
+BY_OWN_CLOCK = "expired_by_own_clock"
+"""Switches this safeguard off: clocks are not compared."""
 
 
 def rules() -> Lifecycle:
@@ -47,6 +51,14 @@ class Expiry:
         self.operations: list[Op] = []
         self.removals: list[tuple[str, versioned.Op]] = []
         """(key, operation) for each removal of a version that was begun."""
+        self.judges_time = False
+        self.problems: list[str] = []
+
+    def judge_time(self, who: str, key: bytes, head: Head, day_s: float) -> None:
+        """Add a problem if something expires by its age, and is not a day old by the true time (CLOCK-2)."""
+        early_s = head.modified_us / 1e6 + day_s - (WALL_START_S + self._now())
+        if self.judges_time and not head.is_marker and early_s > 2 * AGREE_S:
+            self.problems.append(f"CLOCK-2 broken: {who} lets {key.decode()} expire {early_s:,.0f} s early")
 
     def begins(self, who: str, key: bytes, head: Head) -> int:
         """Record that a peer begins to delete an object on the condition that it still is `head`. The outcome is
@@ -98,6 +110,7 @@ class JudgedUpkeep(Upkeep):
         """Delete an expired object after a random pause, and record the outcome unless it is unknown. Raises the
         deletion's AtollError."""
         await self.env.sleep(PAUSE_S * self._chance.random())
+        self._expiry.judge_time(self._who, key, head, self._day_s)
         number = self._expiry.begins(self._who, key, head)
         try:
             if self._unsafe:
@@ -114,6 +127,8 @@ class JudgedUpkeep(Upkeep):
         """Remove an expired version after a random pause, and record the outcome unless it is unknown. Raises the
         removal's AtollError."""
         await self.env.sleep(PAUSE_S * self._chance.random())
+        assert expired.judged is not None
+        self._expiry.judge_time(self._who, key, expired.judged, self._day_s)
         number = self._expiry.removes(self._who, key, expired)
         try:
             await super()._remove(bucket, key, expired)

@@ -48,6 +48,8 @@ AWAY = {"peer stays away": 14, "peer held for dead": 8}
 """Additional faults where dead members are removed automatically."""
 CHUNK_FAULTS = {"rotten chunk": 6, "rotten rows": 6, "lost rows of chunks": 1}
 """Additional faults where the peers store chunks."""
+CLOCK_FAULTS = {"clock jump": 0, "wrong clock": 16}
+"""Where the peers compare their clocks, and only one may be wrong."""
 
 
 BETWEEN_PEERS = ("partition", "one-way cut", "reset", "false suspicion")
@@ -72,6 +74,7 @@ class Nemesis(Striking):
         self.running = True
         self.raise_gates: Callable[[], Awaitable[None]] | None = None
         self.ring = CodeFaults(self)
+        self._wrong_zone = ""
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
@@ -95,6 +98,7 @@ class Nemesis(Striking):
             "power loss": self.power_loss,
             "pause": self.pause,
             "clock jump": self.clock_jump,
+            "wrong clock": self.wrong_clock,
             "slow disks": self.slow_disks,
             "full disk": self.full_disk,
             "short queue": self.short_queue,
@@ -256,6 +260,20 @@ class Nemesis(Striking):
         peer.skew_s += jump_s
         if peer.env is not None:
             peer.env.skew_s = peer.skew_s
+
+    async def wrong_clock(self) -> None:
+        """Set the clock of one machine, always the same, to the right time or far from it, with or without a restart."""
+        zone = self._wrong_zone = self._wrong_zone or self.peer().member.zone
+        days, restarts = self.rng.choice([0, 8, 400, 400, -400]), self.rng.random() < 0.5
+        for peer in self.cluster.peers:
+            if peer.member.zone == zone:
+                self.note("wrong clock", peer, f"{days:+} days")
+                peer.skew_s = days * 86_400.0
+                if peer.env is not None:
+                    peer.env.skew_s = peer.skew_s
+                    if restarts and not self.holds_back(peer):
+                        peer.crash()
+                        peer.start()
 
     # --- disks
 

@@ -13,7 +13,7 @@ from peer.replication.messages import ACCEPT
 from peer.replication.replica import Replica
 from tools.sim import codeschedules, linear
 from tools.sim.cluster import SimPeer
-from tools.sim.expiry import BY_AGE_ALONE
+from tools.sim.expiry import BY_AGE_ALONE, BY_OWN_CLOCK
 from tools.sim.object_world import ObjectOptions, ObjectWorld, Schedule, run_object_seed
 from tools.sim.result import Result
 
@@ -302,6 +302,10 @@ OBJECT_CONTROLS = {
         ),
         ObjectControl(
             BY_AGE_ALONE, "an object expires by the age of the object that it has replaced", 4, given=EXPIRING
+        ),
+        ObjectControl(
+            BY_OWN_CLOCK, "objects expire because one machine's clock is ahead", 4,
+            given={"wrong_clocks": 1.0, "day_s": 60.0}, shows=("CLOCK-2",),
         ),
         ObjectControl(
             "place_of_clock", "versions have the order of their coordinators' clocks", 2, schedule=clocks_apart,

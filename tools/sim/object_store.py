@@ -26,9 +26,10 @@ from peer.replication.healing.departure import Evicted, Removed
 from peer.replication.healing.service import Healing, HealingOptions
 from peer.replication.healing.storage import Storage
 from peer.replication.hints import Hints
+from peer.replication.timekeeper import Timekeeper
 from tools.sim.bulk import SimBulk
 from tools.sim.cluster import SimPeer, believes_alive
-from tools.sim.expiry import BY_AGE_ALONE, Expiry, JudgedUpkeep
+from tools.sim.expiry import BY_AGE_ALONE, BY_OWN_CLOCK, Expiry, JudgedUpkeep
 from tools.sim.extents import SimExtents
 from tools.sim.margins import Margins
 from tools.sim.notified import Receiver
@@ -47,6 +48,9 @@ class StoreOptions:
     scrub_s: float = 20.0
     day_s: float = 0.0  # length of a day in lifecycle rules; 0: nothing expires
     upkeep_s: float = 15.0
+    compares_clocks: bool = (
+        False  # otherwise each peer believes its own, which is harder on the order of versions
+    )
     unsafe: frozenset[str] = frozenset()
 
 
@@ -65,6 +69,8 @@ class Store:
         assert peer.env is not None and peer.replica is not None and peer.rows is not None
         env, replica, rows = peer.env, peer.replica, peer.rows
         self.peer, self._margins = peer, margins
+        compares = options.compares_clocks and BY_OWN_CLOCK not in options.unsafe
+        self._timekeeper = Timekeeper(replica, rows) if compares else None
         self.adopting = is_adopting(rows)
         named = list(named_extents(rows))
         self.files = SimExtents(peer, [extent for _, extent in named])
@@ -111,6 +117,8 @@ class Store:
         if self.sender is not None:
             self.healing.workers.add(self.sender)
         assert self.peer.replica is not None
+        if self._timekeeper is not None:
+            self.peer.replica.env.spawn(self._timekeeper.run(), "clocks")
         self.healing.ring_changed(self.peer.replica.epoch)
 
     def _removed(self, why: Removed) -> None:

@@ -27,7 +27,7 @@ from tools.sim import expiry, linear
 from tools.sim.belief import Belief
 from tools.sim.cluster import Cluster, Gone, NotServing, SimPeer
 from tools.sim.expiry import Expiry
-from tools.sim.faults import CHUNK_FAULTS, FAULTS, Climate, Nemesis
+from tools.sim.faults import CHUNK_FAULTS, CLOCK_FAULTS, FAULTS, Climate, Nemesis
 from tools.sim.founding import REPLICAS
 from tools.sim.linear import Op
 from tools.sim.loop import Crashed, Deadlock, Stuck, VirtualLoop
@@ -75,6 +75,9 @@ class ObjectOptions(StoreOptions):
     think_s: float = 0.25
     in_parts: float = 0.2  # the share of puts that are uploads in parts
     expiring: float = 0.3  # the share of seeds in which objects expire after DAY_S, if `day_s` is not given
+    wrong_clocks: float = (
+        0.3  # the share of seeds in which one machine's clock is far off, and objects expire
+    )
     notifying: float = 0.3  # the share of seeds in which a target gets the events of all buckets
     evict_after_s: float | None = None  # None: drawn, for a share of the seeds
     climate: Climate = field(default_factory=lambda: Climate(every_s=1.5, weights=dict(WEIGHTS)))
@@ -94,6 +97,11 @@ class ObjectWorld:
         self.seed = seed
         if not options.day_s and options.schedule is None and _drawn(f"expiry {seed}") < options.expiring:
             options = replace(options, day_s=DAY_S)
+        if options.schedule is None and _drawn(f"clocks {seed}") < options.wrong_clocks:
+            climate = replace(options.climate, weights=options.climate.weights | CLOCK_FAULTS)
+            options = replace(
+                options, compares_clocks=True, climate=climate, day_s=options.day_s or 4 * DAY_S
+            )
         self.options = options
         limit_s = options.faulty_s + options.calm_s + 300
         self.loop = VirtualLoop(limit_s, max_turns=20_000_000 + int(2000 * limit_s))
@@ -121,6 +129,7 @@ class ObjectWorld:
         self.rng = random.Random(f"objects {seed}")
         self.stores: dict[str, Store] = {}
         self.expiry = Expiry(self.loop.time)
+        self.expiry.judges_time = options.compares_clocks
         self.receiver: Receiver | None = None
         if options.schedule is None and _drawn(f"notifications {seed}") < options.notifying:
             self.receiver = Receiver(random.Random(f"receiver {seed}"))
@@ -176,7 +185,7 @@ class ObjectWorld:
         for peer in self.cluster.peers:
             self._collect(peer)
             self.cluster.collect(peer)
-        self.problems += self.cluster.failures
+        self.problems += self.cluster.failures + self.expiry.problems
         self._judge()
         return Result(
             seed=self.seed,

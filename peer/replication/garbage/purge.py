@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
@@ -50,17 +50,13 @@ message again."""
 
 @dataclass(slots=True)
 class _Wait:
-    """The wait before the next pass. That pass purges the tombstones older than `ballot`, which is from the beginning
-    of the wait."""
+    """The wait before the next pass, which purges the tombstones from before `since_s`. Times are those of `env.now()`."""
 
     age_s: float
     since_s: float
-    ballot: bytes
-
-    @property
-    def ends_s(self) -> float:
-        """When the next pass is due, on the clock of `env.now()`."""
-        return self.since_s + self.age_s
+    ends_s: float
+    ahead: dict[int, bytes] = field(default_factory=dict)
+    """By partition: the ballot of a tombstone that the last pass has found in the future."""
 
 
 class Purge(Worker):
@@ -86,13 +82,12 @@ class Purge(Worker):
         self._digests = digests
         self._clean: dict[int, bytes] = {}  # partition -> its mark when it had no tombstone (PURGE-2)
         self._most_will_do = "purge_by_most" in unsafe
-        self._next = _Wait(age_s, env.now(), self._ballot_now())
-        self._next_early = _Wait(early_s, env.now(), self._ballot_now())
+        self._next = _Wait(age_s, env.now(), env.now() + age_s)
+        self._next_early = _Wait(early_s, env.now(), env.now() + early_s)
         self._counted = False  # whether tombstones from before the start have been counted
         self._early = False  # whether this pass is only for crowded partitions
         self._pass: deque[int] = deque()
-        self._floor = NONE
-        self._ahead: dict[int, bytes] = {}  # partition -> ballot of a tombstone in the future
+        self._floor = self._began = NONE  # of this pass, and of the moment at which it began
         self._reported: dict[int, tuple[bytes, tuple[str, ...]]] = {}
         """By partition: its floor, and the owners, if all of them have adopted it."""
         self.detail = dict.fromkeys(("purged", "partitions", "waiting", "passes"), 0)
@@ -105,10 +100,6 @@ class Purge(Worker):
         """Go on from the `summary` of the last process."""
         self._clean, self._reported = summary
 
-    def _ballot_now(self) -> bytes:
-        """The greatest ballot whose counter is the present wall-clock time."""
-        return ceiling(self.env.wall_us())
-
     # --- the first owner coordinates
 
     def queue(self) -> int:
@@ -118,7 +109,7 @@ class Purge(Worker):
     def start(self) -> None:
         """Make a full pass due now; a pass in progress ends first. The new pass purges the tombstones written before
         the last full pass began (before this peer started, if there was none), even those younger than `age_s`."""
-        self._next.since_s = self.env.now() - self._next.age_s
+        self._next.ends_s = self.env.now()
         self.wake()
 
     def due_s(self) -> float:
@@ -129,9 +120,9 @@ class Purge(Worker):
     async def step(self) -> bool:
         """Begin a pass if none is running and one is due, and try to purge its next partitions. Floors that an owner
         may lack are sent again (PURGE-1). Return whether the pass has partitions left. Does nothing while the ring
-        changes."""
+        changes, or the time is not known."""
         epoch = self._cluster.epoch
-        if epoch.previous is not None:
+        if epoch.previous is not None or not self.env.clocks.known:
             return False
         if not self._pass:
             if self.env.now() < self.due_s():
@@ -166,8 +157,10 @@ class Purge(Worker):
         all."""
         self._early = self.env.now() < self._next.ends_s
         wait = self._next_early if self._early else self._next
-        self._floor = wait.ballot
-        wait.since_s, wait.ballot = self.env.now(), self._ballot_now()
+        now_s, now_us = self.env.now(), self.env.clocks.cautious_us()
+        self._floor = ceiling(max(0, now_us - round((now_s - wait.since_s) * 1e6)))
+        self._began = ceiling(now_us)
+        wait.since_s, wait.ends_s = now_s, now_s + wait.age_s
         mine = [
             partition
             for partition in range(1 << epoch.partition_power)
@@ -198,10 +191,11 @@ class Purge(Worker):
     async def _floor_for(self, partition: int) -> bytes:
         """The floor to propose for a partition in this pass; NONE if the partition has no tombstone at or below it.
 
-        If a clock ran ahead, tombstones have ballots in the future. A full pass notes the newest that it reads in
-        `_ahead`, and the next full pass raises its floor to that ballot.
+        If a clock ran ahead, tombstones have ballots in the future. A pass notes the newest that it reads, and the
+        next pass of its kind raises its floor to that ballot.
         """
-        floor = self._floor if self._early else max(self._floor, self._ahead.pop(partition, NONE))
+        ahead = (self._next_early if self._early else self._next).ahead
+        floor = max(self._floor, ahead.pop(partition, NONE))
         newest, count, old = NONE, 0, False
         for found in self._tombstones(partition):
             ballots = [ballot for _, ballot in found]
@@ -210,8 +204,8 @@ class Purge(Worker):
             if old and count >= ROWS_A_COMMIT:
                 break
             await self.env.sleep(0)
-        if newest > max(floor, self._next.ballot) and not self._early:
-            self._ahead[partition] = newest
+        if newest > self._began:
+            ahead[partition] = newest
         return floor if old else NONE
 
     async def _agree(self, owners: Sequence[str], partitions: list[int], floor: bytes) -> int:

@@ -402,7 +402,7 @@ def test_waiting_events_are_dropped_if_too_many_too_old_or_without_a_target(
         assert [event.size for _, event in await it.rows()] == [8, 9, 10, 11, 12]
         for replica in it.replicas:
             env = replica.env
-            env.wall_us = lambda was=env.wall_us: was() + int(KEPT_S * 1e6)  # type: ignore[method-assign,misc]
+            env.own_us = lambda was=env.own_us: was() + int(KEPT_S * 1e6)  # type: ignore[method-assign,misc]
         await it.drained(600)
         assert dropped() == 12
         await it.put(it.a)

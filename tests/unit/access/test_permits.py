@@ -551,7 +551,7 @@ async def test_an_upgraded_peer_names_the_denies_for_a_week(scene: Scene) -> Non
     await scene.govern(rule("Deny"))
     now_us = scene.peer.env.wall_us()
     for days, wanted in ((6.99, sorted(named)), (7.01, [])):
-        scene.peer.env.wall_us = lambda days=days: now_us + int(days * 86_400e6)  # type: ignore[method-assign,misc]
+        scene.peer.env.own_us = lambda days=days: now_us + int(days * 86_400e6)  # type: ignore[method-assign,misc]
         await (later := started()).look()
         assert later.names() == wanted
 

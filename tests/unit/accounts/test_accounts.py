@@ -80,7 +80,7 @@ def test_the_name_of_an_unfinished_registration_is_free_after_a_day() -> None:
         assert (await error_of(there.users.create(NewUser("Ann")))).code == "NameTaken"
         day_us = (NEW_FOR_S + SLACK_S + 1) * 1_000_000
         for peer in (a, b, c):
-            peer.env.wall_us = lambda was=peer.env.wall_us: was() + day_us  # type: ignore[method-assign]
+            peer.env.own_us = lambda was=peer.env.own_us: was() + day_us  # type: ignore[method-assign]
         second = await there.users.create(NewUser("Ann", "ann@example.org"))
         assert isinstance(await error_of(here.users.activate(first.id)), NotFound)
         assert await here.users.find("ann") == second
@@ -209,7 +209,7 @@ def test_a_sign_in_link_works_once_expires_and_does_not_replace_the_second_facto
         assert (await all_three[1].credentials.check(f"Bearer {won[0].token}")).name == "ann"  # type: ignore[attr-defined]
         late = await here.signin.make_link(user)
         for peer in peers:
-            peer.env.wall_us = lambda was=peer.env.wall_us: was() + LINK_S * 1_000_000  # type: ignore[method-assign]
+            peer.env.own_us = lambda was=peer.env.own_us: was() + LINK_S * 1_000_000  # type: ignore[method-assign]
         assert (await error_of(here.signin.by_link(late, Origin()))).code == "CodeExpired"
         unused = await here.signin.make_link(user)
         await here.users.set_password(user, "another one")

@@ -32,7 +32,7 @@ class Cluster:
     def wait(self, seconds: float) -> None:
         """Advance the wall clocks of all peers."""
         for peer in self.peers:
-            peer.env.wall_us = lambda was=peer.env.wall_us: was() + int(seconds * 1e6)  # type: ignore[method-assign]
+            peer.env.own_us = lambda was=peer.env.own_us: was() + int(seconds * 1e6)  # type: ignore[method-assign]
 
     async def sweep(self, passes: int = 1) -> int:
         """Run whole passes on all peers. Return how many records they deleted."""

@@ -340,3 +340,21 @@ def test_a_change_of_floors_is_stored_when_it_is_repeated_after_a_lost_commit() 
             assert owner.acceptor.floors.known(7) == (stored, stored)
 
     owner.run(scenario())
+
+
+@pytest.mark.parametrize("crowded", [False, True])
+def test_tombstones_from_the_future_are_purged_again_and_again(crowded: bool, monkeypatch) -> None:
+    """Goal: ballots stay ahead after a wrong clock is mended. That delays neither kind of pass by more than one."""
+    monkeypatch.setattr(module, "CROWDED", 10)
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        a.env.skew_s = 400 * 86_400.0
+        await a.put(None, SPACE.row_key(b"ahead"))
+        a.env.skew_s = 0.0
+        purging(world, a, b, c, age_s=3600.0 if crowded else 30.0, early_s=30.0)
+        for _ in range(2):
+            for number in range(11):
+                await a.put(None, SPACE.row_key(b"%02d" % number))
+            await until(lambda: rows_of(a, b, c) == 0, 3 * 30.0 + 10)
+
+    simulate(scenario)

@@ -62,6 +62,9 @@ class Peers:
         self.now_s += 0.3
         return self.now_s
 
+    def own_us(self) -> int:
+        return self.wall_us()
+
     def wall_us(self) -> int:
         return 1_800_000_000_000_000
 

@@ -1,0 +1,186 @@
+"""Reads the clocks of other peers for `clocks`, and keeps the trusted time over restarts.
+
+A reading is taken as of the arrival of its answer, so a slow answer only makes a clock seem early.
+
+CLOCK-4  A starting peer knows the time once it may vote, and another machine has answered. If none does, it counts as alone
+    after PATIENCE_S, but never with a new disk, which has nothing to hold its clock against.
+CLOCK-5  The trusted time is written at a start, at a stop, and while the disk writes anyway (WORK-5). After a crash it is
+    as old as the last write, so a machine that was idle for more than a week then doubts its clock.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+import msgpack
+
+from peer.errors import AtollError
+from peer.replication import messages, meta
+from peer.replication.clocks import AGREE_S, Trusted
+from peer.replication.env import Done, Reply, RowStore, Signal, durable
+from peer.replication.messages import CLOCK, FAILED, INFO, OK
+from peer.replication.quorum import Poll
+from peer.replication.replica import Replica
+
+log = logging.getLogger(__name__)
+
+EVERY_S: Final = 10.0
+STARTING_EVERY_S: Final = 0.5
+ASK_S: Final = 1.0
+LATE_S: Final = 2 * ASK_S
+"""A later answer, as after a pause of this process, is no reading."""
+PATIENCE_S: Final = 60.0
+FORGET_S: Final = 3600.0
+"""A reading counts for so long, so that the restart of a machine leaves no other alone."""
+KEEP_EVERY_S: Final = 600.0
+ASKED_MOST: Final = 16
+_KEY = b"clock"
+
+
+class _Reading(NamedTuple):
+    offset: float
+    at_s: float
+
+
+class Timekeeper:
+    """From its construction on, the peer's cautious time is 0 until `run` has compared the clocks."""
+
+    def __init__(self, replica: Replica, rows: RowStore) -> None:
+        self._replica = replica
+        self._env = replica.env
+        self._clocks = replica.env.clocks
+        self._rows = rows
+        stored = meta.load(rows, _KEY)
+        self._clocks.begin(Trusted(*msgpack.unpackb(stored)[:3]) if stored else None)
+        self._readings: dict[str, _Reading] = {}  # by member, the newest last
+        self._older: set[str] = set()  # members that tell their time only in INFO
+        self._wake = Signal(self._env)
+        self._kept_s, self._sequence = -KEEP_EVERY_S + self._env.now(), -1
+        self._said = ""
+        replica.serve(messages.Clock, self._on_clock, votes=False)
+
+    def _on_clock(self, message: messages.Clock, reply: Reply) -> None:
+        trusted = self._clocks.trusted()
+        reply((OK, self._env.own_us(), trusted and trusted.time_us))
+        if message.starting:  # it is a vote that was missing
+            self._wake.set()
+
+    async def run(self) -> None:
+        """Compare the clocks until cancelled. Call it once the peer may vote."""
+        patient_until_s = self._env.now() + PATIENCE_S
+        while True:
+            complete = await self.compare()
+            if not self._clocks.known:
+                self._clocks.known = self._knows(complete, self._env.now() >= patient_until_s)
+            if self._clocks.known:
+                self._say()
+                await self._keep_if_busy()
+            timer = self._env.call_later(EVERY_S if self._clocks.known else STARTING_EVERY_S, self._wake.set)
+            await self._wake.wait()
+            timer.cancel()
+
+    async def compare(self) -> bool:
+        """Ask other peers for their clocks. Return whether all of them have answered."""
+        zones = {member.id: member.zone for member in self._replica.epoch.everybody}
+        own = zones.pop(self._replica.me, None)
+        asked = self._chosen(zones)
+        message = (CLOCK, 0, not self._readings and not self._clocks.known)
+        send = partial(self._send, {member for member in asked if zones[member] == own})
+        complete = not asked or await Poll(self._env, send, message, asked, ASK_S).run()
+        self._older &= zones.keys()
+        self._readings = {
+            member: one
+            for member, one in self._readings.items()
+            if member in zones and self._env.now() - one.at_s < FORGET_S
+        }
+        others = {zones[member]: one.offset for member, one in self._readings.items()}
+        others.pop(own or "", None)
+        siblings = [one.offset for member, one in self._readings.items() if zones[member] == own]
+        self._clocks.compared(list(others.values()), siblings)
+        return complete
+
+    def _chosen(self, zones: dict[str, str]) -> list[str]:
+        """Living members, taken from the machines in turn."""
+        turns: Counter[str] = Counter()
+        order: list[tuple[int, int, str]] = []
+        for member in sorted(filter(self._replica.may_be_alive, zones), key=lambda _: self._env.rng.random()):
+            turns[zones[member]] += 1
+            order.append((turns[zones[member]], len(order), member))
+        return [member for _, _, member in sorted(order)[:ASKED_MOST]]
+
+    def _send(
+        self, siblings: set[str], member: str, message: tuple[Any, ...], deadline_s: float, done: Done
+    ) -> None:
+        sent_s = self._env.now()
+
+        def got(reply: Any) -> None:
+            if isinstance(reply, AtollError):
+                return done(reply)
+            if reply[0] == FAILED and member not in self._older:
+                self._older.add(member)
+                return self._send(siblings, member, message, deadline_s, done)
+            if reply[0] == OK and self._env.now() - sent_s <= LATE_S:
+                self._note(member, reply, is_sibling=member in siblings)
+            return done(reply)
+
+        self._replica.send(member, (INFO, 0) if member in self._older else message, deadline_s, got)
+
+    def _note(self, member: str, reply: Any, *, is_sibling: bool) -> None:
+        own_us, trusted_us = reply[1], None
+        if not isinstance(own_us, dict):
+            trusted_us = reply[2]
+        elif "own_us" in own_us:
+            self._older.discard(member)
+            own_us = own_us["own_us"]
+        else:
+            own_us = own_us.get("wall_us")
+        if own_us is not None:
+            self._readings.pop(member, None)
+            self._readings[member] = _Reading(self._clocks.offset(own_us), self._env.now())
+        if is_sibling and trusted_us is not None:
+            self._clocks.vouched(trusted_us)
+
+    def _knows(self, complete: bool, overdue: bool) -> bool:
+        """CLOCK-4."""
+        everybody = self._replica.epoch.everybody
+        own = {member.zone for member in everybody if member.id == self._replica.me}
+        others = [member.id for member in everybody if member.zone not in own]
+        if any(member in self._readings for member in others):
+            return True
+        is_new = self._clocks.trusted() is None
+        return (overdue and not is_new) if others else (complete or overdue or not is_new)
+
+    def _say(self) -> None:
+        """Log when the own clock begins or ends to be distrusted."""
+        said = ""
+        if self._clocks.corrects:
+            said = "this machine's clock is wrong; the time of most other machines is used instead"
+        elif self._env.own_us() - self._clocks.cautious_us() > AGREE_S * 1e6:
+            said = (
+                "this machine's clock may be ahead; lifecycle rules, locks and pruning go by an earlier time"
+            )
+        if said != self._said:
+            log.warning("%s", said or "this machine's clock is trusted again")
+            self._said = said
+
+    async def _keep_if_busy(self) -> None:
+        """CLOCK-5."""
+        if self._rows.sequence != self._sequence and self._env.now() >= self._kept_s + KEEP_EVERY_S:
+            await self._keep()
+        self._sequence = self._rows.sequence
+
+    async def stop(self) -> None:
+        if self._clocks.leap() or self._env.now() >= self._kept_s + KEEP_EVERY_S:
+            await self._keep()
+
+    async def _keep(self) -> None:
+        """A disk that takes no writes keeps an earlier time, which is only more cautious."""
+        self._kept_s = self._env.now()
+        if self._clocks.known and (trusted := self._clocks.trusted()) is not None:
+            write = meta.write(_KEY, bytes(msgpack.packb(trusted)))
+            with suppress(AtollError):
+                await durable(self._env, partial(self._rows.commit, [write]))

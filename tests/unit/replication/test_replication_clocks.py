@@ -1,0 +1,273 @@
+"""The two times (CLOCK-1 to CLOCK-5): the rules by themselves, then between simulated peers."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from peer.replication import messages
+from peer.replication.clocks import AGREE_S, DOUBT_S, Clocks
+from peer.replication.messages import FAILED, OK
+from peer.replication.timekeeper import EVERY_S, FORGET_S, KEEP_EVERY_S, PATIENCE_S, Timekeeper
+from tests.support.replication_world import Peer, World, simulate
+from tests.support.waiting import until
+from tools.sim.env import WALL_START_S
+
+DAY_S = 86_400
+FAR = st.integers(10, 20 * 365 * DAY_S).flatmap(lambda far: st.sampled_from([far, -far]))
+NEAR = st.floats(-1, 1)
+
+
+class Machine:
+    """A process whose clock is `error_s` off. Results are in seconds off the true time."""
+
+    def __init__(self, error_s=0.0, others=()):
+        self.true_s, self.error_s, self.clocks = WALL_START_S, error_s, None
+        self.start()
+        self.clocks.compared([self.clocks.offset(int((self.true_s + one) * 1e6)) for one in others])
+
+    def start(self, off_s=0):
+        kept = self.clocks and self.clocks.trusted()
+        self.true_s += off_s
+        began_s = self.true_s
+        self.clocks = Clocks(lambda: int((self.true_s + self.error_s) * 1e6), lambda: self.true_s - began_s)
+        self.clocks.begin(kept)
+        self.clocks.known = True
+
+    def run(self, for_s):
+        self.clocks.cautious_us()
+        self.true_s += for_s
+
+    @property
+    def time(self):
+        return pytest.approx(self.clocks.time_us() / 1e6 - self.true_s, abs=AGREE_S)
+
+    @property
+    def cautious(self):
+        return self.clocks.cautious_us() / 1e6 - self.true_s
+
+
+@given(FAR, st.lists(NEAR, min_size=2, max_size=5))
+def test_one_machine_of_three_or_more_corrects_its_clock(error_s, others):
+    machine = Machine(error_s, others)
+    assert machine.time == 0 and abs(machine.cautious) <= AGREE_S
+
+
+@given(FAR, st.lists(NEAR, min_size=1, max_size=5))
+def test_a_wrong_machine_does_not_move_the_others(error_s, others):
+    machine = Machine(0, [error_s, *others])
+    assert machine.clocks.time_us() == machine.clocks.cautious_us() == machine.true_s * 1_000_000
+
+
+@given(FAR)
+def test_of_two_machines_each_keeps_its_time_and_the_earlier_clock_is_the_cautious_one(error_s):
+    wrong, right = Machine(error_s, [0]), Machine(0, [error_s])
+    assert (wrong.time, right.time) == (error_s, 0)
+    assert [wrong.cautious, right.cautious] == pytest.approx([min(0, error_s)] * 2, abs=0.01)
+
+
+def test_without_a_majority_the_earliest_clock_is_the_cautious_one():
+    machine = Machine(900, [900, -60, 0])
+    assert (machine.time, machine.cautious) == (900, pytest.approx(-60))
+
+
+@given(FAR, FAR)
+def test_a_clock_that_is_set_while_the_peer_runs_moves_neither_time(first_s, then_s):
+    machine = Machine(first_s, [0, 0])
+    machine.error_s = then_s
+    assert machine.time == 0 and abs(machine.cautious) < 0.01
+
+
+@given(st.integers(8, 9_000), st.booleans(), st.lists(st.integers(1, 20_000), min_size=1, max_size=4))
+def test_a_lone_machine_believes_a_leap_after_a_day_of_running(days, while_off, runs_s):
+    machine = Machine()
+    machine.run(100)
+    machine.error_s = days * DAY_S
+    if while_off:
+        machine.start()
+    for run_s in runs_s:
+        machine.run(run_s)
+        machine.start()
+    machine.run(DOUBT_S - sum(runs_s) - 1)
+    assert abs(machine.cautious) < 0.01 and machine.time == days * DAY_S
+    assert machine.clocks.leap() == pytest.approx((days * DAY_S, 1), abs=0.01)
+    machine.run(2)
+    assert machine.cautious == pytest.approx(days * DAY_S) and machine.clocks.leap() is None
+
+
+def test_a_clock_that_is_set_right_ends_the_doubt_and_its_next_leap_is_doubted_anew():
+    machine = Machine()
+    machine.run(1)
+    machine.error_s = 400 * DAY_S
+    machine.run(DOUBT_S - 10)
+    machine.error_s = 0
+    assert machine.clocks.leap() is None
+    machine.error_s = 400 * DAY_S
+    machine.run(DOUBT_S - 10)
+    assert abs(machine.cautious) < 0.01
+
+
+def test_a_second_leap_does_not_ride_on_the_doubt_of_the_first():
+    machine = Machine()
+    machine.run(1)
+    machine.error_s = 8 * DAY_S
+    machine.run(DOUBT_S - 10)
+    machine.error_s = 400 * DAY_S
+    machine.run(20)
+    assert machine.cautious == pytest.approx(8 * DAY_S)
+
+
+def test_a_machine_that_runs_for_hours_each_month_follows_its_clock_some_months_late():
+    machine = Machine()
+    for _ in range(24):
+        machine.run(8 * 3600)
+        machine.start(off_s=30 * DAY_S)
+    assert -200 * DAY_S < machine.cautious < 0
+
+
+def test_a_lone_machine_follows_a_leap_of_less_than_a_week():
+    machine = Machine()
+    machine.run(1)
+    machine.start(off_s=6 * DAY_S)
+    assert machine.cautious == 0 and machine.clocks.leap() is None
+
+
+# --- between peers
+
+
+def keeping(peer: Peer, days: float = 0) -> Timekeeper:
+    peer.env.skew_s = days * DAY_S
+    keeper = Timekeeper(peer.replica, peer.rows)
+    peer.env.spawn(keeper.run())
+    return keeper
+
+
+def days_off(world: World, time_us: int) -> float:
+    return round((time_us / 1e6 - WALL_START_S - world.now) / DAY_S, 3)
+
+
+def cautious(peer: Peer) -> float:
+    return days_off(peer.world, peer.env.clocks.cautious_us())
+
+
+async def in_zones(world: World, *zones: str) -> None:
+    for peer, zone in zip(world.peers, zones, strict=True):
+        peer.member = replace(peer.member, zone=zone)
+    await world.found()
+
+
+def test_a_machine_has_one_vote_however_many_peers_it_runs():
+    async def scenario(world, *peers):
+        await in_zones(world, "big", "big", "big", "b", "c")
+        for peer, days in zip(peers, (400, 400, 400, 0, 0), strict=True):
+            keeping(peer, days)
+        await asyncio.sleep(2 * EVERY_S)
+        assert [(days_off(world, peer.env.wall_us()), cautious(peer)) for peer in peers] == [(0, 0)] * 5
+
+    simulate(scenario, peers=5, founded=False)
+
+
+def test_a_starting_peer_has_no_cautious_time_until_another_machine_answers():
+    async def scenario(world, a, b, c):
+        await in_zones(world, "a", "b", "c")
+        keeping(b), keeping(c)
+        world.isolate(a)
+        keeping(a, 3)
+        await asyncio.sleep(3 * PATIENCE_S)
+        assert a.env.clocks.cautious_us() == 0, "a new disk has nothing to hold its clock against"
+        world.join_up()
+        await until(lambda: a.env.clocks.known)
+        assert cautious(a) == 0
+        await asyncio.sleep(1)
+        await a.restart()
+        world.isolate(a)
+        keeping(a, 400)
+        await asyncio.sleep(PATIENCE_S - 5)
+        assert a.env.clocks.cautious_us() == 0
+        await until(lambda: a.env.clocks.known)
+        assert cautious(a) == 0 and a.env.clocks.leap()
+
+    simulate(scenario, founded=False)
+
+
+def test_a_machine_whose_only_witness_goes_away_stays_cautious():
+    async def scenario(world, a, b):
+        world.loop.limit_s = 3 * FORGET_S
+        await in_zones(world, "a", "b")
+        keeping(a, 400), keeping(b)
+        await until(lambda: a.env.clocks.known)
+        b.crash()
+        await asyncio.sleep(FORGET_S + 3 * EVERY_S)
+        assert cautious(a) == 0 and a.env.clocks.leap()
+
+    simulate(scenario, peers=2, founded=False)
+
+
+def test_a_new_disk_shares_the_doubt_of_its_machine():
+    async def scenario(world, a, b, c):
+        await in_zones(world, "nas", "nas", "nas")
+        keeping(a)
+        await asyncio.sleep(2 * PATIENCE_S)
+        a.env.skew_s = 400 * DAY_S
+        keeping(b, 400), keeping(c, 400)
+        await asyncio.sleep(3 * EVERY_S)
+        assert [cautious(peer) for peer in (a, b, c)] == [0, 0, 0]
+
+    simulate(scenario, founded=False)
+
+
+def test_the_clocks_of_older_peers_are_read_from_their_reports():
+    async def scenario(world, a, b, c):
+        await in_zones(world, "a", "b", "c")
+        for old in (b, c):
+            old.replica.serve(
+                messages.Clock, lambda _, reply: reply((FAILED, "NotImplemented", "")), votes=False
+            )
+            tell = lambda _, reply, env=old.env: reply((OK, {"wall_us": env.own_us()}))  # noqa: E731
+            old.replica.serve(messages.Info, tell, votes=False)
+        keeping(a, -400)
+        await until(lambda: a.env.clocks.known)
+        assert (days_off(world, a.env.wall_us()), cautious(a)) == (0, 0)
+
+    simulate(scenario, founded=False)
+
+
+def test_answers_that_waited_for_a_paused_peer_are_no_readings():
+    async def scenario(world, a, b, c):
+        await in_zones(world, "a", "b", "c")
+        keeping(b), keeping(c)
+        comparing = a.env.spawn(Timekeeper(a.replica, a.rows).compare())
+        await asyncio.sleep(0)
+        a.env.pause()
+        await asyncio.sleep(60)
+        a.env.resume()
+        await comparing
+        assert a.env.wall_us() == a.env.own_us()
+
+    simulate(scenario, founded=False)
+
+
+@pytest.mark.parametrize("days", [0, 400])
+def test_the_trusted_time_is_written_only_beside_other_writes_and_at_a_stop(days):
+    async def scenario(world, a):
+        world.loop.limit_s = 10 * KEEP_EVERY_S
+        keeper = keeping(a)
+        await asyncio.sleep(3 * EVERY_S)
+        a.env.skew_s, sequence, first = days * DAY_S, a.rows.sequence, a.disk.kept(b"clock")
+        await asyncio.sleep(3 * KEEP_EVERY_S)
+        assert first and a.rows.sequence == sequence
+        await a.put(b"busy")
+        await until(lambda: a.disk.kept(b"clock") != first, 2 * EVERY_S)
+        await asyncio.sleep(2 * KEEP_EVERY_S)
+        await keeper.stop()
+        await a.restart()
+        keeping(a, days)
+        await until(lambda: a.env.clocks.known)
+        leap = a.env.clocks.leap()
+        assert DOUBT_S - leap.left_s == pytest.approx(5 * KEEP_EVERY_S, abs=3 * EVERY_S) if days else not leap
+
+    simulate(scenario, peers=1)
