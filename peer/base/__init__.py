@@ -13,6 +13,7 @@ etag, times, textfile    formats: ETags, times, the files that people write
 sigv4                the arithmetic of AWS's signatures
 filetimes            a file's own time, in the metadata of its object
 shapes               types that the API's requests and answers share
+pace                 how long work still takes
 remedies             what an operator can do about each health code
 moved                the released names of modules that have moved
 """

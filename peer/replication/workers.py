@@ -29,6 +29,7 @@ from typing import Any, cast
 import msgpack
 
 from peer.base.failures import caught
+from peer.base.pace import Pace, is_telling
 from peer.errors import AtollError, Conflict, NotFound
 from peer.replication import meta
 from peer.replication.env import Env, RowStore, durable
@@ -71,15 +72,17 @@ class Status:
     """How much of the present pass is done, from 0 to 1; None if there is no pass now."""
     pass_s: float = 0.0
     """How long the present pass has taken so far."""
+    queue_s: float | None = None
+    """How long the queue will last, by how fast it has shrunk; None while that is not known."""
 
     @property
     def left_s(self) -> float | None:
         """Estimated seconds until the pass ends or the queue is empty, at the present rate. None if that cannot be
         estimated, for example while the worker is paused."""
         if self.part:
-            return self.pass_s * (1.0 / self.part - 1.0) if self.state != "paused" else None
-        moves = self.state == "busy" and self.queue and self.rate > 0
-        return self.queue / self.rate if moves else None
+            known = self.state != "paused" and is_telling(self.part, self.pass_s)
+            return self.pass_s * (1.0 / self.part - 1.0) if known else None
+        return self.queue_s if self.state in ("busy", "idle") else None
 
     def to_map(self) -> WorkerReport:
         """A dict of all fields and `left_s`."""
@@ -88,7 +91,7 @@ class Status:
         )  # `asdict` would copy each value
 
 
-_TOLD = (*(one.name for one in fields(Status)), "left_s")
+_TOLD = (*(one.name for one in fields(Status) if one.name != "queue_s"), "left_s")
 
 
 class Worker(ABC):
@@ -109,6 +112,7 @@ class Worker(ABC):
         self.bytes = 0
         self.last_error = ""
         self.detail: dict[str, int] = {}
+        self.pace = Pace()
         self._wake: asyncio.Future[Any] | None = None
         self._woken = False
         self._position = b""  # as last stored
@@ -300,9 +304,11 @@ class Workers:
         part, pass_s = worker.passing() or (None, 0.0)
         works = state == "busy" or (state == "idle" and part is not None)
         slowed_by = (worker.slowed_by() or self._throttle.slowed_by()) if works else ""
+        queue = worker.queue()
+        queue_s = worker.pace.left_s(self._env.now(), 0 if state == "paused" else queue)
         return Status(
-            worker.name, state, worker.queue(), worker.oldest_s(), worker.done, worker.rate(), worker.bytes,
-            worker.last_error, worker.per_second, dict(worker.detail), slowed_by, part, pass_s,
+            worker.name, state, queue, worker.oldest_s(), worker.done, worker.rate(), worker.bytes,
+            worker.last_error, worker.per_second, dict(worker.detail), slowed_by, part, pass_s, queue_s,
         )  # fmt: skip
 
     async def pause(self, names: list[str]) -> None:

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
+from peer.base.pace import STEADY, Pace
 from tools.cli.output import clean, count_text, rate_text, seconds_text, size_text, write
 from tools.cli.session import note
 
@@ -20,6 +21,8 @@ if TYPE_CHECKING:
 
 SHOWN_BYTES = 256 * 1024
 """Smaller files get no bar of their own, as they are finished before it could be seen."""
+FEW_FILES = 20
+"""Fewer files take no time beyond that of their bytes."""
 SAY_EVERY_S = 10.0
 """Seconds between two lines about the progress if there are no bars."""
 
@@ -39,6 +42,7 @@ class _Screen:
         self._started = time.monotonic()
         self._next_line = self._started + SAY_EVERY_S
         self._bars: Progress | None = None
+        self._paces = Pace(), Pace()
 
     def __enter__(self) -> Self:
         """Create and show the bars, if the terminal can show them."""
@@ -87,6 +91,21 @@ class _Screen:
         if self._bars is not None:
             self._bars.start()
 
+    def _left(self, size: int, files: int) -> str:
+        """The time that so many more bytes and files take, as "2 min left". Empty until the rates of both are known and
+        lead to about the same time, which they do not while the files so far were larger or smaller than the rest."""
+        now, amounts = time.monotonic(), (size, files if files >= FEW_FILES or size <= 0 else 0)
+        with self._lock:
+            times = [pace.left_s(now, amount) for pace, amount in zip(self._paces, amounts, strict=True)]
+        known = [left_s for left_s in times if left_s is not None]
+        if (
+            not known
+            or len(known) < sum(amount > 0 for amount in amounts)
+            or max(known) > STEADY * min(known)
+        ):
+            return ""
+        return f"{seconds_text(max(known))} left"
+
     def _line_due(self) -> bool:
         """Whether to print a line about the progress: there are no bars, and SAY_EVERY_S has passed since the last one.
         Returning True starts the next interval."""
@@ -116,7 +135,7 @@ class Transfers(_Screen):
     def _make_bars(self) -> Progress:
         """Create the display with a bar for the total, and keep that bar's id in `_total`."""
         bars = _bars()
-        self._total = bars.add_task("total", total=None)
+        self._total = bars.add_task("total", total=None, left="")
         return bars
 
     def expect(self, files: int, size: int) -> None:
@@ -131,7 +150,7 @@ class Transfers(_Screen):
         SHOWN_BYTES. `size`: its bytes, None if not known."""
         task = None
         if self._bars is not None and (size is None or size >= SHOWN_BYTES):
-            task = self._bars.add_task(clean(name)[-40:], total=size)
+            task = self._bars.add_task(clean(name)[-40:], total=size, left="")
         return Item(self, task)
 
     def unchanged(self) -> None:
@@ -145,14 +164,15 @@ class Transfers(_Screen):
         `task`: the file's own bar, None if it has none."""
         with self._lock:
             self.moved += moved
+        left = self._left(self._bytes - self.moved, self._files - self.done)
         if self._bars is not None:
             # `advance` would count a negative number in the speed; `update` does not.
             if task is not None:
                 self._bars.update(task, advance=moved)
             if self._total is not None:
-                self._bars.update(self._total, advance=moved)
+                self._bars.update(self._total, advance=moved, left=left)
         elif moved > 0 and self._line_due():
-            self._tell()
+            self._tell(left)
 
     def end(self, task: TaskID | None, *, worked: bool) -> None:
         """Remove the file's own bar `task`, if it has one. Count the file as transferred if it `worked`."""
@@ -173,25 +193,22 @@ class Transfers(_Screen):
 
     def _count(self) -> None:
         """Show how many files are done: in the bar of the total, or without bars in a line if one is due."""
+        left = self._left(self._bytes - self.moved, self._files - self.done)
         if self._bars is not None and self._total is not None:
             same = f", {self.same:,} unchanged" if self.same else ""
             text = f"total {self.done:,}/{self._files:,}{same}"
-            self._bars.update(self._total, total=self._bytes, description=text)
+            self._bars.update(self._total, total=self._bytes, description=text, left=left)
         elif self._line_due():
-            self._tell()
+            self._tell(left)
 
-    def _tell(self) -> None:
+    def _tell(self, left: str) -> None:
         """Print a line with the objects and bytes transferred, the rate and, if it can be estimated, the time left."""
         rate = self.moved / self.took_s
         same = f", {self.same:,} unchanged" if self.same else ""
         size = size_text(self.moved)
-        left_s = 0.0
         if self._bytes > self.moved:
             size += f" of {size_text(self._bytes)}"
-            left_s = (self._bytes - self.moved) / rate if rate else 0.0
-        if self._files > self.done > 0:  # small files take time whatever their size
-            left_s = max(left_s, (self._files - self.done) * self.took_s / self.done)
-        left = f", {seconds_text(left_s)} left" if left_s else ""
+        left = left and f", {left}"
         files = f"{self.done:,} of {self._files:,}" if self._files else f"{self.done:,}"
         self.say(f"{self.verb} {files} {self._thing}s{same}, {size} ({size_text(rate)}/s{left})")
 
@@ -230,7 +247,7 @@ class Steps(_Screen):
     def _make_bars(self) -> Progress:
         """Create the display with its one bar, and keep that bar's id in `_task`."""
         bars = _step_bars()
-        self._task = bars.add_task(self.verb, total=self._total, count="0", rate="")
+        self._task = bars.add_task(self.verb, total=self._total, count="0", rate="", left="")
         return bars
 
     def advance(self, count: int) -> None:
@@ -240,10 +257,13 @@ class Steps(_Screen):
         rate = self.done / self.took_s
         known = self._total is not None and self._total >= self.done
         done = f"{self.done:,} of {self._total:,}" if known else f"{self.done:,}"
+        left = self._left(0, (self._total or 0) - self.done)
         if self._bars is not None and self._task is not None:
-            self._bars.update(self._task, completed=self.done, count=done, rate=f"{rate_text(rate)}/s")
+            self._bars.update(
+                self._task, completed=self.done, count=done, rate=f"{rate_text(rate)}/s", left=left
+            )
         elif self._line_due():
-            left = f", {seconds_text(((self._total or 0) - self.done) / rate)} left" if known and rate else ""
+            left = left and f", {left}"
             self.say(f"{self.verb} {done} objects ({rate_text(rate)}/s{left})")
 
     def summary(self, failed: int = 0) -> None:
@@ -262,7 +282,7 @@ class Waiting(_Screen):
 
     def _make_bars(self) -> Progress:
         bars = _step_bars()
-        self._task = bars.add_task("", total=None, count="", rate="")
+        self._task = bars.add_task("", total=None, count="", rate="", left="")
         return bars
 
     def show(self, text: str) -> None:
@@ -281,7 +301,6 @@ def _bars() -> Progress:
         DownloadColumn,
         Progress,
         TextColumn,
-        TimeRemainingColumn,
         TransferSpeedColumn,
     )
 
@@ -290,23 +309,23 @@ def _bars() -> Progress:
         BarColumn(),
         DownloadColumn(binary_units=True),
         TransferSpeedColumn(),
-        TimeRemainingColumn(),
+        TextColumn("{task.fields[left]}"),
         console=Console(stderr=True),
         transient=True,
     )
 
 
 def _step_bars() -> Progress:
-    """A progress display on standard error whose tasks need the fields `count` and `rate`; not started yet."""
+    """A progress display on standard error whose tasks need the fields `count`, `rate` and `left`; not started yet."""
     from rich.console import Console
-    from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
+    from rich.progress import BarColumn, Progress, TextColumn
 
     return Progress(
         TextColumn("{task.description}", markup=False),
         BarColumn(),
         TextColumn("{task.fields[count]}", markup=False),
         TextColumn("{task.fields[rate]}", markup=False),
-        TimeRemainingColumn(),
+        TextColumn("{task.fields[left]}"),
         console=Console(stderr=True),
         transient=True,
     )

@@ -540,11 +540,12 @@ def test_a_worker_reports_an_unexpected_error_and_tries_again() -> None:
 
 
 @pytest.mark.parametrize(
-    ("state", "left_s"), [("busy", 4.0), ("idle", None), ("failing", None), ("paused", None)]
+    ("state", "left_s"), [("busy", 4.0), ("idle", 4.0), ("failing", None), ("paused", None)]
 )
-def test_only_a_busy_worker_has_an_estimate_of_the_time_left(state: str, left_s: float | None) -> None:
-    """Goal: only a busy worker has an estimate of the time left."""
-    assert Status("hints", state, 8, 1.0, 100, 2.0, 0, "").left_s == left_s
+def test_only_a_worker_that_goes_on_has_an_estimate_of_the_time_left(
+    state: str, left_s: float | None
+) -> None:
+    assert Status("hints", state, 8, 1.0, 100, 2.0, 0, "", queue_s=4.0).left_s == left_s
 
 
 def test_the_time_left_of_a_pass_is_estimated_from_the_fraction_done() -> None:
