@@ -38,6 +38,7 @@ PEER_PATIENCE_S = 5.0
 body."""
 QUIET_PATIENCE_S = 1.0
 """The patience while no peer accepts connections, because waiting rarely helps then."""
+SILENT_S = 5.0
 SHORTEST_LIMIT_S = 2.0
 """Untried peers are tried even after the patience has ended, until three times the patience, or three times this if it is
 longer."""
@@ -186,6 +187,11 @@ class Attempts:
         assert self._peer is not None
         self._book.done(self._peer, worked=worked, cost_s=self._clock() - self._began)
         self._peer = None
+
+    @property
+    def ends_soon(self) -> bool:
+        """Whether a peer has answered that it cannot serve now, and the patience is short enough to wait silently."""
+        return self._patience_s <= SILENT_S and Fate.ANSWERED in self._fates.values()
 
     def _quiet(self) -> bool:
         """Whether the latest attempt at every peer tried so far failed before the request was sent (Fate.NOT_SENT)."""

@@ -31,6 +31,8 @@ LOOK_AGAIN_S = 1.0
 """After a failed request the client asks at once, unless the last answer is younger than this."""
 TELL_EVERY_S = 2.0
 """Shortest time between two messages to `on_trouble`."""
+TELL_AGAIN_S = 30.0
+"""The same, if nothing has changed."""
 SIDE_PATIENCE_S = 0.1
 """The patience of requests that only make other requests faster. It is enough to try each peer once."""
 CONNECT_S, LONE_CONNECT_S = 1.0, 3.0
@@ -74,6 +76,7 @@ class Core:
         self._requests = 0
         self.on_trouble: Callable[[str], None] = lambda _: None
         self._last_message_s = -TELL_EVERY_S
+        self._last_told = ("", "")
         self._learned = False
         self._learn_at = 0.0
         # otherwise all forked processes would choose the same peers at the same times
@@ -139,12 +142,14 @@ class Core:
         now = self._clock()
         if (
             request.patience_s is None
-            and (pause_s or attempts.in_doubt)
+            and ((pause_s and not attempts.ends_soon) or attempts.in_doubt)
             and now - self._last_message_s >= TELL_EVERY_S
         ):
-            self._last_message_s = now
             problem = attempts.last_problem.replace(f"{request.what}: ", "")
-            self.on_trouble(f"{request.what}: {problem}; trying again")
+            told = request.what, problem.rpartition(" (request ")[0] or problem
+            if told != self._last_told or now - self._last_message_s >= TELL_AGAIN_S:
+                self._last_message_s, self._last_told = now, told
+                self.on_trouble(f"{request.what}: {problem}; trying again")
 
     @property
     def knows_cluster(self) -> bool:

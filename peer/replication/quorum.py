@@ -73,7 +73,7 @@ class Answers:
         """Which members refused or failed, and why, for an error message; five at most. "no answer in time" if none
         did."""
         parts = [f"{member}: {_words(reply)}" for member, reply in self.refusals]
-        parts += [f"{member}: {error}" for member, error in self.silent]
+        parts += [f"{member}: {getattr(error, 'brief', error)}" for member, error in self.silent]
         return "; ".join(parts[:5]) or "no answer in time"
 
 

@@ -30,16 +30,23 @@ def tune(sock: socket.socket) -> None:
     sock.setsockopt(socket.IPPROTO_TCP, system.TCP_USER_TIMEOUT, UNACKED_MS)
 
 
-class NotListening(Unavailable):
+class Unreachable(Unavailable):
+    """No connection could be opened. `brief` stands for the message where several peers are named."""
+
+    brief = "out of reach"
+
+
+class NotListening(Unreachable):
     """The machine answered that nothing listens at that address."""
+
+    brief = "not running"
 
 
 def unreachable(where: str, error: OSError) -> Unavailable:
     """The error for a peer that cannot be reached: NotListening if the connection was refused, else Unavailable. If the
     connection was still being opened, no request was sent, so a retry is safe."""
-    if isinstance(error, ConnectionRefusedError):
-        return NotListening(f"cannot reach the peer at {where}: {error.strerror or error}")
-    return Unavailable(f"cannot reach the peer at {where}: {error.strerror or error}")
+    kind = NotListening if isinstance(error, ConnectionRefusedError) else Unreachable
+    return kind(f"cannot reach the peer at {where}: {error.strerror or error}")
 
 
 def hung_up(where: str) -> Unavailable:

@@ -134,7 +134,7 @@ def silent_ones(members: Iterable[str]) -> list[tuple[str, AtollError]]:
 
 def summary_of(failures: Sequence[tuple[str, AtollError]]) -> str:
     """Which members failed, and why, for an error message; the first five only."""
-    return "; ".join(f"{member}: {error}" for member, error in failures[:5])
+    return "; ".join(f"{member}: {getattr(error, 'brief', error)}" for member, error in failures[:5])
 
 
 def error_of(reply: Any) -> AtollError | None:

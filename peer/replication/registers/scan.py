@@ -378,8 +378,8 @@ class Scans:
             refusal = one.round.refused_with(GATE_REFUSED)
             if refusal is not None:
                 raise GateRefused(refusal[1], refusal[2])
-        why = "; ".join(one.round.summary() for one in asked if not one.round.oks)
-        raise Unavailable(f"a listing needs a majority of the owners of every shard ({why}); try again")
+        why = "; ".join(dict.fromkeys(one.round.summary() for one in asked if not one.round.oks))
+        raise Unavailable(f"no majority of the owners answered ({why}); try again")
 
     def _ask_all(
         self, batches: dict[tuple[str, int], list[_Shard]], ask: _Range, *, second: bool = False
