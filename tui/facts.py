@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from rich.text import Text
 from textual.widgets import Static
 
-from peer.status.standing import space_of
+from peer.status.standing import free_bytes, space_of
 from tui.clean import clean
 from tui.model import DASH, Cluster, colour_of, partition_words, size_words
 from tui.spark import bar, peak, sparkline
@@ -27,6 +27,7 @@ KEEP = (
     "requests/s",
     "code",
     "backup",
+    "room",
     "stored",
     "repair",
     "backlog",
@@ -65,6 +66,10 @@ def fact_lines(state: State, width: int, *, unicode: bool) -> dict[str, Text]:
             )
             found["backup"] = Text(clean(f"{worst['name']}: {worst['message']}"))
         found["stored"] = _stored(state.cluster, width, unicode=unicode)
+        if room := state.cluster.told.get("room"):
+            found["room"] = Text(
+                clean(room["message"].removeprefix("room ")), style="" if room["bytes"] else "red"
+            )
         found["fullest"] = _fullest(state.cluster)
         found["partitions"] = _partitions(state.cluster)
         found["repair"] = Text(*in_short(state.repair))
@@ -84,11 +89,11 @@ def fact_lines(state: State, width: int, *, unicode: bool) -> dict[str, Text]:
 
 
 def _stored(cluster: Cluster, width: int, *, unicode: bool) -> Text:
-    """How much is stored of the capacity, in words and, if there is room, as a bar. Only peers whose numbers are known
+    """How much of the disks' room is taken, in words and, if there is room, as a bar. Only peers whose numbers are known
     count; a dash if there are none."""
     known = [peer.node for peer in cluster.peers if peer.used_part is not None]
     used = sum(node["used_bytes"] or 0 for node in known)
-    capacity = sum(node["capacity_bytes"] for node in known)
+    capacity = used + sum(free_bytes(node) or 0 for node in known)
     if not capacity:
         return Text(DASH)
     part = used / capacity
@@ -106,24 +111,22 @@ def _stored(cluster: Cluster, width: int, *, unicode: bool) -> Text:
 
 
 def _code(coding: Coding) -> Text:
-    """The code, and how much of the usable space is taken. The line below it has the bytes on the disks."""
-    used, usable = coding.get("used_bytes"), coding.get("usable_bytes")
-    text = Text(f"{clean(coding['code'] or 'off')}: {size_words(used)}/{size_words(usable)} usable")
+    """The code, and how much data it holds. The line below it has the bytes on the disks."""
+    text = Text(f"{clean(coding['code'] or 'off')}: {size_words(coding.get('used_bytes'))} of data")
     if (part := coding["part"]) is not None:
         text.append(f", {int(100 * part)} % done", style="cyan")
     return text
 
 
 def _fullest(cluster: Cluster) -> Text:
-    """The fullest peer, by the used part of its capacity; a dash if that is known of no peer."""
+    """The fullest peer, by the used part of its room; a dash if that is known of no peer."""
     parts = [(part, peer) for peer in cluster.peers if (part := peer.used_part) is not None]
     if not parts:
         return Text(DASH)
     part, peer = max(parts, key=lambda one: one[0])
     text = Text(peer.name)
     text.append(f" {_percent(part)}", style=colour_of(peer.standing["space"]))
-    free = peer.node["capacity_bytes"] - (peer.node["used_bytes"] or 0)
-    return text.append(f", {size_words(max(free, 0))} free")
+    return text.append(f", {size_words(free_bytes(peer.node))} free")
 
 
 def _partitions(cluster: Cluster) -> Text:

@@ -55,9 +55,8 @@ def verdict_line(state: State, now: float, *, unicode: bool) -> Text:
     if state.cluster is None:
         return Text("asking the first peer ...", style="bright_black")
     look = state.cluster.look
-    return Text(
-        f"{look.glyph if unicode else look.plain} {headline(state.cluster)}", style=f"bold {look.colour}"
-    )
+    colour = "red" if state.cluster.summary.get("look") == "act" else look.colour
+    return Text(f"{look.glyph if unicode else look.plain} {headline(state.cluster)}", style=f"bold {colour}")
 
 
 def _outage_line(outage: Outage, now: float, *, unicode: bool, had_data: bool) -> Text:

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
+from peer.status.standing import free_bytes
 from tui.model import Cluster, Peer, natural
 
 if TYPE_CHECKING:
@@ -47,6 +48,7 @@ def _whole(machine: Machine, own: Sequence[Peer]) -> Peer:
     )
     node["used_bytes"] = sum(used) if used else None
     node["capacity_bytes"] = sum(peer.node.get("capacity_bytes", 0) for peer in own)
+    node["free_bytes"] = sum(free_bytes(peer.node) or 0 for peer in own)
     node["share"] = sum(peer.node.get("share", 0.0) for peer in own)
     node["id"] = f"machine:{machine['name']}"
     return Peer(node, "", own[0].colour, behind=False, kind="machine", members=tuple(own))

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Literal
 
+from peer.status.standing import used_part
 from tui import reading
 
 if TYPE_CHECKING:
@@ -86,9 +87,8 @@ class Peer:
 
     @property
     def used_part(self) -> float | None:
-        """Used bytes divided by capacity, which may exceed 1; None if either is unknown or the capacity is 0."""
-        used, capacity = self.node.get("used_bytes"), self.node.get("capacity_bytes")
-        return used / capacity if used is not None and capacity else None
+        """How full it is, from 0 to 1; None if that is unknown."""
+        return used_part(self.node)
 
     @property
     def look(self) -> Look:
@@ -176,8 +176,11 @@ def natural(name: str) -> list[str]:
 
 
 def headline(cluster: Cluster) -> str:
-    """The verdict and how many failures are tolerated, in one line."""
-    return f"{cluster.look.word}  {cluster.summary['tolerance']}"
+    """The verdict and how many failures are tolerated, in one line; the title instead if it is an alarm."""
+    summary = cluster.summary
+    if summary.get("look") == "act" and summary["title"]:
+        return f"{cluster.look.word}  {summary['title']}. {summary['told']}"
+    return f"{cluster.look.word}  {summary['tolerance']}"
 
 
 def partition_words(cluster: Cluster) -> list[tuple[str, str]]:

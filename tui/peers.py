@@ -11,6 +11,7 @@ from typing import Any, ClassVar
 from textual.app import ComposeResult, SystemCommand
 from textual.binding import Binding, BindingType
 
+from peer.status.standing import free_bytes
 from tui.acting import ActsOnPeers
 from tui.machines import grouped
 from tui.model import DASH, Peer, age_words, colour_of, epoch_words, numbers_of, share_words, size_words
@@ -72,8 +73,8 @@ def _plain(
 
 
 def _used(peer: Peer) -> str:
-    """Used bytes and capacity, such as "1.5 GiB/12 GiB"."""
-    return f"{size_words(peer.node.get('used_bytes'))}/{size_words(peer.node.get('capacity_bytes'))}"
+    """Used and free bytes, such as "1.5 GiB/12 GiB"."""
+    return f"{size_words(peer.node.get('used_bytes'))}/{size_words(free_bytes(peer.node))}"
 
 
 def _behind(peer: Peer) -> str:
@@ -108,7 +109,7 @@ PEER_COLUMNS: Sequence[Column[PeerRow]] = (
     Column("peer", 9, 0, _name, grows=True),
     Column("state", 10, 0, _state, fits=True),
     Column("zone", 8, 4, _plain(lambda peer: peer.node["zone"] or DASH), grows=True),
-    Column("used/total", 16, 1, _plain(_used), right=True),
+    Column("used/free", 16, 1, _plain(_used), right=True),
     Column("share", 6, 2, _plain(lambda peer: share_words(peer.node.get("share"))), right=True),
     Column("heard", 6, 1, _heard, right=True),
     Column("inc", 3, 5, _plain(lambda peer: _number(peer.node.get("incarnation"))), right=True),
@@ -159,7 +160,7 @@ SORTS: Mapping[str, Callable[[Peer], Any]] = {
     "peer": lambda peer: 0,  # they are sorted by name already
     "state": lambda peer: ({"act": 0, "fine": 2}.get(peer.standing["look"], 1), peer.look.word == "alive"),
     "zone": lambda peer: peer.node["zone"],
-    "used/total": lambda peer: -(peer.used_part or 0.0),
+    "used/free": lambda peer: -(peer.used_part or 0.0),
     "share": lambda peer: -peer.node.get("share", 0.0),
     "heard": lambda peer: -(inf if (heard_s := peer.node["last_heard_s"]) is None else heard_s),
     "version": lambda peer: peer.node["version"] or "",

@@ -34,7 +34,7 @@ from ring.changes import (
 )
 from ring.epoch import Epoch
 from ring.eviction import lost_fragments, lost_majorities
-from ring.members import ACTIVE, Member
+from ring.members import ACTIVE, LEAVING, Member
 from ring.wishes import AUTO, understood, with_wish
 
 Change = Callable[[Epoch], Epoch]
@@ -176,10 +176,22 @@ class RingAdmin:
             differs = (wanted.members, wanted.replicas) != (base.members, base.replicas)
             afterwards = self._view.afterwards(wanted) if differs else ""
             planned = plans.judged(planned, nodes, wanted.replicas, leaving, afterwards=afterwards)
+        outlook = planned["outlook"]
+        outlook["afterwards"] = " ".join([outlook["afterwards"], *self._orphans(base, wanted)]).strip()
         if plan:
             return planned
         stands = await (make(base) if make is not None else self._replica.change_ring(change))
         return planned | {"applied": True, "epoch": epoch_of(stands)}
+
+    def _orphans(self, base: Epoch, wanted: Epoch) -> Iterator[str]:
+        """A warning for each backup whose folder is on a machine that the change takes out of the ring."""
+        had, has = ({one.zone for one in ring.members if one.state != LEAVING} for ring in (base, wanted))
+        for backup in self._view.snapshot().backups:
+            if (machine := backup.report["machine"]) in had - has:
+                yield (
+                    f"The backup {backup.name} will stop, because only {machine} writes its folder:"
+                    " add a backup on another machine first."
+                )
 
     def _named(self, name: str, nodes: Sequence[Member]) -> str:
         """What `name` was taken for, in words."""

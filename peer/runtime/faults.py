@@ -5,7 +5,7 @@ They act between this process and the operating system: the kernel drops what ar
 
 The variable ATOLL_DEV_SOCKET names the socket of the `atoll dev` that started the peer. The peer connects to it, and
 reads a line of JSON whenever its faults change: {"cut": true, "full": false}. When that `atoll dev` ends, all faults
-end.
+end. A line {"starting": [NAME, ...]} names the peers that have yet to join.
 """
 
 from __future__ import annotations
@@ -22,6 +22,8 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, Final
+
+from peer.status.arrivals import ARRIVALS, STARTS_S
 
 AGAIN_S: Final = 1.0
 SETTLED_S: Final = 0.1
@@ -64,6 +66,9 @@ async def _follow(path: str, data: Path) -> None:
         writer.write(json.dumps({"obeys": data.name}).encode() + b"\n")
         while line := await reader.readline():
             wanted = json.loads(line)
+            if "starting" in wanted:
+                ARRIVALS.expect(((name, "") for name in wanted["starting"]), STARTS_S)
+                continue
             log.warning("atoll dev wants these faults: %s", wanted)
             report_full(bool(wanted.get("full")))
             restore_network()

@@ -30,6 +30,7 @@ from peer.replication.replica import Replica
 from peer.rpc.peers import Peers
 from peer.runtime.settings import PeerConfig
 from peer.state.root import new_root_key
+from peer.status.arrivals import ARRIVALS, ASKS_AGAIN_S
 from ring.changes import Arrival
 from ring.epoch import Epoch
 from ring.eviction import lost_majorities
@@ -300,6 +301,7 @@ async def admit(
     its former id, even if it is then refused.
     """
     replaces, again = message.replaces, message.again
+    asked = [Arrival(message.member, replaces, again), *(Arrival(*one) for one in message.more)]
 
     async def decide(change: Callable[[Epoch], Epoch]) -> Epoch:
         """Change the ring by `change`, and return the decided epoch. Raises Unavailable if the format level is no
@@ -313,7 +315,6 @@ async def admit(
             )
         if again and ring.member(replaces) is not None:
             forgot(replaces)
-        asked = [Arrival(message.member, replaces, again), *(Arrival(*one) for one in message.more)]
         arrivals = [_resolved(ring, one) for one in asked]
         for one in arrivals:
             if one.instead:
@@ -321,9 +322,12 @@ async def admit(
         _refuse_lost_majority(ring, arrivals, gossip)
         may_rise = ring.wanted_replicas > ring.replicas
         epoch = await admit_all(decide, ring, arrivals, await replica.copy_bytes() if may_rise else 0)
+        ARRIVALS.admitted(one.member.name for one in asked)
         reply((OK, epoch.encode()))
     except (AtollError, ValueError) as error:  # ValueError: no ring can be made with this member
         code = error.code if isinstance(error, AtollError) else "InvalidRequest"
+        if code == UNDER_WAY:
+            ARRIVALS.expect(((one.member.name, one.member.zone) for one in asked), ASKS_AGAIN_S)
         reply((FAILED, code, str(error)))
 
 

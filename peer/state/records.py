@@ -122,6 +122,9 @@ class NodeFacts(Member, Addresses):
     capacity_bytes: Count
     used_bytes: int | None
     """Null while it does not answer."""
+    free_bytes: int | None
+    """About how much more it can take, by its file system and its capacity. Peers on one file system share what is
+    free there. Null while it does not answer."""
     clock_skew_s: float | None
     """By how many seconds its clock is ahead of most clocks; null while it does not answer, or if its version does not
     say."""
@@ -264,6 +267,8 @@ class Reason(TypedDict):
     """The machine that it is about, as a whole or by one of its disks."""
     remedy: NotRequired[str]
     """What to do, if that depends on more than the code."""
+    removable: NotRequired[bool]
+    """True if the cluster can go on without this peer or machine, which is down; otherwise absent."""
 
 
 class Partitions(TypedDict):
@@ -283,7 +288,7 @@ class Coding(TypedDict):
     raw_bytes: Count
     """The capacity of the active members."""
     usable_bytes: Count
-    """Large objects of this size in all would fill the first member."""
+    """Large objects of this size in all would fill the first member. Never less than `used_bytes`."""
     used_bytes: Count
     """About how much of `usable_bytes` the data takes once it is recoded. Small chunks take more than their size."""
     survives_disks: Count | None
@@ -361,7 +366,8 @@ class Remedy(TypedDict):
     nodes: list[str]
     """The names of the peers that it is about; empty if it is about the cluster."""
     machine: NotRequired[str]
-    """As in the reason."""
+    """As in the reason, as `removable`."""
+    removable: NotRequired[bool]
     why: str
     remedy: str
 
@@ -495,6 +501,14 @@ class Backups(TypedDict):
     """By name."""
 
 
+class Room(TypedDict):
+    """How much more the cluster can take."""
+
+    bytes: Count
+    """Large objects of about this size in all would fill the first disk."""
+    message: str
+
+
 class ClusterFacts(Health):
     cluster_id: Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
     time: Time
@@ -510,6 +524,12 @@ class ClusterFacts(Health):
     nodes: list[Node]
     machines: NotRequired[Machines]
     """Present if peers run under `atoll serve`, or if there are several zones and one has several peers."""
+    room: NotRequired[Room]
+    """Absent until a peer has told its free space."""
+    joining: NotRequired[list[str]]
+    """The peers or machines that join, or wait for their turn. Absent if there are none, as `leaving`."""
+    leaving: NotRequired[list[str]]
+    """Those that run until they are removed."""
     backups: NotRequired[list[BackupSummary]]
     """Present if there are any."""
 

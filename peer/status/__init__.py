@@ -16,6 +16,7 @@ standing         how one peer is doing, in a word
 opinions         whether the peers agree on who is alive
 work             how the background workers are doing, and what holds them back
 plans            what a change of the ring means: how full the peers get, and what may fail afterwards
+room             how much more the disks and the cluster can take
 forecast         what such a change writes, and the space and safety that a code gives
 backups          how each backup stands, and the warnings about it
 reasons          a sentence for each fault of a peer
@@ -34,6 +35,7 @@ reporter         writes a peer's own journal
 health_journal   writes the entries about the cluster's health
 
 about            what this peer reports about itself
+arrivals         the peers that wait to be admitted
 sources          the parts of the peer that `about` reads
 interface        its IP and MAC address
 vitals           the condition of disk and event loop, as flags in gossip

@@ -156,6 +156,8 @@ def _remedies(cluster: ClusterFacts) -> list[Remedy]:
             "why": first["message"].partition(CALLED_AT)[0],
             "remedy": own or _remedy(cluster, code, subjects),
         }
+        if first.get("removable"):
+            entry["removable"] = True
         spare = code in OF_DISKS and first not in cluster["reasons"]
         rank = order.index("no_machine_may_fail") - 0.5 if spare else order.index(code)
         found.append((rank, entry | {"machine": first["machine"]} if "machine" in first else entry))
@@ -166,10 +168,7 @@ def _remedy(cluster: ClusterFacts, code: str, peers: list[str]) -> str:
     """The remedy for a health code. It is that of REMEDIES, unless that would tell to start peers that may be running."""
     if code == "peer_down" and _may_be_starting(cluster):
         verb, them = ("is", "it") if len(peers) == 1 else ("are", "them")
-        return (
-            f"Wait if {names(peers)} {verb} starting; otherwise start {them}."
-            " If a peer is lost for good, remove it from the ring."
-        )
+        return f"Wait if {names(peers)} {verb} starting; otherwise start {them}."
     if code == "no_failures_tolerated" and "machines" in cluster:
         return "Stop nothing else until all copies are there again."
     if code == "no_failures_tolerated" and not _down(cluster):
@@ -205,13 +204,25 @@ def _down_word(cluster: ClusterFacts) -> str:
 
 
 def _down(cluster: ClusterFacts) -> list[str]:
-    """The dead machines, then the other members that are down, by their disk or their name."""
-    dead = _dead_machines(cluster)
-    return dead + [
-        f"{node['disk']['path']} on {node['zone']}" if "disk" in node else node["name"]
-        for node in cluster["nodes"]
-        if _is_down(node) and node.get("zone") not in dead
-    ]
+    return list(_silences(cluster))
+
+
+def _silences(cluster: ClusterFacts) -> dict[str, float | None]:
+    """The dead machines, then the other members that are down, by their disk or their name; each with the seconds
+    since it was heard. Without a majority, suspects that do not answer count, as they do for the verdict."""
+    dead, out = _dead_machines(cluster), cluster.get("verdict") == "unavailable"
+    found: dict[str, float | None] = dict.fromkeys(dead)
+    for node in cluster["nodes"]:
+        if _is_down(node) or (out and node["state"] == "suspect" and not node.get("whole")):
+            name = f"{node['disk']['path']} on {node['zone']}" if "disk" in node else node["name"]
+            name = node["zone"] if node.get("zone") in dead else name
+            found[name] = min(filter(None, (found.get(name), node.get("last_heard_s"))), default=None)
+    return found
+
+
+def removable(reasons: list[Reason]) -> bool:
+    """Whether the cluster can go on without each peer or machine that is down."""
+    return all(one.get("removable") for one in reasons if one["code"] in ("peer_down", *OF_DISKS))
 
 
 def _is_down(node: Node) -> bool:
@@ -260,11 +271,15 @@ def _title(cluster: ClusterFacts, work: Look) -> tuple[str, Look]:
     is."""
     down, codes = len(_down(cluster)), {reason["code"] for reason in cluster["reasons"]}
     if work == ACT:
-        return "Not all can work", ACT
+        return _outage(cluster), ACT
     if down:
         return f"Working, with {_how_many_down(cluster)} {_down_word(cluster)}", MIND
     if _hanging(cluster):
         return "Working, with a disk that hangs", MIND
+    for field, verb in (("leaving", "leave"), ("joining", "join")):
+        if (some := cast("list[str]", cluster.get(field))) and codes <= {*MOVING, *TOO_FEW, "leaving"}:
+            state = "Starting" if "too_few_peers" in codes and field == "joining" else "Working"
+            return f"{state}, while {names(some)} {verb}{'' if some[1:] else 's'}", MIND
     if codes and codes <= MOVING:
         return f"Working, while {_being_done(cluster)}", MIND
     if codes and codes <= TOO_FEW:
@@ -279,6 +294,24 @@ def _title(cluster: ClusterFacts, work: Look) -> tuple[str, Look]:
     if "machines" in cluster and warned - {"copies_waiting"} == {"no_failures_tolerated"}:
         return f"Working, with {'one copy' if cluster['replicas'] == 1 else 'two copies'} of everything", MIND
     return ("Working, with a warning", MIND) if warned else ("All is well", FINE)
+
+
+def _outage(cluster: ClusterFacts) -> str:
+    if cluster["partitions"]["unavailable"]:
+        return "Storage is offline" if _offline(cluster) else "Storage is partly offline"
+    return "Storage is read-only" if _read_only(cluster) else "Requests are failing"
+
+
+def _offline(cluster: ClusterFacts) -> bool:
+    """Whether no partition answers. Those that only lack fragments still serve small objects."""
+    partitions = cluster["partitions"]
+    quorum_lost = any(one["code"] == "no_quorum" for one in cluster["reasons"])
+    return partitions["unavailable"] == partitions["total"] and quorum_lost
+
+
+def _read_only(cluster: ClusterFacts) -> bool:
+    spare = cluster["machines"]["tolerates_writing"] if "machines" in cluster else _spare(cluster)
+    return bool(_stuck(cluster)) and spare < 0
 
 
 def _being_done(cluster: ClusterFacts) -> str:
@@ -298,10 +331,13 @@ def _subtitle(cluster: ClusterFacts) -> str:
             others = "the others" if len(_dead_machines(cluster)) == len(down) else "the other disks"
         verb = "is" if len(down) == 1 else "are"
         return f"{names(down)} {verb} {_down_word(cluster)}. Clients go on through {others}."
-    if down and "machines" in cluster:
+    if down:
         verb = "is" if len(down) == 1 else "are"
+        since = [
+            f"{name} (for {_span(for_s)})" if for_s else name for name, for_s in _silences(cluster).items()
+        ]
         return (
-            f"{names(down)} {verb} {_down_word(cluster)}, and too few {_forms(cluster)} are left to answer."
+            f"{names(since)} {verb} {_down_word(cluster)}, and too few {_forms(cluster)} are left to answer."
         )
     if majority and (hanging := _hanging(cluster)):
         told = hanging[0]["message"]
@@ -337,9 +373,9 @@ def _work(cluster: ClusterFacts) -> Answer:
         cluster["partitions"]["unavailable"],
     )
     if out:
-        return _answer(question, "Not all", f"{out:,} of {total:,} partitions do not answer", ACT)
-    stuck = _stuck(cluster)
-    if stuck and (cluster["machines"]["tolerates_writing"] if "machines" in cluster else _spare(cluster)) < 0:
+        answer = "No" if _offline(cluster) else "Not all"
+        return _answer(question, answer, f"{out:,} of {total:,} partitions do not answer", ACT)
+    if (stuck := _stuck(cluster)) and _read_only(cluster):
         return _answer(
             question, "Only read", f"{names(stuck)} {'takes' if len(stuck) == 1 else 'take'} no writes", ACT
         )
@@ -446,15 +482,19 @@ def _whole(cluster: ClusterFacts) -> Answer:
     if redundancy["left_s"] is not None:
         return _answer(question, f"In {_span(redundancy['left_s'])}", _being_done(cluster), MIND)
     if down:
-        end = "" if cluster["partitions"]["unavailable"] and "machines" in cluster else " or removed"
-        if any(reason["code"] in OF_DISKS for reason in cluster["reasons"]) and end:
-            end = ", replaced or removed"
+        end = ", replaced or removed" if removable(cluster["reasons"]) else " or replaced"
+        end = "" if cluster["partitions"]["unavailable"] else end
         return _answer(
             question,
             "Not yet",
             f"when {names(down)} {'is' if len(down) == 1 else 'are'} back{end}",
             MIND,
         )
+    for some, what in ((cluster.get("leaving"), "left"), (cluster.get("joining"), "joined")):
+        if some:
+            return _answer(
+                question, "Not yet", f"when {names(some)} {'have' if some[1:] else 'has'} {what}", MIND
+            )
     if any(reason["code"] in TOO_FEW for reason in cluster["reasons"]):
         return _answer(question, "Not yet", "when there are more peers", MIND)
     if any(reason["code"] == "fragments_moving" for reason in cluster["reasons"]):

@@ -5,7 +5,7 @@ Viewers see summaries and warnings, so these name no bucket, key or address. `St
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from peer.base.remedies import remedy
@@ -54,6 +54,11 @@ CAUSES: Final = {
         "Remove it with `atoll backup remove {name}`, and add a backup at another place.",
     ),
     "peers": ("too few of the peers that it needs answer", "Start the peers that are down, with this version."),
+    "machine": ("the machine {machine}, which writes its folder, is not copying", "Start {machine}, with this version."),
+    "machine-gone": (
+        "the machine {machine}, which wrote its folder, is no longer in the cluster",
+        "Remove it with `atoll backup remove {name}`, which leaves its files, and add a backup on another machine.",
+    ),
     "paused": ("it is paused", "Resume it: `atoll repair resume backup`."),
     "outrun": (
         "an object is replaced faster than it can be copied",
@@ -73,16 +78,21 @@ _HELD: Final = "it records no deletions since `atoll recover epoch`"
 
 
 class Standing:
-    """One backup, by its leader's report if there is one. `now_us` is by the clock of the peer that made the report."""
+    """One backup, by its leader's report if there is one. `now_us` is by the clock of the peer that made the report.
+    `machines`: those of the ring, if known."""
 
-    def __init__(self, report: BackupReport, now_us: int) -> None:
+    def __init__(self, report: BackupReport, now_us: int, machines: Collection[str] = ()) -> None:
         self.report, self.now_us, self.name = report, now_us, report["name"]
         self.behind_s = self._since(report["complete_us"] or self._unclaimed_us())
         self._was_us = 0 if report["complete_us"] else report.get("was_complete_us", 0)
         self.problem, self._cause = report["problem"], report["cause"]
-        if not report["leads"] and self.behind_s > FAILS_LONG_S:
-            where = f" of the machine {report['machine']}" if report["machine"] else ""
-            self.problem, self._cause = f"no peer{where} is copying now", "peers"
+        machine = report["machine"]
+        self._orphaned = bool(machine and machines) and machine not in machines
+        if self._orphaned:
+            self.problem, self._cause = f"the ring has no peer of the machine {machine}", "machine-gone"
+        elif not report["leads"] and self.behind_s > FAILS_LONG_S:
+            where = f" of the machine {machine}" if machine else ""
+            self.problem, self._cause = f"no peer{where} is copying now", "machine" if machine else "peers"
         self._is_late = self.behind_s > (LATE_S if report["complete_us"] else FIRST_LATE_S)
         self._faults = self._find_faults()
 
@@ -105,7 +115,8 @@ class Standing:
             why, todo = (CAUSES | _OF_FOLDERS if report["machine"] else CAUSES).get(
                 self._cause, ("its target answers with an error", remedy("backup_failing"))
             )
-            found["failing"] = why, todo.format(name=self.name)
+            words = {"name": self.name, "machine": report["machine"]}
+            found["failing"] = why.format_map(words), todo.format_map(words)
         if report["held"]:
             todo = f"Restore what the cluster has lost, then run {_AGAIN} --confirm`."
             found["held"] = _HELD, todo.format(name=self.name)
@@ -149,7 +160,7 @@ class Standing:
                 "remedy": todo,
             }
             for state, (why, todo) in self._faults.items()
-            if state != "failing" or self._since(since_us) >= FAILS_LONG_S or self._is_late
+            if state != "failing" or self._since(since_us) >= FAILS_LONG_S or self._is_late or self._orphaned
         ]
 
     def summary(self) -> BackupSummary:
@@ -192,12 +203,12 @@ _WELL: Final = {
 }
 
 
-def standings(infos: Iterable[Report]) -> list[Standing]:
+def standings(infos: Iterable[Report], machines: Collection[str] = ()) -> list[Standing]:
     """The backups that the answering peers know, by name. Of two peers that lead one, the less advanced counts."""
     told: dict[str, list[Standing]] = {}
     for info in infos:
         for report in info.get("backups", ()):
-            told.setdefault(report["name"], []).append(Standing(report, info["wall_us"]))
+            told.setdefault(report["name"], []).append(Standing(report, info["wall_us"], machines))
     return [max(told[name], key=_weight) for name in sorted(told)]
 
 

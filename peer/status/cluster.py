@@ -15,7 +15,7 @@ from peer.replication.messages import OK
 from peer.replication.replica import Replica
 from peer.state import records
 from peer.state.report import Report
-from peer.status import answers, coding, machines, opinions, standing
+from peer.status import answers, coding, machines, opinions, room, standing
 from peer.status.health import Partitions, count, moves, unhealed, verdict
 from peer.status.infos import Infos
 from peer.status.members import Snapshot, flags_of, in_order
@@ -254,15 +254,16 @@ class ClusterView:
         epoch, me = snapshot.epoch, self.find(self._replica.me)
         infos = {member.id: snapshot.info(member.id) for member in snapshot.living}
         coded = self._partitions.coded(snapshot)
+        health = self.verdict(snapshot)
         redundancy = Redundancy(
             epoch, snapshot.dead, snapshot.behind, infos, bool(unhealed(snapshot)), snapshot.silent,
-            snapshot.named if snapshot.by_machine else None, coded,
+            snapshot.named if snapshot.by_machine else None, coded, answers.removable(health["reasons"]),
         )  # fmt: skip
         facts: records.ClusterFacts = {
             "cluster_id": epoch.cluster_id,
             "time": self.time(),
             "peer": {**self.peer(me), "uptime_s": round(time.monotonic() - self._started_s, 3)},
-            **self.verdict(snapshot),  # type: ignore[typeddict-item]
+            **health,  # type: ignore[typeddict-item]
             "redundancy": redundancy.to_map(),
             "epoch": epoch_of(epoch),
             "replicas": epoch.replicas,
@@ -282,6 +283,12 @@ class ClusterView:
                     snapshot.non_voting | snapshot.read_only | snapshot.full
                 ).machines,
             }
+        if left := room.of_cluster(epoch, room.free_bytes(epoch, snapshot.infos)):
+            facts["room"] = left
+        if joining := machines.joining(snapshot):
+            facts["joining"] = joining
+        if leaving := machines.leaving(snapshot):
+            facts["leaving"] = leaving
         if snapshot.backups:
             facts["backups"] = [one.summary() for one in snapshot.backups]
         return answers.judged(facts, paused=snapshot.paused)
@@ -379,10 +386,12 @@ class ClusterView:
         weights = sum(member.weight for member in epoch.members)
         moving = bool(moves(snapshot))
         members = chain(*snapshot.machines.values()) if snapshot.by_machine else in_order(epoch.members)
-        return [standing.judged(self._node(snapshot, member, moving, placed, weights)) for member in members]
+        free = room.free_bytes(epoch, snapshot.infos)
+        nodes = (self._node(snapshot, one, moving, placed, weights, free.get(one.id)) for one in members)
+        return list(map(standing.judged, nodes))
 
     def _node(
-        self, snapshot: Snapshot, member: Member, moving: bool, placed: int, weights: int
+        self, snapshot: Snapshot, member: Member, moving: bool, placed: int, weights: int, free: int | None
     ) -> records.NodeFacts:
         """While data is `moving` anywhere, no member is shown as "drained". `placed` and `weights` are sums over all
         members."""
@@ -391,6 +400,7 @@ class ClusterView:
         epoch = snapshot.epoch
         held = epoch.table.partitions_of(member.id)
         seats = epoch.seats.seats_of(member.id) if epoch.seats else 0
+        used = self.used_bytes(member.id)
         node: records.NodeFacts = {
             "id": member.id,
             "name": member.name,
@@ -411,7 +421,8 @@ class ClusterView:
             else None,
             "flags": flags_of(view) if view is not None else [],
             "capacity_bytes": member.weight,
-            "used_bytes": self.used_bytes(member.id),
+            "used_bytes": used,
+            "free_bytes": None if used is None else free,
             "clock_skew_s": snapshot.skews.get(member.id),
             "partitions": held,
             "share": held / placed,

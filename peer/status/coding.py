@@ -26,8 +26,6 @@ from ring.space import usable_bytes
 
 CODER: Final = "coder"
 """The name of the worker."""
-RATED_S: Final = 10.0
-"""A coder's rate tells little in its first seconds."""
 USUAL_RATIO: Final = 2 / 3
 """Data for each byte of fragments, where their code is no longer known."""
 
@@ -145,13 +143,13 @@ class Coded:
         done = max(0, stored - copies - moving) * ratio
         looked = all(snapshot.has_looked(one.id) for one in snapshot.living)
         survives_disks, survives_machines = self._survives()
+        used = self._used(ratio)
+        rooms = forecast.rooms({one.id: snapshot.info(one.id) for one in epoch.members})
         told: Coding = {
             "code": str(self._code) if self._code else None,
             "raw_bytes": sum(one.weight for one in epoch.members if one.state == ACTIVE),
-            "usable_bytes": usable_bytes(
-                epoch, forecast.rooms({one.id: snapshot.info(one.id) for one in epoch.members})
-            ),
-            "used_bytes": self._used(ratio),
+            "usable_bytes": max(used, usable_bytes(epoch, rooms)),  # the others go on when one disk is full
+            "used_bytes": used,
             "survives_disks": survives_disks,
             "survives_machines": survives_machines,
             "vacant": self._vacant(),
@@ -177,9 +175,9 @@ class Coded:
         times: list[float] = []
         for member in self._snapshot.living:
             if (coder := self._coder(member.id)) and coder["queue"]:
-                if not coder["rate"] or (coder.get("oldest_s") or RATED_S) < RATED_S:
+                if (left_s := coder.get("left_s")) is None:
                     return None
-                times.append(coder["queue"] / coder["rate"])
+                times.append(left_s)
         return round(max(times), 1) if times else None
 
     def _coder(self, member: str) -> WorkerReport | None:

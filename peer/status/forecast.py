@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from peer.state.records import Gain, Terms
 from peer.state.report import Report
+from peer.status import room
 from peer.status.reasons import counted
 from ring.changes import ChangeRefused, zones_of
 from ring.epoch import Epoch
@@ -55,14 +56,9 @@ class Writes(NamedTuple):
 
 
 def rooms(reports: Mapping[str, Report]) -> dict[str, int]:
-    """What the members' disks hold beside their floors and other files, by id. Eight binary digits of it, so that the
-    figure stays the same while rows are written."""
-    told = {member: one.get("storage", {}).get("room_bytes") for member, one in reports.items()}
-    return {
-        member: room - room % (1 << max(0, room.bit_length() - 8))
-        for member, room in told.items()
-        if room is not None
-    }
+    """What the members' disks hold beside their floors and other files, by id."""
+    spare = room.spare_bytes(reports)
+    return {member: room.coarse(reports[member].get("used_bytes", 0) + spare[member]) for member in spare}
 
 
 def stored(ring: Epoch, reports: Mapping[str, Report]) -> Stored:

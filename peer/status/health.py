@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 
 from peer.base.addresses import address_text
+from peer.base.remedies import names, remedy
 from peer.replication.quorum import Owners
 from peer.state import records
 from peer.state.records import Health, Reason, Verdict
@@ -25,6 +26,7 @@ from peer.status.service import failing_requests
 from peer.status.spread import Spread
 from peer.status.standing import LIVING, SKEW_S
 from ring.epoch import Epoch
+from ring.eviction import duration_text
 
 WORDS = {"left": "stopped"}
 """Words for states of gossip whose names say little to an operator."""
@@ -33,6 +35,14 @@ START = (
     " with --join HOST:PEERPORT of one of them"
 )
 LOST = "If no majority can be restored, go on without the lost peers: `atoll recover epoch`"
+OF_GROWTH = (
+    "too_few_peers",
+    "seats_vacant",
+    "copies_waiting",
+    "no_machine_may_fail",
+    "no_failures_tolerated",
+)
+"""Codes whose remedy is to add something."""
 
 
 class Partitions:
@@ -140,6 +150,11 @@ def verdict(
             warnings += coded.exposed(tolerates)
     if all(one["code"] != "no_failures_tolerated" for one in warnings):
         warnings += intolerant(word, tolerates)
+    if (joining := machines.joining(snapshot)) and not machines.absent(snapshot):
+        wait = f"Wait until {_with_verb(joining, 'has', 'have')} joined. Stop nothing meanwhile."
+        for one in (*reasons, *warnings):
+            if one["code"] in OF_GROWTH:
+                one["remedy"] = wait
     told: Health = {
         "verdict": word,
         "reasons": reasons,
@@ -166,12 +181,19 @@ def _reasons(snapshot: Snapshot, coded: Coded | None, lost: int, majority: bool)
         missing = epoch.replicas - epoch.table.width
         needed = "1 more peer is" if missing == 1 else f"{missing} more peers are"
         reasons.append({"code": "too_few_peers", "message": f"{needed} needed for full replication"})
+    for name in machines.leaving(snapshot):
+        message = f"{name} is leaving: it hands over its data, and then stops by itself"
+        reasons.append({"code": "leaving", "message": message, "remedy": remedy("leaving", [name])})
     return reasons + moves(snapshot) + unhealed(snapshot) + reasons_of(snapshot.reports)
 
 
+def _with_verb(some: list[str], one: str, many: str) -> str:
+    return f"{names(some)} {many if some[1:] else one}"
+
+
 def _outlook(snapshot: Snapshot, majority: bool) -> dict[str, str]:
-    """By dead member, whether and when it will be removed. By machine, the lost majority says all there is to say."""
-    return snapshot.healing(snapshot.me).get("outlook", {}) if majority or not snapshot.by_machine else {}
+    """By dead member, whether and when it will be removed. A lost majority says all there is to say."""
+    return snapshot.healing(snapshot.me).get("outlook", {}) if majority else {}
 
 
 def _disks(snapshot: Snapshot, majority: bool) -> list[Reason]:
@@ -182,6 +204,8 @@ def _disks(snapshot: Snapshot, majority: bool) -> list[Reason]:
     for reason in found:
         if prospect := outlook.get(ids[reason["node"]]):
             reason["message"] += f"; {reason['node']} is dead {prospect}"
+        if majority and machines.removable(snapshot, {ids[reason["node"]]}):
+            reason["removable"] = True
         if not majority and "remedy" in reason and reason["code"] != "disk_not_mounted":
             reason["remedy"] += " But an empty disk cannot join without a majority."
     return found
@@ -203,7 +227,9 @@ def _down(snapshot: Snapshot, majority: bool) -> list[Reason]:
         subject = member.zone if whole else member.name
         if not whole and (disk := snapshot.disks.of_member.get(member.id)):
             subject += f" ({disk['path']} on {member.zone})"
-        message = f"{subject} {words} {outlook.get(member.id, '')}".rstrip()
+        heard_s = 0 if unheard else snapshot.views[member.id].last_heard_s
+        since = f"({duration_text(heard_s)})" if heard_s >= 1 else ""
+        message = f"{subject} {words} {outlook.get(member.id, since)}".rstrip()
         if (
             problem := snapshot.disks.of_member[member.id]["problem"]
             if member.id in snapshot.disks.served
@@ -215,11 +241,10 @@ def _down(snapshot: Snapshot, majority: bool) -> list[Reason]:
         reason: Reason = {"code": "peer_down", "node": member.name, "message": message}
         if whole:
             reason["machine"] = member.zone
-        if snapshot.by_machine:
-            wait = f"Wait if {member.zone if whole else member.name} is starting. " if unheard else ""
-            reason["remedy"] = (
-                wait + machines.revive(snapshot, member) if majority else machines.regain(snapshot)
-            )
+        if majority and machines.removable(snapshot, {one.id for one in (own if whole else [member])}):
+            reason["removable"] = True
+        wait = f"Wait if {member.zone if whole else member.name} is starting. " if unheard else ""
+        reason["remedy"] = wait + machines.revive(snapshot, member) if majority else machines.regain(snapshot)
         found.append(reason)
     return found
 
@@ -241,13 +266,13 @@ def _no_quorum(snapshot: Snapshot, partitions: int) -> Reason:
     """The reason for partitions without a majority. It names `atoll recover epoch` only if some of the missing peers
     are known to have lost their data already, because that command gives up what only the missing peers have."""
     which = "1 partition has lost its" if partitions == 1 else f"{partitions:,} partitions have lost their"
-    remedy = machines.regain(snapshot) if snapshot.by_machine else ""
-    message = f"{which} majority" + ("" if remedy else f"; {START}")
+    todo = machines.regain(snapshot)
+    message = f"{which} majority" + ("" if todo and snapshot.by_machine else f"; {START}")
     if forgetful := [member.name for member in snapshot.forgetful]:
         databases = "have lost their databases" if forgetful[1:] else "has lost its database"
         message += f". {' and '.join(forgetful)} {databases}. {LOST}"
     reason: Reason = {"code": "no_quorum", "message": message}
-    return reason | {"remedy": remedy} if remedy else reason
+    return reason | {"remedy": todo} if todo else reason
 
 
 def moves(snapshot: Snapshot) -> list[Reason]:
@@ -260,6 +285,8 @@ def moves(snapshot: Snapshot) -> list[Reason]:
         message = (
             f"the ring is being changed; new owners still have to merge {counted(left, 'partition replica')}"
         )
+        if queued := machines.queued(snapshot):
+            message += f"; {_with_verb(queued, 'waits for its', 'wait for their')} turn to join"
         found.append({"code": "ring_changing", "message": message})
     fetching = sum(info.get("fetching", 0) for info in healing)
     if fetching:

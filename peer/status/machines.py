@@ -1,12 +1,12 @@
 """The cluster by machine: how each is doing, what to say if none may fail, and one message for what all its peers have.
 
-Used where `Snapshot.by_machine` holds. A machine is a zone.
+Used where `Snapshot.by_machine` holds; the remedies for peers that are down, everywhere. A machine is a zone.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from itertools import chain
 from shlex import quote
 from typing import Final
@@ -21,7 +21,8 @@ from peer.status.spread import Spread
 from peer.status.standing import ACT, FINE, MIND
 from ring.changes import too_few_for
 from ring.epoch import Epoch
-from ring.members import ACTIVE, Member
+from ring.eviction import lost_fragments, lost_majorities
+from ring.members import ACTIVE, DRAINING, LEAVING, Member
 
 OF_A_MACHINE: Final = frozenset(
     {
@@ -94,14 +95,61 @@ def merged(snapshot: Snapshot, reasons: list[Reason]) -> list[Reason]:
     return found
 
 
+# --- who comes and goes
+
+
+def queued(snapshot: Snapshot) -> list[str]:
+    """The peers that wait to be admitted, by their machine's name if that is new."""
+    members = {member.name for member in snapshot.epoch.everybody}
+    told = (
+        one
+        for member in snapshot.answering
+        for one in snapshot.info(member.id).get("arriving", {}).items()  # type: ignore[attr-defined]
+    )
+    return _called(snapshot, (one for one in told if one[0] not in members), snapshot.machines)
+
+
+def joining(snapshot: Snapshot) -> list[str]:
+    """The living members that the change under way adds, named likewise, and then those `queued`."""
+    epoch, some = snapshot.epoch, []
+    if epoch.kind == "joint":
+        new, old = epoch.joining, {member.zone for member in epoch.previous_members}
+        some = _called(snapshot, ((one.name, one.zone) for one in snapshot.living if one.id in new), old)
+    return list(dict.fromkeys((*some, *queued(snapshot))))
+
+
+def leaving(snapshot: Snapshot) -> list[str]:
+    """The living members that an operator removes, by their machine's name if none of its members stays."""
+    staying = {one.zone for one in snapshot.epoch.members if one.state != LEAVING}
+    return _called(
+        snapshot, ((one.name, one.zone) for one in snapshot.living if one.state == LEAVING), staying
+    )
+
+
+def _called(snapshot: Snapshot, peers: Iterable[tuple[str, str]], kept: Collection[str]) -> list[str]:
+    """Of pairs of name and zone, the zones; the names where the zone is in `kept`, or machines are not shown."""
+    return sorted(
+        {zone if snapshot.by_machine and zone and zone not in kept else name for name, zone in peers}
+    )
+
+
 # --- what to do about peers that are down
+
+
+def absent(snapshot: Snapshot) -> set[str]:
+    """The members that do not vote, except those that run and recover."""
+    return {
+        one
+        for one in snapshot.non_voting
+        if one in snapshot.dead or not snapshot.healing(one).get("recovering")
+    }
 
 
 def revive(snapshot: Snapshot, member: Member) -> str:
     """The remedy for a member that is down, and whose disk is not known to be the cause, while there is a majority."""
     machine, disks = member.zone, snapshot.disks
     answering = [one for one in snapshot.answering if one.zone == machine]
-    if not answering:
+    if not answering and snapshot.by_machine:
         anew = " If its disks are lost, start it with empty ones." if disks.of_member else ""
         removal = _removal(snapshot, snapshot.machines[machine], _typed(snapshot, machine))
         return f"Start {machine} again.{anew}{removal}"
@@ -113,18 +161,35 @@ def revive(snapshot: Snapshot, member: Member) -> str:
     api = snapshot.addresses(member)["api_url"]
     if any(one.id in disks.served and snapshot.addresses(one)["api_url"] == api for one in answering):
         return f"Give the disk of {member.name} to `atoll serve` on {machine} again.{removal}"
-    return f"Start {member.name} again.{removal}"
+    replace = _joining(snapshot, "peer --data DIR", f" --replace {quote(member.name)}")
+    other = removal or f" If its disk is lost, start a new peer in its place: `{replace}`."
+    return f"Start {member.name} again.{other}"
 
 
 def _removal(snapshot: Snapshot, gone: Sequence[Member], name: str) -> str:
-    """A sentence with the command that removes these members; "" if too few would be left, or if the dead
-    may have the only fragments of a chunk."""
-    epoch = snapshot.epoch
-    left = [one for one in epoch.members if one not in gone]
-    vacates = epoch.code is not None and sum(one.state == ACTIVE for one in left) < epoch.code.width
-    if too_few_for(left, epoch.replicas) or vacates or not snapshot.with_misplaced.isdisjoint(snapshot.dead):
+    """A sentence with the command that removes these members; "" unless they are `removable`."""
+    if not removable(snapshot, {one.id for one in gone}):
         return ""
     return f" To go on without it: `atoll node remove {quote(name)}`."
+
+
+def removable(snapshot: Snapshot, gone: Collection[str]) -> bool:
+    """Whether a cluster that has its majorities can go on without these members. Not if too few would be left, or if
+    the dead may have the only fragments of a chunk."""
+    epoch = snapshot.epoch
+    left = [one for one in epoch.members if one.id not in gone]
+    vacates = epoch.code is not None and sum(one.state == ACTIVE for one in left) < epoch.code.width
+    return not (too_few_for(left, epoch.replicas) or vacates or snapshot.with_misplaced & snapshot.dead)
+
+
+def _joining(snapshot: Snapshot, start: str, end: str = "") -> str:
+    """The command `atoll START` with the options that join this cluster."""
+    seed = min(snapshot.epoch.members, key=lambda one: (not snapshot.lives(one.id), one.zone, one.name))
+    at = snapshot.addresses(seed)
+    command = f"atoll {start} --join {at['peer_address']} --cluster-key-file FILE{end}"
+    if at["api_url"].startswith("https:"):
+        return f"{command} --tls auto"
+    return command if is_loopback(at["host"]) else f"{command} --insecure"  # as the others
 
 
 def _typed(snapshot: Snapshot, machine: str) -> str:
@@ -135,12 +200,14 @@ def _typed(snapshot: Snapshot, machine: str) -> str:
 
 def regain(snapshot: Snapshot) -> str:
     """The remedy for partitions without a majority; "" if no member is missing."""
-    missing = [
-        one for one in snapshot.epoch.members if one.id in snapshot.dead or snapshot.disks.ails(one.id)
-    ]
+    gone = absent(snapshot)
+    missing = [one for one in snapshot.epoch.members if one.id in gone]
     if not missing:
         return ""
-    back = f"Bring back {snapshot.named({one.id for one in missing})}."
+    verb = "Bring back" if snapshot.by_machine else "Start"
+    back = f"{verb} {snapshot.named({one.id for one in missing})}."
+    if _one_is_enough(snapshot, missing):
+        back += " One of them is enough to go on."
     left = [one for one in chain(*snapshot.machines.values()) if one not in missing]
     # Each of two disks, or of two machines, has a copy of everything.
     one_of_two = len(snapshot.epoch.members) == 2 or (
@@ -153,6 +220,21 @@ def regain(snapshot: Snapshot) -> str:
         stop = f"stop `atoll serve` on {left[0].zone}"
         return f"{back} If it is lost for good, {stop}, run `{command}`, and start it again."
     return f'{back} If that cannot be done, see "A lost majority" in docs/troubleshoot.md.'
+
+
+def _one_is_enough(snapshot: Snapshot, missing: Sequence[Member]) -> bool:
+    """Whether everything answers again if any one of several missing machines, or else peers, is back."""
+    epoch, gone = snapshot.epoch, {one.id for one in missing}
+    units: list[set[str]] = []
+    for members in snapshot.machines.values():
+        own = {one.id for one in members}
+        units += [own] if snapshot.by_machine and own <= gone else [{one} for one in own & gone]
+    still = (snapshot.non_voting - unit for unit in units)
+    simple = len(units) > 1 and epoch.kind == "final" and not (epoch.unsettled or snapshot.forgetful)
+    return simple and not any(
+        (2 * len(dead) >= epoch.table.width and lost_majorities(epoch, dead)) or lost_fragments(epoch, dead)
+        for dead in still
+    )
 
 
 # --- what may fail
@@ -168,15 +250,10 @@ def exposed(snapshot: Snapshot, spread: Spread, tolerates: int) -> list[Reason]:
         return []
     if (sharing := _sharing(spread, epoch.table.width)) and not spread.margin().machines:
         message = f"{sharing}; if that machine fails, some data cannot be reached"
-        seed = min(epoch.members, key=lambda one: (not snapshot.lives(one.id), one.zone, one.name))
-        at = snapshot.addresses(seed)
-        command = f"atoll serve DIR... --join {at['peer_address']} --cluster-key-file FILE"
-        if at["api_url"].startswith("https:"):
-            command += " --tls auto"
-        elif not is_loopback(at["host"]):
-            command += " --insecure"  # as the others
+        command = _joining(snapshot, "serve DIR...")
         remedy = f"Add {'a third' if len(spread.machines) == 2 else 'another'} machine, and run there: `{command}`."
-        if idle := [name for name in snapshot.machines if name not in spread.machines]:
+        drained = {one.zone for one in epoch.members if one.state == DRAINING}
+        if idle := sorted(drained - spread.machines):
             command = f"atoll node undrain {quote(_typed(snapshot, idle[0]))}"
             remedy = f"Give {idle[0]} its share again: `{command}`. Or add a machine."
     elif tolerates and spread.margin(snapshot.lacking).machines <= 0:

@@ -137,7 +137,7 @@ class Snapshot:
 
     @cached_property
     def backups(self) -> list[Standing]:
-        return standings(self.info(member.id) for member in self.answering)
+        return standings((self.info(member.id) for member in self.answering), self.machines)
 
     @cached_property
     def dead(self) -> frozenset[str]:

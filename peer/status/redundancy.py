@@ -14,6 +14,7 @@ from typing import Literal
 from peer.base.remedies import listed, several
 from peer.state import records
 from peer.state.report import HealingReport, Report, WorkerReport
+from peer.status import work
 from peer.status.coding import Coded
 from peer.status.reasons import read_only, span
 from ring.epoch import Epoch
@@ -32,10 +33,13 @@ class Redundancy:
     def __init__(
         self, epoch: Epoch, dead: Collection[str], behind: Collection[str], infos: Mapping[str, Report], unhealed: bool,
         silent: Collection[str] = (), named: Callable[[Collection[str]], str] | None = None, coded: Coded | None = None,
+        removable: bool = False,
     ) -> None:  # fmt: skip
         """Members are given by id. `behind`: living members that may lack data. `silent`: living members that did not
         answer just now; only those in `behind` count. `infos`: what each living member last reported. `unhealed`:
-        whether `health.unhealed` finds a reason. `named` puts members into words, if not by their own names."""
+        whether `health.unhealed` finds a reason. `named` puts members into words, if not by their own names.
+        `removable`: whether the cluster can go on without the dead."""
+        self._back = "back or removed" if removable else "back"
         self._names = named or self._own_names
         self._epoch = epoch
         self._coded = coded
@@ -104,7 +108,7 @@ class Redundancy:
         names = self._names(dead)
         they = "are" if several(names) else "is"
         lacking = self._objects_in(hit)
-        message = f"{self._subject(lacking)} lack {self._one} until {names} {they} back or removed."
+        message = f"{self._subject(lacking)} lack {self._one} until {names} {they} {self._back}."
         return lacking, None, message
 
     def _of_misplaced(self) -> tuple[int, float | None, str] | None:
@@ -218,10 +222,9 @@ class Redundancy:
         return [one for one in self._told.get(member, {}).get("workers", ()) if one.get("name") in names]
 
     def _left(self, names: Collection[str]) -> float | None:
-        """Seconds that the slowest worker with one of these `names` still needs, over all peers; None if no worker
-        reports a time."""
-        left = [one.get("left_s") for member in self._told for one in self._workers(member, names)]
-        return max((seconds for seconds in left if seconds is not None), default=None)
+        """Seconds that the slowest worker with one of these `names` still needs, over all peers; None if one that has
+        work cannot tell."""
+        return work.left_s(one for member in self._told for one in self._workers(member, names))
 
     def _catch_up_s(self, waiting: Mapping[str, int]) -> float | None:
         """Estimated seconds until no member is behind, and all hints in `waiting` (from `_waiting`) are delivered. None

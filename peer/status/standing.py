@@ -36,7 +36,7 @@ DISKS: Final = {
 SKEW_S: Final = 5.0
 """A clock that differs from the others by more than this is reported."""
 FILLING, NEARLY_FULL = 0.85, 0.95
-"""From these parts of its capacity on, a peer's space is to be kept in mind, and somebody should act."""
+"""From these parts of its room on, a peer's space is to be kept in mind, and somebody should act."""
 
 
 def judged(node: NodeFacts) -> Node:
@@ -46,14 +46,27 @@ def judged(node: NodeFacts) -> Node:
 
 def standing_of(node: NodeFacts) -> Standing:
     word, look = _worst(node)
-    used, capacity, skew_s = node.get("used_bytes"), node.get("capacity_bytes"), node.get("clock_skew_s")
+    part, skew_s = used_part(node), node.get("clock_skew_s")
     return {
         "word": word,
         "look": look,
         "down": node.get("state") not in LIVING or ailing(node),
-        "space": space_of(used / capacity) if used is not None and capacity else None,
+        "space": None if part is None else space_of(part),
         "clock": None if skew_s is None else MIND if abs(skew_s) > SKEW_S else FINE,
     }
+
+
+def free_bytes(node: NodeFacts) -> int | None:
+    """How much more it can take. An older peer tells only its capacity."""
+    if (used := node.get("used_bytes")) is None or not node.get("capacity_bytes"):
+        return None
+    return max(0, node["capacity_bytes"] - used) if (free := node.get("free_bytes")) is None else free
+
+
+def used_part(node: NodeFacts) -> float | None:
+    """How full it is, from 0 to 1. Other files on its disk count as if the disk were smaller."""
+    used, free = node.get("used_bytes") or 0, free_bytes(node)
+    return None if free is None else used / (used + free) if free else 1.0
 
 
 def ailing(node: NodeFacts) -> bool:

@@ -9,7 +9,7 @@ from peer.base.remedies import names
 from peer.status.standing import ACT, FINE, MIND
 
 if TYPE_CHECKING:
-    from peer.state.records import Failure, Look, Work, Worker, Workers, WorkStanding
+    from peer.state.records import Failure, Look, Work, Worker, WorkerFigures, Workers, WorkStanding
 
 LOOKS: Final[Mapping[str, Look]] = {
     "failing": ACT,
@@ -59,7 +59,7 @@ def standing_of(workers: Iterable[Worker]) -> WorkStanding:
     return {"word": word, "look": LOOKS[word]}
 
 
-def left_s(workers: Iterable[Worker]) -> float | None:
+def left_s(workers: Iterable[WorkerFigures]) -> float | None:
     """Seconds until all these workers are done. None if none has work, or if one with work makes no progress."""
     times = [one.get("left_s") for one in workers if one.get("queue") or one.get("part") or one.get("left_s")]
     return None if None in times else max((time or 0.0 for time in times), default=None)
@@ -81,7 +81,6 @@ def _held_by(word: str, workers: Sequence[Worker], failed: Sequence[Failure]) ->
         everywhere = len(such) == len(workers) > 1 and not failed
         return f"Paused on {'all peers' if everywhere else names([one['node']['name'] for one in such])}."
     if word == "waiting" and failed:
-        are = "are" if failed[1:] else "is"
-        return f"Waits until {names([one['node'] for one in failed])} {are} back, or removed."
+        return f"Waits for {names([one['node'] for one in failed])}."
     brakes = dict.fromkeys(brake for one in workers if (brake := one.get("slowed_by")))
     return f"Slowed by {', and by '.join(brakes)}." if brakes else ""

@@ -64,7 +64,7 @@ def test_the_link_of_dev_signs_in_once_and_lets_an_operator_break_and_restore_pe
                 page.get_by_role("button", name=f"Kill {peer}").click()
                 page.get_by_role("button", name=f"Bring {peer} back").wait_for()
             page.get_by_role("link", name="Overview").first.click()
-            until(page, "Not all can work")
+            until(page, "Storage is ")
             page.get_by_role("link", name="Break something").first.click()
             page.get_by_role("button", name="Bring all back").click()
             page.get_by_role("link", name="Overview").first.click()

@@ -210,7 +210,7 @@ def test_s_changes_the_sort_column_and_r_reverses_the_order() -> None:
         assert order() == ["peer-3", "peer-2", "peer-1"]
         await pilot.press("r")
         await tell(app, pilot)
-        assert order() == ["peer-1", "peer-2", "peer-3"] and "used/total^" in screen(app)
+        assert order() == ["peer-1", "peer-2", "peer-3"] and "used/free^" in screen(app)
         await pilot.press(*"sssss")
         assert order()[0] == "peer-2"
 

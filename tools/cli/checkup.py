@@ -15,7 +15,7 @@ from peer.errors import AtollError, Denied, Unavailable
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
 from peer.status import opinions
 from peer.status.answers import BY_ITSELF
-from peer.status.standing import ACT, FINE, SKEW_S
+from peer.status.standing import ACT, FINE, SKEW_S, free_bytes, used_part
 from tools.cli import cluster_text
 from tools.cli.exits import remedy, sentence
 from tools.cli.output import count_text, size_text
@@ -181,12 +181,12 @@ def space(nodes: Sequence[Node]) -> Iterator[Finding]:
     full = [node for node in known if node["standing"]["space"] != FINE]
     for node in full:
         message = (
-            f"{node['name']} uses {size_text(node['used_bytes'])} of {size_text(node['capacity_bytes'])}"
+            f"{node['name']} uses {size_text(node['used_bytes'])}, and has {size_text(free_bytes(node))} free"
         )
         yield Finding("space", WARNING, message, "add a disk or a peer, or delete what is not needed")
     if known and not full:
-        most = max(100 * (node["used_bytes"] or 0) / node["capacity_bytes"] for node in known)
-        yield Finding("space", OK, f"no peer uses more than {most:.0f} % of its capacity")
+        most = max(100 * (used_part(node) or 0) for node in known)
+        yield Finding("space", OK, f"no peer is more than {most:.0f} % full")
 
 
 def coding(cluster: Cluster) -> Iterator[Finding]:

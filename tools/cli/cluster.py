@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 
 from peer.errors import Unavailable
+from peer.status.standing import free_bytes
 from tools.cli import ringchange
 from tools.cli.candidates import objects, peers
 from tools.cli.cluster_text import CHUNK_TITLES, chunk_cells, upgrade
@@ -19,7 +20,7 @@ from tools.cli.session import connect, note, split_target
 
 if TYPE_CHECKING:
     from peer.client.sync import Client
-    from peer.state.records import ObjectChunks
+    from peer.state.records import NodeFacts, ObjectChunks
 
 Row = Mapping[str, Any]
 CHUNKS_SHOWN = 1000
@@ -38,6 +39,7 @@ NODE_COLUMNS = (
     Column("API", lambda row: str(row.get("api_url") or "")),
     Column("HEARD", lambda row: "" if row.get("self") else seconds_text(row.get("last_heard_s")), right=True),
     Column("USED", lambda row: size_text(row.get("used_bytes")), right=True),
+    Column("FREE", lambda row: size_text(free_bytes(cast("NodeFacts", row))), right=True),
     Column("CAPACITY", lambda row: size_text(row.get("capacity_bytes")), right=True),
     Column("SHARE", lambda row: share_text(row.get("share")), right=True),
     Column("EPOCH", lambda row: epoch_text(row.get("epoch")), right=True),

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, cast
 
 from peer.status import answers
-from peer.status.standing import DOWN, fragments_to_show
+from peer.status.standing import DOWN, fragments_to_show, free_bytes
 from tools.cli.output import rate_text, seconds_text, size_text
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
         Worker,
     )
 
-TITLES = ("MACHINE, DISK", "PEER", "STATE", "USED", "CAPACITY", "SHARE", "API")
+TITLES = ("MACHINE, DISK", "PEER", "STATE", "USED", "FREE", "SHARE", "API")
 """Of the columns of `by_machine`."""
 CHUNK_TITLES = ("CHUNK", "PARTITION", "SIZE", "STORED AS", "WHERE")
 """Of the columns of `chunk_cells`."""
@@ -52,14 +52,12 @@ def coding(cluster: Cluster) -> str:
 
 
 def space(cluster: Cluster) -> str:
-    """The code, the space that it gives, and the bytes that wait for it; "" without a code."""
+    """How much more fits; with a code also what is stored, and the bytes that wait for it. "" if nothing is known."""
+    room = cluster["room"]["message"] if "room" in cluster else ""
     if "coding" not in cluster:
-        return ""
+        return room
     told = cluster["coding"]
-    used, usable, raw = (
-        size_text(one) for one in (told["used_bytes"], told["usable_bytes"], told["raw_bytes"])
-    )
-    parts = [f"code {told['code'] or 'off'}: {used} of {usable} usable space are taken ({raw} raw)"]
+    parts = [f"code {told['code'] or 'off'}: {size_text(told['used_bytes'])} stored{room and f', {room}'}"]
     if told["copy_bytes"]:
         parts.append(f"{size_text(told['copy_bytes'])} are still copies")
     if told["moving_bytes"]:
@@ -159,7 +157,9 @@ def everything(cluster: Cluster) -> Iterator[str]:
     if whole := redundancy(cluster):
         yield whole
     if "coding" in cluster:
-        yield from (coding(cluster), f"C{space(cluster)[1:]}.")
+        yield coding(cluster)
+    if room := space(cluster):
+        yield f"{room[0].upper()}{room[1:]}."
     yield from (f"Backup {one['name']}: {one['message']}." for one in cluster.get("backups", ()))
     yield from (f"Reason: {coded(one)}" for one in cluster["reasons"])
     yield from (f"Warning: {coded(one)}" for one in cluster["warnings"])
@@ -206,10 +206,10 @@ def _machine_rows(machine: Machine, own: Sequence[Node]) -> Iterator[list[str]]:
 
 
 def _figures(nodes: Sequence[Node]) -> list[str]:
-    """What these peers use, as far as they answer, their capacity, and their share."""
+    """What these peers use and have free, as far as they answer, and their share."""
     used = [node["used_bytes"] for node in nodes if node["used_bytes"] is not None]
-    capacity, share = sum(node["capacity_bytes"] for node in nodes), sum(node["share"] for node in nodes)
-    return [size_text(sum(used) if used else None), size_text(capacity), f"{100 * share:.1f} %"]
+    free, share = [free_bytes(node) or 0 for node in nodes], sum(node["share"] for node in nodes)
+    return [*(size_text(sum(sizes) if used else None) for sizes in (used, free)), f"{100 * share:.1f} %"]
 
 
 def state(word: object) -> str:
@@ -228,7 +228,7 @@ def node(entry: Node) -> str:
     if "disk" in entry:
         parts.append(f"disk {entry['disk']['path']}")
     if entry.get("used_bytes") is not None:
-        parts.append(f"{size_text(entry['used_bytes'])} of {size_text(entry.get('capacity_bytes'))} used")
+        parts.append(f"{size_text(entry['used_bytes'])} used, {size_text(free_bytes(entry))} free")
     if isinstance(entry.get("share"), int | float):
         parts.append(f"{100 * entry['share']:.1f} % of the ring")
     if not entry.get("self") and entry.get("last_heard_s") is not None:

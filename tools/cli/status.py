@@ -82,12 +82,13 @@ def _show_table(info: ClusterInfo) -> None:
     write("")
     if "machines" in cluster:
         columns = [
-            Column(title, str, right=title in ("USED", "CAPACITY", "SHARE")) for title in cluster_text.TITLES
+            Column(title, str, right=title in ("USED", "FREE", "SHARE")) for title in cluster_text.TITLES
         ]
         print_table(columns, list(cluster_text.by_machine(cluster)))
         return
     rows = [{**node, "state": node["standing"]["word"]} for node in cluster["nodes"]]
-    print_table(NODE_COLUMNS, [[column.text(row) for column in NODE_COLUMNS] for row in rows])
+    columns = [column for column in NODE_COLUMNS if column.title != "CAPACITY"]
+    print_table(columns, [[column.text(row) for column in columns] for row in rows])
 
 
 def _watch_screen(client: Client, interval_s: float) -> None:

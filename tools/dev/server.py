@@ -90,6 +90,8 @@ class DevServer:
         active. Returns when the peer closes it."""
         state = self._state(name)
         state.orders = writer
+        if new := [peer.place.name for peer in self._cluster.peers if not peer.place.initialised]:
+            writer.write(json.dumps({"starting": new}).encode() + b"\n")
         if state.cut or state.full:
             self._order(state)
         while await reader.readline():

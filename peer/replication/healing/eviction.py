@@ -78,9 +78,9 @@ class Eviction(Worker):
     def outlook(self) -> dict[str, str]:
         """Dead member's id -> whether and when it will be removed, as the end of a sentence that begins with "NAME is
         dead". If this worker has not run for PAUSE_S, it counts as paused, and each text names the command that resumes
-        it."""
+        it. Empty without a majority, because no time is counted then (EVICT-1)."""
         if self._looked_s is None or self.env.now() - self._looked_s <= PAUSE_S:
-            return {one.member: self._words(one) for one in self._prospects}
+            return {} if self._sightings.apart else {one.member: self._words(one) for one in self._prospects}
         epoch = self._replica.epochs.current
         others = [member.id for member in epoch.everybody] if epoch is not None else []
         dead = [member for member in others if member != self._replica.me and not self._seen(member)]

@@ -101,7 +101,7 @@ def test_status_prints_the_summary_and_remedies_before_the_verdict() -> None:
         *verdict,
     ]
     assert list(cluster_text.summary(cluster_text.judged(ill))) == [
-        "To do: Start that peer again. If a peer is lost for good, remove it from the ring.",
+        'To do: Start that peer again. If that cannot be done, see "A dead peer" in docs/troubleshoot.md.',
         verdict[0],
         "Every object has its 3 copies.",
         verdict[1],
@@ -124,9 +124,9 @@ def test_the_whole_state_is_printed_first_and_then_only_differences() -> None:
         "Partitions: 4096 of 4096 with all their owners, 0 degraded, 0 unavailable.",
         "Epoch 0.3, 3 replicas.",
         "All of this is what peer-1 sees, version 1.0.",
-        "Peer peer-1: alive, active in the ring, zone a, 2.0 KiB of 1.0 GiB used, 50.0 % of the ring, version 1.0,"
+        "Peer peer-1: alive, active in the ring, zone a, 2.0 KiB used, 1024.0 MiB free, 50.0 % of the ring, version 1.0,"
         " API at http://h1:7401.",
-        "Peer peer-2: alive, active in the ring, zone a, 2.0 KiB of 1.0 GiB used, 50.0 % of the ring, last heard 0.2 s ago,"
+        "Peer peer-2: alive, active in the ring, zone a, 2.0 KiB used, 1024.0 MiB free, 50.0 % of the ring, last heard 0.2 s ago,"
         " version 1.0, API at http://h2:7401.",
     ]
     nothing = "Repair: there is nothing to do, and no worker is paused or fails."

@@ -45,10 +45,10 @@ def test_with_one_peer_down_the_answers_name_the_peer_to_start() -> None:
     told = answers_of(cluster(node(1), node(2, "dead"), node(3), codes=(("peer_down", "peer-2"),)))
     assert short(told) == ("Working, with one peer down", "Yes", "No", "Not now", "Not yet")
     assert told["told"] == "peer-2 is down. Clients go on through the other 2."
-    assert told["answers"][3]["because"] == "when peer-2 is back or removed"
+    assert told["answers"][3]["because"] == "when peer-2 is back or replaced"
     assert told["todo"] == {
         "code": "peer_down", "nodes": ["peer-2"], "why": "peer-2 ails",
-        "remedy": "Start peer-2 again. If a peer is lost for good, remove it from the ring.",
+        "remedy": 'Start peer-2 again. If that cannot be done, see "A dead peer" in docs/troubleshoot.md.',
     }  # fmt: skip
 
 
@@ -67,7 +67,7 @@ def test_the_answer_is_only_read_if_a_majority_of_owners_takes_no_writes(
     """Goal: if two of three owners accept no writes, the answer is that users can only read."""
     told = answers_of(cluster(*nodes, codes=(("disk_full", "peer-1"),)))
     assert told["answers"][0]["answer"] == work
-    assert (told["title"] == "Not all can work") == (work != "Yes")
+    assert (told["title"] == "Storage is read-only") == (work != "Yes")
 
 
 @pytest.mark.parametrize(
@@ -114,12 +114,12 @@ def test_the_answers_leave_out_the_address_of_a_dead_peer() -> None:
         assert told["todo"]["why"] == "peer-2 is dead (9 s)" and "10.0.0.2" not in str(told)
 
 
-def test_without_a_majority_not_all_can_work_and_that_remedy_comes_first() -> None:
+def test_without_a_majority_storage_is_offline_and_that_remedy_comes_first() -> None:
     gone = (node(1), node(2, "dead"), node(3, "dead"))
     partitions = {"total": 4096, "unavailable": 4096}
     codes = (("peer_down", "peer-2"), ("peer_down", "peer-3"), ("no_quorum", ""))
     told = answers_of(cluster(*gone, codes=codes, partitions=partitions, verdict="unavailable"))
-    assert (told["title"], told["answers"][0]["answer"]) == ("Not all can work", "Not all")
+    assert (told["title"], told["answers"][0]["answer"]) == ("Storage is offline", "No")
     assert [one["code"] for one in told["remedies"]] == ["no_quorum", "peer_down"]
     assert told["remedies"][1]["remedy"].startswith("Start peer-2 and peer-3 again.")
 

@@ -56,6 +56,7 @@ def unsettled(world: Machines, **changes: Any) -> Machines:
 
 def misplaced(count: int, **coder: Any) -> dict[str, Any]:
     worker = {"name": "coder", "state": "busy", "queue": count, "rate": 0.0, "last_error": ""} | coder
+    worker["left_s"] = count / worker["rate"] if worker["rate"] else None
     return {"coding": SETTLED | {"misplaced": count, "moving_bytes": count * 10**6}, "workers": [worker]}
 
 
@@ -169,7 +170,7 @@ def test_space_is_counted_in_data_also_of_a_machine_that_never_answered() -> Non
         4 * 10**12,
         4 * 10**11,
     ]
-    assert "code 4+2: 372.5 GiB of 3.6 TiB usable space are taken (5.5 TiB raw)" in cluster_text.summary(told)
+    assert "code 4+2: 372.5 GiB stored" in cluster_text.summary(told)
 
 
 @pytest.mark.parametrize("code", ["2+1", ""])
@@ -217,7 +218,7 @@ def test_data_can_be_unreadable_although_every_head_answers() -> None:
     world = Machines(*[1] * 5, replicas=5, code="4+1")
     world.dead = {"m2-1", "m3-1"}
     told = world.told()
-    assert (told["verdict"], told["summary"]["title"]) == ("unavailable", "Not all can work")
+    assert (told["verdict"], told["summary"]["title"]) == ("unavailable", "Storage is partly offline")
     assert codes(told) == ["peer_down", "peer_down", "fragments_unreadable"]
     assert told["summary"]["todo"]["code"] == "fragments_unreadable"
 
@@ -245,7 +246,7 @@ def test_copies_that_wait_for_the_coder_are_whole_and_show_their_progress() -> N
     assert told["coding"]["message"].endswith(
         "33 % of the data is still copies, and is being coded; about 3 h left."
     )
-    world.healing["m2-1"]["workers"][0]["oldest_s"] = 2.0
+    world.healing["m2-1"]["workers"][0]["left_s"] = None
     assert world.told()["coding"]["left_s"] is None
     world.healing["m2-1"]["workers"][0]["state"] = "paused"
     assert world.told()["coding"]["message"].endswith("is still copies; coding is paused on m2.")

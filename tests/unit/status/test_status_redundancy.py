@@ -64,7 +64,7 @@ def test_the_objects_of_a_dead_peer_lack_a_copy_without_a_time_estimate(epoch: E
     assert (told["whole"], told["left_s"], told["objects"]) == (False, None, OBJECTS)
     assert (
         told["message"]
-        == f"About {told['lacking']:,} of 20,480 objects lack one of their copies until p2 is back or removed."
+        == f"About {told['lacking']:,} of 20,480 objects lack one of their copies until p2 is back."
     )
 
 
@@ -80,8 +80,7 @@ def test_the_message_has_no_number_before_objects_are_counted() -> None:
     for one in told.values():
         one["healing"] |= {"objects": 0, "counted": 0}
     assert (
-        judged(THREE, told, dead=(2,))["message"]
-        == "Some objects lack one of their copies until p2 is back or removed."
+        judged(THREE, told, dead=(2,))["message"] == "Some objects lack one of their copies until p2 is back."
     )
 
 
@@ -103,7 +102,7 @@ def test_a_joining_member_unknown_to_gossip_does_not_count_as_dead() -> None:
     joint = joint_of(FIVE, joined(FIVE, member(6)))
     told = judged(joint, infos(joint, 6), dead=(6,))
     assert "still to be copied to their new owners" in told["message"]
-    assert judged(joint, infos(joint, 2, 6), dead=(2, 6))["message"].endswith("until p2 is back or removed.")
+    assert judged(joint, infos(joint, 2, 6), dead=(2, 6))["message"].endswith("until p2 is back.")
 
 
 def test_objects_still_to_be_copied_to_new_owners_are_reported() -> None:

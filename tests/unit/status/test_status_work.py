@@ -26,7 +26,7 @@ def kind(*workers: Any, silent: str = "") -> Any:
         (worker("b", part=0.0), "", "busy", "fine", ""),
         (worker("b", "busy", slowed_by="clients"), "c", "busy", "fine", "Slowed by clients."),
         (worker("b", queue=3), "", "waiting", "mind", ""),
-        (worker("b", queue=3), "cd", "waiting", "mind", "Waits until c and d are back, or removed."),
+        (worker("b", queue=3), "cd", "waiting", "mind", "Waits for c and d."),
         (worker("b", "paused"), "", "paused", "mind", "Paused on b."),
         (worker("b", "failing", last_error="no room"), "", "failing", "act", "b: no room. It tries again by itself."),
         (worker("b", "of a later version"), "", "unknown", "mind", ""),

@@ -17,10 +17,10 @@ function form({ code }) {
 }
 
 /** @param {Told} coding @returns {Fact} */
-const space = ({ used_bytes, usable_bytes, raw_bytes }) => ({
-  title: "Usable space",
-  value: size(usable_bytes),
-  more: `${size(used_bytes)} of it used. The disks have ${size(raw_bytes)}.`,
+const space = ({ used_bytes, usable_bytes }) => ({
+  title: "Data",
+  value: size(used_bytes),
+  more: "Without its parity.",
   part: Math.min(1, used_bytes / (usable_bytes || 1)),
 });
 

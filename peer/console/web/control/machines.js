@@ -17,7 +17,7 @@ function sum(peers, key) {
 export function whole(machine, all) {
   const { name, word, look, down, may_fail } = machine;
   const peers = all.filter((peer) => peer.zone === name);
-  const figures = ["used_bytes", "capacity_bytes", "share", "all", "bytes_in", "bytes_out"];
+  const figures = ["used_bytes", "free_bytes", "capacity_bytes", "share", "all", "bytes_in", "bytes_out"];
   const heard = peers.map((peer) => peer.last_heard_s).filter((seconds) => typeof seconds === "number");
   return {
     ...Object.fromEntries(figures.map((key) => [key, sum(peers, key)])),

@@ -45,6 +45,11 @@ const toldNow = () =>
     ? `The figures below are from ${time(heardAt.value)}. The page keeps asking all peers, and goes on by itself.`
     : (summary()?.told ?? "");
 
+function room() {
+  const { message } = states.value.cluster?.room ?? {};
+  return message && !isOld() ? `${sentence(message)}.` : "";
+}
+
 function verdict() {
   const title = derived(titled);
   const answer = (/** @type {string} */ question, /** @type {number} */ at) => {
@@ -59,13 +64,14 @@ function verdict() {
   };
   return h(
     "section",
-    { class: "verdict", "aria-label": "State of the cluster" },
+    { class: () => `verdict ${isOld() || summary()?.look === "act" ? "alarm" : ""}`, "aria-label": "State of the cluster" },
     h(
       "div",
       { class: "said" },
       // Screen readers announce it when it changes. The rest changes too often for that.
       h("h1", { "aria-live": "polite" }, () => title.value),
       h("p", {}, toldNow),
+      h("p", { class: "room", hidden: () => !room() }, room),
     ),
     h("ol", { class: () => (isOld() ? "answers old" : "answers") }, ...QUESTIONS.map(answer)),
     todo(),
@@ -99,11 +105,11 @@ function todo() {
 }
 
 /** @param {Told} one */
-function buttons({ code, nodes = [], machine: name }) {
+function buttons({ code, nodes = [], machine: name, removable: spared }) {
   if (code.startsWith("backup_")) return [];
   if (code === "too_few_peers" && dev.value) return [addButton()];
   const machine = states.value.cluster?.machines?.each.find((/** @type {Told} */ one) => one.name === name);
-  const removable = mayAct() && !states.value.cluster?.partitions.unavailable;
+  const removable = mayAct() && spared;
   if (machine) {
     const away = () => remove(whole(machine, everybody())).catch(fail);
     return [
@@ -122,7 +128,7 @@ function buttons({ code, nodes = [], machine: name }) {
   };
   return [
     down ? show(h("div", { class: "backs" }), back) : look(),
-    down ? h("button", { onclick: () => Promise.resolve(remove(peer)).catch(fail) }, "Remove…") : "",
+    down && removable ? h("button", { onclick: () => Promise.resolve(remove(peer)).catch(fail) }, "Remove…") : "",
   ];
 }
 

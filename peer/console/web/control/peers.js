@@ -16,7 +16,7 @@ import { isDown, standingOf } from "./judged.js";
 import { addButton, dev } from "./lab.js";
 import { disksOf, grouped, whole } from "./machines.js";
 import { onePeer } from "./peer.js";
-import { advice, everybody, heardOf, stateWord, usedBar } from "./standing.js";
+import { advice, everybody, heardOf, stateWord, usedBar, usedPart } from "./standing.js";
 
 /** @typedef {Record<string, any>} Peer */
 /** @typedef {{value: Peer}} Live */
@@ -58,7 +58,7 @@ const SHORT = [
   {
     name: "Used",
     look: "fill",
-    by: (peer) => -(peer.used_bytes ?? 0) / (peer.capacity_bytes || 1),
+    by: (peer) => -usedPart(peer),
     cell: (peer) => usedBar(() => peer.value),
   },
   { name: "Requests", look: "number", by: (peer) => -(peer.all ?? -1), cell: live(requests) },
@@ -187,10 +187,7 @@ addCommands((text) =>
 function summed() {
   const all = everybody();
   if (!all.length) return "Asking the peers…";
-  const [used, room] = [
-    all.reduce((sum, peer) => sum + (peer.used_bytes ?? 0), 0),
-    all.reduce((sum, peer) => sum + peer.capacity_bytes, 0),
-  ];
+  const used = all.reduce((sum, peer) => sum + (peer.used_bytes ?? 0), 0);
   const zones = new Set(all.map((peer) => peer.zone)).size;
   /** @type {Map<string, number>} */
   const ill = new Map();
@@ -201,7 +198,8 @@ function summed() {
       machines().length ? `on ${counted(zones, "machine")}` : `in ${counted(zones, "zone")}`
     }`,
     ill.size ? [...ill].map(([word, many]) => `${count(many)} ${word}`).join(", ") : "all alive",
-    `${size(used)} of ${size(room)} used, copies ${states.value.cluster?.coding ? "and parity " : ""}included`,
+    `${size(used)} used, copies ${states.value.cluster?.coding ? "and parity " : ""}included`,
+    states.value.cluster?.room?.message,
     versions.size > 1 ? `versions ${[...versions].sort().join(", ")}` : "",
   ];
   return `${parts.filter(Boolean).join("; ")}.`;

@@ -53,20 +53,25 @@ export function everybody() {
     const peer = { ...node, .../** @type {Peer} */ (rates.get(node.id) ?? {}) };
     const before = last_used.get(peer.id);
     if (peer.used_bytes !== null && peer.used_bytes !== undefined) {
-      last_used.set(peer.id, { used_bytes: peer.used_bytes, seen_ms: Date.now() });
+      last_used.set(peer.id, { used_bytes: peer.used_bytes, free_bytes: freeOf(peer), seen_ms: Date.now() });
     } else if (before) Object.assign(peer, before);
     return peer;
   });
 }
 
-/** The last known usage of each peer. @type {Map<string, {used_bytes: number, seen_ms: number}>} */
+/** The last known usage of each peer. @type {Map<string, {used_bytes: number, free_bytes: number, seen_ms: number}>} */
 const last_used = new Map();
+
+/** How much more a peer can take. An older one tells only its capacity. @param {Peer} peer */
+export const freeOf = (peer) => peer.free_bytes ?? Math.max(0, peer.capacity_bytes - (peer.used_bytes ?? 0));
+
+/** How full a peer is, from 0 to 1. @param {Peer} peer */
+export const usedPart = (peer) => (freeOf(peer) ? (peer.used_bytes ?? 0) / ((peer.used_bytes ?? 0) + freeOf(peer)) : 1);
 
 /** The used space as a bar, and in words. @param {() => Peer} peer */
 export function usedBar(peer) {
-  const part = () => (100 * (peer().used_bytes ?? 0)) / (peer().capacity_bytes || 1);
   const bar = h("i");
-  effect(() => bar.style.setProperty("width", `${Math.min(100, part()).toFixed(1)}%`));
+  effect(() => bar.style.setProperty("width", `${(100 * usedPart(peer())).toFixed(1)}%`));
   return h(
     "div",
     {
@@ -79,8 +84,8 @@ export function usedBar(peer) {
       {},
       () =>
         peer().used_bytes === null || peer().used_bytes === undefined
-          ? `? of ${size(peer().capacity_bytes)}`
-          : `${size(peer().used_bytes)} of ${size(peer().capacity_bytes)}`,
+          ? "not known"
+          : `${size(peer().used_bytes)}, ${size(freeOf(peer()))} free`,
     ),
   );
 }

@@ -199,7 +199,7 @@ class Turns:
             return "waits for a holder, as the code is wider than the cluster; add a disk, or set a narrower code"
         if self._replica.may_be_alive(place):
             return ""  # a change of the ring removes it
-        return f"waits for {self._name(place)}, which is down; start it, or remove it from the ring"
+        return f"waits for {self._name(place)}, which is down"
 
     def _name(self, member: str) -> str:
         return next(
