@@ -8,10 +8,12 @@
     │   └── Conflict       a condition such as If-Match does not hold, or the name is taken
     ├── Unavailable        no quorum, a deadline, an overload: nothing changed, a retry may help
     │   ├── NoPeerAnswers  of a client: no peer can be reached
+    │   ├── Abstained      owners of a row do not vote on it, as when their copies are damaged
     │   ├── UnknownOutcome the write may have been done, or may still be
     │   └── ReadOnly       the disk takes no writes now: nothing changed
     ├── Full               the disk has no room: nothing changed
     ├── Corrupt            bytes or a row failed their checksum
+    │   └── Lost           no peer has them: no peer is to blame, and a retry does not help
     ├── Refused            another peer refused a connection or a message, as for an old epoch; `code` says why
     ├── ProtocolError      a message between peers is malformed
     └── StartupError       this process cannot start; the message says what to do
@@ -84,6 +86,10 @@ class NoPeerAnswers(Unavailable):
     pass
 
 
+class Abstained(Unavailable):
+    pass
+
+
 class UnknownOutcome(Unavailable):
     code = "OutcomeUnknown"
     state_changed = None
@@ -101,6 +107,16 @@ class Full(AtollError):
 class Corrupt(AtollError):
     code = "Corrupt"
     retry = True
+
+
+class Lost(Corrupt):
+    """`chunk`: the name of the chunk that is lost; b"" for inline bytes."""
+
+    retry = False
+
+    def __init__(self, message: str, chunk: bytes = b"") -> None:
+        super().__init__(message)
+        self.chunk = chunk
 
 
 class Refused(AtollError):

@@ -190,6 +190,13 @@ groups:
 
   - name: atoll-healing
     rules:
+      - alert: AtollObjectsDamaged
+        expr: max by (job) (atoll_damaged_objects) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} objects cannot be read, because no peer has all of their bytes"
+          description: "`atoll repair damaged` lists them, and prints the command that mends them from the backup."
+          runbook: docs/troubleshoot.md#a-file-cannot-be-read
       - alert: AtollChunksMissing
         expr: max by (job) (atoll_repair_missing_chunks) > 0
         for: 15m

@@ -5,13 +5,16 @@ from __future__ import annotations
 from typing import Annotated
 
 from aiohttp import web
-from msgspec import Meta
+from msgspec import Meta, Struct
 
 from peer.access.actions import Action
 from peer.api.context import Call
 from peer.api.declare import Answer, route
-from peer.base.shapes import about
+from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
+from peer.base.shapes import Count, Time, about
+from peer.base.times import iso_time
 from peer.errors import Invalid
+from peer.objects.heads import version_at
 from peer.objects.names import check_key
 from peer.state import records
 from peer.status.journal import KEPT, MAIL
@@ -23,7 +26,7 @@ NodeName = Annotated[str, about("A peer's id or name, or self.")]
 @route("GET /v1/cluster", "view_cluster", Action.ViewCluster, id="cluster")
 async def overview(call: Call) -> records.Cluster:
     """The cluster as this peer sees it: verdict, epoch and peers."""
-    told = await call.context.cluster.overview()
+    told = await call.context.cluster.overview(named=call.principal.operator)
     if call.principal.operator and (notes := call.context.cluster.notes()):
         told["notes"] = notes
     return told
@@ -66,6 +69,40 @@ async def lookup(
         raise Invalid("from is the number of a chunk; give chunks=true with it", code="InvalidArgument")
     with call.permit.everywhere():
         return await call.context.lookup.find(bucket, key, from_ if chunks else None)
+
+
+class DamagedObject(Struct):
+    """A version of an object whose bytes are lost."""
+
+    bucket: str
+    key: str
+    version: str
+    """null in a bucket without versions, as in S3."""
+    place: str
+    """The id under which a backup has the version; it differs from `version` only if that is null."""
+    size: Count
+    found: Time
+
+
+class DamagedObjects(Struct):
+    """A page of them."""
+
+    objects: list[DamagedObject]
+    next: Next
+
+
+@route("GET /v1/cluster/damaged", "view_cluster", Action.Operate)
+async def damaged(call: Call, *, after: After = "", limit: Limit = PAGE_MOST) -> DamagedObjects:
+    """The objects of all tenants whose bytes no peer has any more, by bucket and key.
+
+    Scrub and failed gets find them. An entry goes when its version is mended, replaced or deleted."""
+    with call.permit.everywhere():
+        entries, rest = await call.objects.damage.page(start_of(after), limit)
+    objects = [
+        DamagedObject(one.bucket, one.key.decode(), one.version, version_at(one.place), one.size, iso_time(one.found_us))
+        for one in entries
+    ]  # fmt: skip
+    return DamagedObjects(objects, next_of(rest))
 
 
 @route("GET /v1/cluster/views", "view_cluster", Action.ViewCluster)

@@ -22,6 +22,8 @@ from peer.objects.restoring import Content, Saved
 
 LINE_MOST: Final = 8 * 1024 * 1024
 KEYS_AT_ONCE: Final = 16
+READ_BYTES: Final = 1 << 30
+"""The most that one step reads to find damage; its client waits meanwhile."""
 
 
 @route(
@@ -32,7 +34,8 @@ async def restore(call: Call) -> Outcomes:
     """One step of a restore from a backup. Each may be repeated.
 
     A version gets the id, time and properties that it had. Nothing that its bucket would keep is replaced. No event is
-    sent, and no quota applies."""
+    sent, and no quota applies. A version that is there is mended if it is listed as damaged, or cannot be read; it is read
+    only if the entries have at most 1 GiB together."""
     body = Body(call.request, call.context.transfers)
     try:
         rest, began_s = _Rest(body), call.context.replica.env.now()
@@ -40,7 +43,9 @@ async def restore(call: Call) -> Outcomes:
         await check_again_if_slow(call, began_s)
         _audit(call, step)
         with call.permit.everywhere():
-            outcomes = await (_versions(call, step, rest) if step.step == "version" else _catalog(call, step))
+            outcomes = await (
+                _versions(call, step, rest) if step.step in ("version", "mend") else _catalog(call, step)
+            )
         while await rest.read():  # a client reads no answer before it has sent all
             pass
         return Outcomes(outcomes)
@@ -68,6 +73,7 @@ async def _catalog(call: Call, step: Step) -> list[Outcome]:
 async def _versions(call: Call, step: Step, rest: _Rest) -> list[Outcome]:
     """Restore the versions of a key one after the other, and several keys at once. Bad input changes nothing."""
     keys: dict[tuple[str, str], list[tuple[int, Entry, Saved]]] = {}
+    read = sum(entry.size or 0 for entry in step.entries) <= READ_BYTES
     for at, entry in enumerate(step.entries):
         check_bucket_name(entry.area)
         check_key(entry.key.encode())
@@ -93,7 +99,7 @@ async def _versions(call: Call, step: Step, rest: _Rest) -> list[Outcome]:
     async def work() -> None:
         for versions in waiting:
             for at, entry, saved in versions:
-                outcomes[at] = await _version(call, entry, saved, content, step.dry)
+                outcomes[at] = await _version(call, entry, saved, content, step, read)
 
     tasks = [asyncio.ensure_future(work()) for _ in range(min(KEYS_AT_ONCE, len(keys)))]
     try:
@@ -105,13 +111,16 @@ async def _versions(call: Call, step: Step, rest: _Rest) -> list[Outcome]:
     return [outcomes[at] for at in range(len(step.entries))]
 
 
-async def _version(call: Call, entry: Entry, saved: Saved, content: Content | None, dry: bool) -> Outcome:
+async def _version(
+    call: Call, entry: Entry, saved: Saved, content: Content | None, step: Step, read: bool
+) -> Outcome:
     try:
         result = await call.objects.restoring.put(
-            entry.area, entry.key.encode(), saved, content, current=entry.current, dry=dry
-        )
+            entry.area, entry.key.encode(), saved, content, current=entry.current, dry=step.dry, read=read,
+            only_mend=step.step == "mend",
+        )  # fmt: skip
     except NotFound as error:
-        if not dry or error.code != "NoSuchBucket":
+        if not step.dry or error.code != "NoSuchBucket":
             raise
         return Outcome("missing", wants_content=bool(entry.size))  # an earlier step would have made it
     if result.is_refused:

@@ -11,6 +11,7 @@ from typing import Final
 REMEDIES: Final[Mapping[str, str]] = {
     "no_quorum": "Start the peers that are down. They find each other, even at new addresses.",
     "fragments_unreadable": "Start the peers that are down. Do not remove them: their fragments are needed.",
+    "objects_damaged": "Run `atoll repair damaged`. It lists the objects, and says how to mend them.",
     "requests_failing": "Read the log of {peers}, then restart it. If requests fail again, go back a version.",
     "disk_not_mounted": "Mount the disk. `atoll serve` notices it by itself.",
     "disk_waiting": "See the log of `atoll serve` for the command that takes the disk into use.",

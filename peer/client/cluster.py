@@ -95,6 +95,15 @@ class ClusterOperations:
         return read("/v1/cluster/workers", "workers", dict[str, Any])
 
     @Operation
+    def damaged(
+        self, *, after: str | None = None, limit: int = 1000
+    ) -> Call[tuple[list[dict[str, Any]], str | None]]:
+        """One page of the objects whose bytes are lost, each with `bucket`, `key` and `version`; and the `after` for the
+        next page, None at the end. A page may be empty although more follow. For operators."""
+        path = "/v1/cluster/damaged" + wire.query({"after": after, "limit": limit})
+        return read(path, "damaged objects", lambda answer: (list(answer["objects"]), answer.get("next")))
+
+    @Operation
     def views(self) -> Call[dict[str, Any]]:
         """Which peers believe which others alive, in the JSON of the API."""
         return read("/v1/cluster/views", "views", dict[str, Any])

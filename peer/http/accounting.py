@@ -7,9 +7,11 @@ status code of the answer, never by its path or method. So clients cannot raise 
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
 from peer.base.durations import REQUEST_S, Durations
+from peer.errors import Lost
 
 OTHER = "other"
 """The operation of requests that match no other one, such as one for an unknown path, and of bytes that are no HTTP
@@ -56,6 +58,8 @@ class Requests:
         self.stream_bytes_out = 0
         self.clients_gone = 0
         self.idle_bodies = 0
+        self.lost = Counter[str]()
+        """By operation, the requests that failed because the data is lost, which is no fault of this peer."""
         self._kinds = kinds
 
     @property
@@ -88,8 +92,10 @@ class Requests:
 
     def answered(self, code: int) -> dict[str, int]:
         """Return how many requests of each operation have ended with this status, also if the answer had begun and was
-        broken off. Zeros and health probes are left out."""
+        broken off. Zeros, health probes and requests for lost data are left out."""
         found = {name: one.codes.get(code, 0) for name, one in self.operations.items() if name != HEALTH}
+        if code == Lost.status:
+            return dict(Counter(found) - self.lost)
         return {name: count for name, count in found.items() if count}
 
     def traffic(self) -> dict[str, int]:

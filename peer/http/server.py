@@ -22,7 +22,7 @@ from peer.base.addresses import address_text
 from peer.base.failures import caught, in_short
 from peer.base.logs import PEER
 from peer.base.requestid import CURRENT, is_sane
-from peer.errors import AtollError, Invalid, StartupError
+from peer.errors import AtollError, Invalid, Lost, StartupError
 from peer.http.accounting import GONE, OTHER
 from peer.http.context import Call, Context
 from peer.http.protocol import HttpServer, encoded
@@ -176,6 +176,8 @@ class Server(ABC, Generic[ContextT]):
         except Exception as error:  # noqa: BLE001 - `_failed` logs and answers it
             response = self._failed(call, error)
             code, ended = response.status, error.code if isinstance(error, AtollError) else AtollError.code
+            if isinstance(error, Lost):
+                requests.lost[call.operation] += 1
             if code == 400 and isinstance(request.content.exception(), ConnectionError):
                 requests.clients_gone += 1
                 code = GONE

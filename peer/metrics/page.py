@@ -20,6 +20,7 @@ from peer.notifications.sender import Sender
 from peer.rpc.peers import Peers
 from peer.status.cluster import ClusterView
 from peer.status.events import Events
+from peer.status.losses import losses
 from peer.status.sources import Sources
 
 
@@ -82,7 +83,12 @@ class Metrics:
             each(self._sender.detail),
         )  # fmt: skip
         with suppress(Unavailable):
-            yield from backups.families(view.snapshot().backups, running.backups())
+            snapshot = view.snapshot()
+            yield from backups.families(snapshot.backups, running.backups())
+            yield gauge(
+                "atoll_damaged_objects", "Objects of the whole cluster whose bytes no peer has any more.",
+                losses(snapshot)["objects"],
+            )  # fmt: skip
         yield from disk.families(sources)
         yield from network.families(self._peers, running.membership, sources.vitals.lag)
         yield from tls.families(running.certificates)

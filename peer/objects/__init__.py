@@ -20,6 +20,8 @@
     past         what a key held at an earlier time
     rewinding    the writes of a rewind
     restoring    puts a version from a backup back at its place
+    damage       decides whether the bytes of a version are lost; the list of such versions
+    losses       the worker that finds them, and reviews the list
     deletions    deletes many objects in one call
     ciphers      how the bytes of an encrypted bucket are encrypted
     masters      the master keys, which seal the keys of buckets

@@ -149,13 +149,17 @@ class BucketKeys:
         known = self._opened.get(key)
         if known is not None:
             return known
+        opened = BucketCipher(await self._open(key, await self._chunks.load(await self.chunk_of(key))))
+        return remember(self._opened, key, opened, CACHED)
+
+    async def chunk_of(self, key: KeyId) -> bytes:
+        """The name of the chunk that holds a sealed key. Raises NotFound if it was removed with its bucket."""
         record = await self._read(key)
         if record is None:
             raise NotFound(
                 "the bucket's encryption key is gone, as the bucket was deleted", code="NoSuchBucket"
             )
-        opened = BucketCipher(await self._open(key, await self._chunks.load(record.name)))
-        return remember(self._opened, key, opened, CACHED)
+        return record.name
 
     async def _open(self, key: KeyId, sealed: bytes) -> bytes:
         """Open a sealed key. Raises MissingMaster, Corrupt."""

@@ -13,6 +13,8 @@ RESTORE-3  The old attempt only names the version; garbage collection may know i
     restored head has one, so that no slow peer takes it for a head that it read before the version was removed.
 RESTORE-4  In a bucket with versions nothing is replaced. If the key has another null version, the restored one gets the id
     of its place. No lock becomes weaker, and a delete marker hides no newer object.
+RESTORE-5  A version that is there, but damaged, is **mended**: its bytes are stored again under a new holder, as in
+    `rewriting`. All else stays, so no lock stands in the way.
 """
 
 from __future__ import annotations
@@ -26,17 +28,19 @@ from typing import Any, Final, NamedTuple
 from blake3 import blake3
 
 from peer.base.times import DAY_US
-from peer.errors import AtollError, Conflict, Invalid, NotFound
+from peer.errors import Abstained, AtollError, Conflict, Invalid, Lost, NotFound
 from peer.objects.bucketkeys import KeyId
 from peer.objects.commit import HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Changes, Copies
+from peer.objects.damage import Damage
 from peer.objects.heads import (
     ACL,
     HOLDER,
     INLINE,
     KEPT,
     NEVER,
+    NULL,
     NULL_VERSION,
     RESTORED,
     USER,
@@ -45,6 +49,7 @@ from peer.objects.heads import (
     Head,
     Unsettled,
     stored_by,
+    version_at,
 )
 from peer.objects.history import (
     NULL_COLUMN,
@@ -64,16 +69,30 @@ from peer.objects.levels import need
 from peer.objects.locks import COMPLIANCE, UNLOCKED, Default, Lock
 from peer.objects.names import check_key
 from peer.objects.parts import LIST_IN_HEAD, PARTS, Part, encode_parts
-from peer.objects.upload import Body, Upload, Uploads, incomplete, is_etag_of, read_all, stored_inline
+from peer.objects.upload import (
+    Body,
+    Mending,
+    Upload,
+    Uploads,
+    incomplete,
+    is_etag_of,
+    read_all,
+    stored_inline,
+)
 from peer.objects.writes import Writes
 from peer.replication.ballot import NONE, counter_of
 from peer.replication.registers.coordinator import Assign, Current, Keep
 
 LEVEL: Final = 3
 """Peers of lower format levels know no holder, and would collect the chunks."""
+FRESH_US: Final = 7 * DAY_US
+"""For so long a restored version is not read again, so that an interrupted restore goes on quickly."""
+MENDED: Final = "a damaged object is mended"
 AHEAD_MOST_US: Final = 1000 * 365 * DAY_US
 """How far a place may lie in the future. Later puts get higher ones (RESTORE-1), which must be restorable, too; so the bound
 moves with the clock."""
+_OF_BYTES: Final = (HOLDER, PARTS, PART_LISTS)
+"""The optional fields of a head that change when its bytes are stored again."""
 
 
 class Saved(NamedTuple):
@@ -121,17 +140,22 @@ class _Look(NamedTuple):
 class Restoring:
     """One for each peer."""
 
-    def __init__(self, writes: Writes, uploads: Uploads, copies: Copies) -> None:
+    def __init__(self, writes: Writes, uploads: Uploads, copies: Copies, damage: Damage) -> None:
+        self.damage = damage
         self.writes = writes
         self.uploads = uploads
         self.copies = copies
 
     async def put(
-        self, bucket: str, key: bytes, saved: Saved, content: Content | None, *, current: bool, dry: bool = False
+        self, bucket: str, key: bytes, saved: Saved, content: Content | None, *, current: bool, dry: bool = False,
+        read: bool = True, only_mend: bool = False,
     ) -> Result:  # fmt: skip
         """Restore a version unless it is there. `current`: also make it the key's object, if need be as a new version.
         It may be repeated. It sends no event, adds no default retention and obeys no quota. `content` is read only if
-        it is needed; unless it has its size and hash, Invalid is raised and nothing has changed."""
+        it is needed; unless it has its size and hash, Invalid is raised and nothing has changed.
+
+        A version that is there is mended if it is listed as damaged or, with `read`, cannot be read. `only_mend`: mend it
+        in any case, and do nothing else."""
         check_key(key)
         need(self.writes.replica.epoch, LEVEL)
         if counter_of(saved.head.place) > self.writes.replica.env.wall_us() + AHEAD_MOST_US:
@@ -139,8 +163,8 @@ class Restoring:
                 "this version cannot be restored: its id lies too far in the future", code="InvalidArgument"
             )
         with contextlib.ExitStack() as attempts:
-            one = _Restore(self, key, saved, content, attempts, current=current, dry=dry)
-            return await self.writes.in_bucket(bucket, one.run)
+            one = _Restore(self, key, saved, content, attempts, current=current, dry=dry, read=read)
+            return await self.writes.in_bucket(bucket, one.mend if only_mend else one.run)
 
 
 class _Restore:
@@ -148,13 +172,14 @@ class _Restore:
 
     def __init__(
         self, restoring: Restoring, key: bytes, saved: Saved, content: Content | None, attempts: contextlib.ExitStack, *,
-        current: bool, dry: bool,
+        current: bool, dry: bool, read: bool,
     ) -> None:  # fmt: skip
         self._writes, self._uploads, self._copies = restoring.writes, restoring.uploads, restoring.copies
-        self._replica = restoring.writes.replica
+        self._replica, self._keys = restoring.writes.replica, restoring.writes.rekeying.keys
         self._key, self._saved, self._content = key, saved, content
         self._attempts = attempts
-        self._current, self._dry = current, dry
+        self._current, self._dry, self._read = current, dry, read
+        self._damage = restoring.damage
         self._result = Result()
         self._began = False
         self._stored: tuple[tuple[KeyId, bytes], Version] | None = None
@@ -179,6 +204,11 @@ class _Restore:
                 result.why = "the key was deleted at that time; the object that was stored since stays"
             is_stranded = look.same is not None and is_top and not _is_current(look)
             differs = look.same is not None and self._as_saved(wanted, look.same) != look.same
+            if look.same is not None and not result.wrote and await self._is_damaged(known, look.same):
+                mended = await self._mend(known, versions, look.same)
+                if mended.is_due or mended.is_refused:
+                    return mended
+                continue
             if look.same is not None and not (again or is_stranded or differs):
                 return result
             wants = look.same is None and saved.size > 0 and self._stored is None
@@ -199,6 +229,45 @@ class _Restore:
                 result.wrote = True
             elif await self._make_current(known, versions, look.same, shown):
                 return replace(result, wrote=True, why="a restored object is current again as a new version")
+        raise contended()
+
+    async def mend(self, known: Bucket) -> Result:
+        """Store the bytes of the saved version again, if the key has it."""
+        versions, saved = self._writes.history(known, self._key), self._saved.head
+        for version in (version_at(saved.place), NULL):
+            found = await versions.find(version)
+            if found is not None and found.head.place == saved.place:
+                if (found.head.etag, found.head.size) != (saved.etag, saved.size) or not saved.size:
+                    return Result(is_refused=True, why="the backup has other bytes under this version's id")
+                return await self._mend(known, versions, found.head)
+        return Result(why="a damaged object was replaced or deleted meanwhile")
+
+    async def _is_damaged(self, known: Bucket, same: Head) -> bool:
+        is_fresh = self._replica.env.wall_us() < (same.more or {}).get(RESTORED, 0) + FRESH_US
+        return await self._damage.fails(known, self._key, same, read=self._read and not is_fresh)
+
+    async def _mend(self, known: Bucket, versions: History, same: Head) -> Result:
+        """RESTORE-5."""
+        if known.key_number and await self._damage.is_lost(await self._keys.chunk_of(KeyId.of(known))):
+            why = "the key of this encrypted bucket is lost; restore the bucket with --into another one"
+            return Result(is_refused=True, why=why)
+        if self._dry or self._content is None:
+            return replace(self._result, is_due=True, wants_content=True, why="it is damaged")
+        self._uploads = Mending(self._uploads)
+        new, side = await self._store(known, versions, same)
+        for _ in range(TRIES):
+            self._accepted = (
+                True  # also if the outcome is unknown; the walk of garbage collection decides then
+            )
+            if await versions.swap(same, same._replace(**_bytes_of(new, same)), side):
+                await self._damage.forget(known.name, self._key, same.place, same.holder)
+                self._result.wrote, self._result.why, self._stored = True, MENDED, None
+                return self._result
+            self._accepted = False
+            found = await versions.find(same.version)  # its tags or its lock have changed
+            if found is None or found.head.holder != same.holder:
+                return self._result
+            same = found.head
         raise contended()
 
     def _note_accepted(self) -> None:
@@ -249,7 +318,9 @@ class _Restore:
         if head.size > self._uploads.largest:
             raise too_large(self._uploads.largest)
         holder = self._attempts.enter_context(self._replica.attempts.one())
-        head = head._replace(more=(head.more or {}) | {HOLDER: holder, RESTORED: self._replica.env.wall_us()})
+        more = {name: value for name, value in (head.more or {}).items() if name not in _OF_BYTES}
+        more |= {HOLDER: holder, RESTORED: self._replica.env.wall_us()}
+        head = head._replace(kind=INLINE, names=b"", salt=b"", more=more)
         version = Version(head, None) if head.is_marker else await self._upload(known, head, purpose[1])
         self._stored = purpose, version
         return version
@@ -319,7 +390,10 @@ class _Versions(History):
     async def look(self, saved: Head, above: bytes) -> _Look:
         """Finish an interrupted removal, and read what a restore of `saved` must know."""
         for _ in range(TRIES):
-            reading = await self._read_head(above, want_side=self._known.versioning != NEVER)
+            try:
+                reading = await self._read_head(above, want_side=self._known.versioning != NEVER)
+            except Abstained:  # its inline bytes are damaged
+                reading = await self._read_head(above)
             if not isinstance(head := decoded(reading), Unsettled):
                 break
             await self.settle()
@@ -390,6 +464,8 @@ class _Versions(History):
     async def _keep_head(self, look: _Look) -> bytes:
         if look.head is None or look.head.flags & KEPT or self._known.versioning == NEVER:
             return NONE
+        if look.head.kind == INLINE and look.head.size and look.reading.side is None:
+            raise Lost("the current version of this key is damaged; mend it with --damaged, or remove it")
         return await self.keep(look.reading)  # VERSION-2
 
 
@@ -426,6 +502,13 @@ class _Checked:
     def holds_buffer(self, yes: bool) -> None:
         if self._content is not None:
             self._content.body.holds_buffer(yes)
+
+
+def _bytes_of(stored: Head, head: Head) -> dict[str, Any]:
+    """The fields with which `head` names the bytes of `stored`."""
+    more = {name: value for name, value in (head.more or {}).items() if name not in _OF_BYTES}
+    more |= {name: value for name, value in (stored.more or {}).items() if name in _OF_BYTES}
+    return {name: getattr(stored, name) for name in ("kind", "names", "salt", "key_number")} | {"more": more}
 
 
 def _is_current(look: _Look) -> bool:

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any
 
 from peer.base.buffers import BufferPool, Lease
-from peer.errors import AtollError, Corrupt, NotFound, Unavailable
+from peer.errors import Abstained, AtollError, Corrupt, Lost, NotFound, Unavailable
 from peer.objects import callers
 from peer.objects.allowance import Quotas, metered
 from peer.objects.bucketkeys import BucketKeys, KeyId
@@ -25,6 +25,7 @@ from peer.objects.ciphers import BucketCipher
 from peer.objects.commit import HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Copies
+from peer.objects.damage import Damage
 from peer.objects.heads import ACL, INLINE, NEVER, NULL, SUMS, USER, Bucket, Found, Head
 from peer.objects.history import GarbageCan, Version, is_current
 from peer.objects.layout import Pieces, too_large
@@ -60,6 +61,8 @@ from peer.replication.env import Work, here
 from peer.replication.replica import Replica
 
 INLINE_MAX = 24 * 1024
+LISTED_BY = "`atoll repair damaged` lists all damaged objects, and how to mend them"
+DAMAGED = f"the object is damaged: some of its bytes are lost on all peers; {LISTED_BY}"
 _NOT_SEALED = Sealed()
 COPIED_MOST = 32 * 1024
 """The longest lifecycle rules, in characters of JSON, that are also copied into the bucket's rights."""
@@ -112,7 +115,8 @@ class Objects:
         self.copies = Copies(self._writes)
         self.renames = Renames(self._writes, self.copies)
         self.rewinding = Rewinding(self._writes, self.copies)
-        self.restoring = Restoring(self._writes, self.uploads, self.copies)
+        self.damage = Damage(self._writes)
+        self.restoring = Restoring(self._writes, self.uploads, self.copies, self.damage)
         self.rewriting = Rewriting(self._writes)
         self.in_bucket = self._writes.in_bucket
         self.history = self._writes.history
@@ -328,10 +332,17 @@ class Objects:
                     there = Version(newest, None)
             return known.id, there
 
-        bucket_id, there = await self.in_bucket(bucket, read)
-        head, side = self._present(there, bucket, key, version)
-        if head.kind == INLINE and inline:
-            side = await self.opened(bucket_id, head, side or b"")
+        try:
+            bucket_id, there = await self.in_bucket(bucket, read)
+            head, side = self._present(there, bucket, key, version)
+            if head.kind == INLINE and inline:
+                side = await self.opened(bucket_id, head, side or b"")
+        except (Abstained, Lost) as error:
+            if not inline:
+                raise
+            raise await self._admitted(
+                await self.find(bucket, key, inline=False, version=version), error
+            ) from None
         return Found(head, side, bucket, key, bucket_id)
 
     async def opened(self, bucket_id: bytes, head: Head, side: bytes) -> bytes:
@@ -405,11 +416,11 @@ class Objects:
             with Lease(memoryview(found.inline or b"")[start:stop]) as lease:
                 yield lease
             return
-        cipher = await self.keys.cipher(KeyId(found.bucket_id, head.key_number))
         pieces = Pieces(self.chunks.load, head, self.chunk_bytes, start)
         coming: asyncio.Task[Lease] | None = None
         at = start
         try:
+            cipher = await self.keys.cipher(KeyId(found.bucket_id, head.key_number))
             while at < stop:
                 with await (coming or self._fetch(pieces, cipher, at, stop)) as lease:
                     at, coming = at + lease.length, None
@@ -439,7 +450,7 @@ class Objects:
     async def _why_gone(self, found: Found, error: Corrupt) -> AtollError:
         """Look the version up again, and return the error for a chunk that could not be read. That is Unavailable
         (ObjectReplaced) if the version was overwritten, removed or encrypted meanwhile, as its chunks are only kept for
-        a while then. Otherwise it is `error`, also if the version is kept as an old one. Raises the lookup's errors
+        a while then. Otherwise it is as `_admitted`, also if the version is kept as an old one. Raises the lookup's errors
         other than NotFound."""
         try:
             now = await self.find(found.bucket, found.key, inline=False, version=found.head.version)
@@ -447,10 +458,19 @@ class Objects:
         except NotFound:
             replaced = True
         if not replaced:
-            return error
+            return await self._admitted(found, error) if isinstance(error, Lost) else error
         return Unavailable(
             "the object was replaced or deleted while it was being read; read it again", code="ObjectReplaced"
         )
+
+    async def _admitted(self, found: Found, error: Abstained | Lost) -> AtollError:
+        """List a version that could not be read if its bytes are lost, and return the error that says so; else `error`."""
+        chunk = error.chunk if isinstance(error, Lost) else b""
+        with contextlib.suppress(AtollError):  # the worker `damage` tries again
+            examine = partial(self.damage.examine, key=found.key, head=found.head, chunk=chunk)
+            if await self.in_bucket(found.bucket, examine):
+                return Lost(DAMAGED, chunk)
+        return Lost(f"{error}; {LISTED_BY}", chunk) if isinstance(error, Lost) else error
 
 
 def _release_unused(ahead: asyncio.Task[Lease]) -> None:

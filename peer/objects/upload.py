@@ -23,7 +23,7 @@ from blake3 import blake3
 
 from peer.base.buffers import BufferPool, Lease
 from peer.base.etag import etag_of, etag_of_digests
-from peer.errors import Invalid, Unavailable
+from peer.errors import Corrupt, Invalid, Unavailable
 from peer.objects.ciphers import BucketCipher
 from peer.objects.heads import INLINE
 from peer.objects.layout import NO_SALT, Lists, largest
@@ -35,6 +35,7 @@ IN_FLIGHT = 3
 BUFFER_WAIT_S = 30.0
 REFERRED_AT_ONCE = 1024
 """How many references to stored chunks, of other objects or of parts, are added together."""
+VERIFY_TRIES = 4
 EMPTY_ETAG = etag_of_digests(())
 
 
@@ -160,6 +161,32 @@ class Uploads:
         if since_s is not None:
             return self.env.now() - since_s
         return 0.0 if self.pool.stats.waiting else None
+
+
+class Mending(Uploads):
+    """Stores chunks that may be damaged on the disks. A put takes an equal chunk for good unless a read has shown
+    otherwise, so each is read back, and stored again if that fails."""
+
+    def __init__(self, uploads: Uploads) -> None:
+        vars(self).update(vars(uploads))  # the same turns and buffers
+
+    async def store(self, data: bytes, attempt: bytes, back: bytes) -> bytes:
+        for _ in range(VERIFY_TRIES):
+            name = await super().store(data, attempt, back)
+            with contextlib.suppress(Corrupt, Unavailable), await self.chunks.get(name, len(data)):
+                return name
+        raise Unavailable("a chunk cannot be read back after it was stored; check the disks, and try again")
+
+    async def put(
+        self, lease: Lease, cipher: BucketCipher | None, attempt: bytes, back: bytes
+    ) -> StoredChunk:
+        with lease:  # given back first, because reading needs a buffer of the same pool
+            sealed = (
+                None if cipher is None else await self.work(lease.length, partial(cipher.seal, lease.data))
+            )
+            data = bytes(lease.data)
+        name = await self.store(data, attempt, back)
+        return StoredChunk(name, *(sealed or (name, NO_SALT)))
 
 
 class Upload:

@@ -41,6 +41,8 @@ _WHAT = {
     b"segments/newest": "the highest id of a segment",
     b"clock": "the time that it trusts",
     b"scrub": "how far everything was checked",
+    b"scrub/ended": "when everything was last checked",
+    b"damage/walked": "whether its objects were checked after an override",
     b"garbage/walk": "how far garbage was looked for",
     b"upkeep/walk": "how far its buckets were looked after",
     b"access/widened": "which policies to point out after an upgrade",

@@ -509,12 +509,30 @@ class Room(TypedDict):
     message: str
 
 
+class Named(TypedDict):
+    bucket: str
+    key: str
+    version: str
+
+
+class Losses(TypedDict):
+    objects: Count
+    """Versions whose bytes no peer has any more. `GET /v1/cluster/damaged` lists them."""
+    first: NotRequired[Named]
+    """The first of them. Only operators get it, and not in events."""
+    checking: bool
+    """Whether more may be found soon, because the peers check all objects after `atoll recover epoch`."""
+    scrubbed: Time | None
+    """When the last scrub ended, on the living peer where that is longest ago; null if one has never ended a scrub."""
+
+
 class ClusterFacts(Health):
     cluster_id: Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
     time: Time
     peer: AnsweringPeer
     """Who answers."""
     redundancy: Redundancy
+    losses: Losses
     epoch: Epoch
     replicas: Count
     partition_power: Count

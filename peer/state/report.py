@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TypedDict
 
 from peer.state.backups import BackupReport
-from peer.state.records import Certificate, Condition, Doubt, Network, Pool, Process, WorkerFigures
+from peer.state.records import Certificate, Condition, Doubt, Named, Network, Pool, Process, WorkerFigures
 
 
 class WorkerReport(WorkerFigures):
@@ -49,6 +49,8 @@ class HealingReport(TypedDict, total=False):
     damaged: int
     """Chunks whose bytes are lost or quarantined here."""
     damaged_rows: int
+    scrubbed_us: int
+    """When its last scrub ended; 0 if none has."""
     objects: int
     """Its rows of objects, tombstones included, in the `counted` partitions."""
     counted: int
@@ -58,6 +60,16 @@ class HealingReport(TypedDict, total=False):
     coding: CodingReport
     """Absent while there is no code and the peer has no fragment."""
     workers: list[WorkerReport]
+
+
+class LossReport(TypedDict, total=False):
+    objects: int
+    """The entries in its copy of the list of damaged objects; absent unless it is an owner of that list."""
+    first: Named
+    unsure: int
+    """How much of its damage may be a loss, which it cannot decide now."""
+    checking: bool
+    """Whether it has yet to look for the chunks of its heads, after an operator's override."""
 
 
 class ServiceReport(TypedDict, total=False):
@@ -124,6 +136,7 @@ class Report(TypedDict, total=False):
     service: ServiceReport
     replication: dict[str, int]
     healing: HealingReport
+    losses: LossReport
     pending: bytes
     """A bitmap of the partitions that still move here."""
     believes: dict[str, Doubt]

@@ -21,6 +21,7 @@ forecast         what such a change writes, and the space and safety that a code
 backups          how each backup stands, and the warnings about it
 reasons          a sentence for each fault of a peer
 service          whether clients' requests keep failing by Atoll's own fault
+losses           how many objects are lost, and when scrub last looked
 redundancy       whether every object has its copies
 endpoints        where clients reach the members
 ringview         the owners of every partition

@@ -51,6 +51,7 @@ def about(sources: Sources) -> Report:
         "encryption": running.keys.info() if running.keys is not None else None,
         "notifications": running.notifications(),
         "backups": running.backups(),
+        "losses": running.losses(),
         "damage": running.damage,
         "failing": FAILURES.latest(),
         "used_bytes": files.get("live_bytes", 0),

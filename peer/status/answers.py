@@ -272,6 +272,8 @@ def _title(cluster: ClusterFacts, work: Look) -> tuple[str, Look]:
     down, codes = len(_down(cluster)), {reason["code"] for reason in cluster["reasons"]}
     if work == ACT:
         return _outage(cluster), ACT
+    if "objects_damaged" in codes:
+        return "Some data is lost", ACT
     if down:
         return f"Working, with {_how_many_down(cluster)} {_down_word(cluster)}", MIND
     if _hanging(cluster):
@@ -386,13 +388,20 @@ def _work(cluster: ClusterFacts) -> Answer:
 
 
 def _lost(cluster: ClusterFacts) -> Answer:
-    """The answer about losses: "Perhaps" if the cluster has the reason `chunks_missing`. "Not known" if a partition has
-    no majority, because a write may have reached only the missing owners. Else "No", even if peers are down."""
+    """The answer about losses: "Yes" if objects are listed as damaged. "Perhaps" if the cluster has the reason
+    `chunks_missing`. "Not known" if a partition has no majority, because a write may have reached only the missing
+    owners. Else "No", even if peers are down."""
     question, redundancy = "Is anything lost?", cluster["redundancy"]
+    if damaged := _damaged(cluster):
+        return _answer(question, "Yes", damaged, ACT)
     if any(reason["code"] == "chunks_missing" for reason in cluster["reasons"]):
         return _answer(question, "Perhaps", "some data is on no peer that answers", ACT)
     if cluster["partitions"]["unavailable"]:
         return _answer(question, "Not known", "some data may be only on peers that do not answer", MIND)
+    if "losses" in cluster and cluster["losses"]["checking"]:
+        return _answer(
+            question, "Not known", "the peers check whether every object still has its bytes", MIND
+        )
     if "coding" in cluster:
         if _unknown(cluster) and _down(cluster):
             return _answer(
@@ -408,6 +417,16 @@ def _lost(cluster: ClusterFacts) -> Answer:
             FINE,
         )
     return _answer(question, "No", "every object has a copy on a peer that answers", FINE)
+
+
+def _damaged(cluster: ClusterFacts) -> str:
+    """The damaged objects in words; "" if there are none."""
+    if "losses" not in cluster or not (count := cluster["losses"]["objects"]):
+        return ""
+    told = f"{count:,} object{'s' * (count > 1)} cannot be read"
+    if first := cluster["losses"].get("first"):
+        told += f": {first['bucket']}/{first['key']}" + (f" and {count - 1:,} more" if count > 1 else "")
+    return told
 
 
 def _another(cluster: ClusterFacts) -> Answer:
@@ -476,6 +495,8 @@ def _whole(cluster: ClusterFacts) -> Answer:
     question, redundancy, down = "When is it whole again?", cluster["redundancy"], _down(cluster)
     if redundancy["whole"] and cluster["reasons"] == _failing(cluster):
         return _answer(question, "Now", "nothing waits for repair", FINE)
+    if _damaged(cluster):
+        return _answer(question, "Not yet", "when the damaged objects are mended, replaced or deleted", MIND)
     if not down and (hanging := _hanging(cluster)):
         which = names(_places(cluster, [one["node"] for one in hanging]))
         return _answer(question, "Not yet", f"when the disk of {which} answers again", MIND)

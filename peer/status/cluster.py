@@ -18,6 +18,7 @@ from peer.state.report import Report
 from peer.status import answers, coding, machines, opinions, room, standing
 from peer.status.health import Partitions, count, moves, unhealed, verdict
 from peer.status.infos import Infos
+from peer.status.losses import all_answer, losses
 from peer.status.members import Snapshot, flags_of, in_order
 from peer.status.reasons import lacks_master, read_only
 from peer.status.redundancy import Redundancy
@@ -89,6 +90,11 @@ class ClusterView:
         `anew`, a new poll is made."""
         await self._infos.refresh(anew)
         return {member.id: self._infos.of(member.id) for member in self.snapshot().answering}
+
+    async def all_answer(self) -> bool:
+        """Whether every member answers, and knows what its disk holds."""
+        await self._infos.refresh()
+        return all_answer(self.snapshot())
 
     def find(self, name: str) -> Member:
         """A member by id or name; "self" is this peer. Raises NotFound. Raises Unavailable before this peer has a ring,
@@ -243,14 +249,14 @@ class ClusterView:
 
     # --- views
 
-    async def overview(self) -> records.Cluster:
+    async def overview(self, *, named: bool = False) -> records.Cluster:
         """The answer of /v1/cluster. Raises Unavailable before this peer has a ring, and the errors of `overview_of`."""
         await self._infos.refresh()
-        return self.overview_of(self.snapshot())
+        return self.overview_of(self.snapshot(), named=named)
 
-    def overview_of(self, snapshot: Snapshot) -> records.Cluster:
+    def overview_of(self, snapshot: Snapshot, *, named: bool = False) -> records.Cluster:
         """The answer of /v1/cluster, from a snapshot. Raises Unavailable if this peer has left the ring, and NotFound
-        while a joint epoch has it only as a former member."""
+        while a joint epoch has it only as a former member. `named`: with the name of the first damaged object."""
         epoch, me = snapshot.epoch, self.find(self._replica.me)
         infos = {member.id: snapshot.info(member.id) for member in snapshot.living}
         coded = self._partitions.coded(snapshot)
@@ -265,6 +271,7 @@ class ClusterView:
             "peer": {**self.peer(me), "uptime_s": round(time.monotonic() - self._started_s, 3)},
             **health,  # type: ignore[typeddict-item]
             "redundancy": redundancy.to_map(),
+            "losses": losses(snapshot, named=named),
             "epoch": epoch_of(epoch),
             "replicas": epoch.replicas,
             "partition_power": epoch.partition_power,
@@ -273,6 +280,8 @@ class ClusterView:
             "upgrade_to": snapshot.upgrade_to,
             "nodes": self._nodes(snapshot),
         }
+        if facts["losses"]["objects"] and not snapshot.dead:
+            facts["redundancy"]["message"] = "Some objects are damaged, and no peer can repair them."
         if snapshot.by_machine:
             spread = self._partitions.spread(epoch)
             margin = spread.margin(snapshot.lacking)

@@ -19,6 +19,7 @@ from peer.state.report import HealingReport
 from peer.status import machines
 from peer.status.answers import CALLED_AT, intolerant
 from peer.status.coding import Coded
+from peer.status.losses import losses, with_losses
 from peer.status.members import Snapshot
 from peer.status.reasons import counted, reasons_of, warnings_of
 from peer.status.seatmap import SeatMap
@@ -184,7 +185,9 @@ def _reasons(snapshot: Snapshot, coded: Coded | None, lost: int, majority: bool)
     for name in machines.leaving(snapshot):
         message = f"{name} is leaving: it hands over its data, and then stops by itself"
         reasons.append({"code": "leaving", "message": message, "remedy": remedy("leaving", [name])})
-    return reasons + moves(snapshot) + unhealed(snapshot) + reasons_of(snapshot.reports)
+    return with_losses(
+        snapshot, reasons + moves(snapshot) + unhealed(snapshot) + reasons_of(snapshot.reports)
+    )
 
 
 def _with_verb(some: list[str], one: str, many: str) -> str:
@@ -319,17 +322,18 @@ def unhealed(snapshot: Snapshot) -> list[Reason]:
     lack chunks that no owner could supply."""
     behind = [one for one in snapshot.living if one.id in snapshot.behind and not snapshot.disks.ails(one.id)]
     found = [_behind(member.name, member.id in snapshot.silent) for member in behind]
+    hopeless = losses(snapshot)["objects"] or len(snapshot.epoch.members) == 1
+    fetched = "" if hopeless else "; copies are fetched from the other peers"
     for member in snapshot.living:
         if count := snapshot.healing(member.id).get("damaged"):
-            message = (
-                f"{member.name} has lost {counted(count, 'chunk')}; copies are fetched from the other peers"
-            )
+            message = f"{member.name} has lost {counted(count, 'chunk')}{fetched}"
             if snapshot.coded:
-                message = f"{member.name} has lost its part of {counted(count, 'chunk')}; the other peers restore it"
+                message = f"{member.name} has lost its part of {counted(count, 'chunk')}"
+                message += "" if hopeless else "; the other peers restore it"
             found.append({"code": "chunks_damaged", "message": message})
         if count := snapshot.healing(member.id).get("damaged_rows"):
             rows = counted(count, "damaged row")
-            message = f"{member.name} has {rows} of metadata; copies are fetched from the other peers"
+            message = f"{member.name} has {rows} of metadata{fetched}"
             found.append({"code": "rows_damaged", "message": message})
     return found + _missed(snapshot, [snapshot.healing(member.id) for member in snapshot.living])
 

@@ -15,7 +15,7 @@ from peer.replication.chunks.coordinator import Chunks
 from peer.replication.healing.service import Healing
 from peer.replication.replica import Replica
 from peer.state.backups import BackupReport
-from peer.state.report import Backlog
+from peer.state.report import Backlog, LossReport
 from peer.status.journal import Journal
 from peer.status.service import Service
 from peer.status.vitals import Vitals
@@ -57,6 +57,7 @@ class Running:
     notifications: Callable[[], dict[str, Backlog]] = dict
     """Returns, by target of notifications, how many events wait here and since when the target refuses them."""
     backups: Callable[[], list[BackupReport]] = list
+    losses: Callable[[], LossReport] = LossReport
     forgetful: set[str] = field(default_factory=set)
     """Members that lost their databases and asked to be admitted anew."""
     service: Service = field(default_factory=Service)

@@ -219,7 +219,17 @@ def test_documented_exit_codes_match_the_code() -> None:
 def test_every_health_code_is_explained() -> None:
     """Goal: troubleshoot.md has a meaning and a remedy for each code that a reason or warning of the verdict can have."""
     codes = {*disks.CODES.values(), *(code for code in REMEDIES if code.startswith("backup_"))}
-    for name in ("answers", "health", "reasons", "redundancy", "members", "service", "machines", "coding"):
+    for name in (
+        "answers",
+        "health",
+        "reasons",
+        "redundancy",
+        "members",
+        "service",
+        "machines",
+        "coding",
+        "losses",
+    ):
         for node in ast.walk(ast.parse((ROOT / "peer" / "status" / f"{name}.py").read_text())):
             codes |= set(_codes_in(node))
     assert {"peer_down", "disk_full", "no_failures_tolerated", "ring_changing"} <= codes, "they are found"

@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, cast
 
+from peer.client.model import parse_time
 from peer.status import answers
 from peer.status.standing import DOWN, fragments_to_show, free_bytes
-from tools.cli.output import rate_text, seconds_text, size_text
+from tools.cli.output import rate_text, seconds_text, size_text, time_text
 
 if TYPE_CHECKING:
     from peer.state.records import (
@@ -39,6 +40,14 @@ def judged(answer: Mapping[str, object]) -> Cluster:
 def verdict(cluster: Cluster) -> str:
     """The verdict, and how many more failures are tolerated now."""
     return f"{cluster['verdict']}: {cluster['summary']['tolerance']}"
+
+
+def scrubbed(cluster: Cluster) -> str:
+    """When all stored data was last verified; "" if the peer does not report it."""
+    if "losses" not in cluster:
+        return ""
+    ended = cluster["losses"]["scrubbed"]
+    return f"Last scrub: {f'ended {time_text(parse_time(ended))}' if ended else 'none has ended on every peer yet'}."
 
 
 def redundancy(cluster: Cluster) -> str:
@@ -138,7 +147,7 @@ def summary(cluster: Cluster) -> Iterator[str]:
     later = {one["remedy"] for one in short["remedies"][1:] if "machine" not in one}
     later -= {one["remedy"] for one in short["remedies"][:1]}
     yield from (f"To do: {line}" for line in short["advice"] if line not in later)
-    yield from filter(None, [space(cluster)])
+    yield from filter(None, [space(cluster), scrubbed(cluster)])
     yield from (f"backup {one['name']}: {one['message']}" for one in cluster.get("backups", ()))
     yield f"{verdict(cluster)}, seen by {cluster['peer']['name']}"
     if (whole := redundancy(cluster)) and not short["title"]:
@@ -160,6 +169,7 @@ def everything(cluster: Cluster) -> Iterator[str]:
         yield coding(cluster)
     if room := space(cluster):
         yield f"{room[0].upper()}{room[1:]}."
+    yield from filter(None, [scrubbed(cluster)])
     yield from (f"Backup {one['name']}: {one['message']}." for one in cluster.get("backups", ()))
     yield from (f"Reason: {coded(one)}" for one in cluster["reasons"])
     yield from (f"Warning: {coded(one)}" for one in cluster["warnings"])

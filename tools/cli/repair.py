@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+import shlex
+import sys
+from collections.abc import Iterator
+from itertools import chain
 from typing import Any
 
 import click
 
+from peer.client.model import parse_time
+from peer.client.sync import Client
+from peer.errors import AtollError, Invalid
 from tools.cli.candidates import peers
 from tools.cli.cluster_text import coding, judged, redundancy
 from tools.cli.common_options import connects, current, lists
 from tools.cli.exits import PARTLY
-from tools.cli.output import Column, clean, emit, rate_text, seconds_text, size_text, write
+from tools.cli.output import Column, clean, emit, rate_text, seconds_text, size_text, time_text, write
 from tools.cli.session import connect, note
 
 COLUMNS = (
@@ -27,6 +34,13 @@ COLUMNS = (
     Column("MOVED", lambda row: size_text(row.get("bytes")), right=True),
     Column("LEFT", lambda row: seconds_text(row.get("left_s")), right=True),
     Column("LAST ERROR", lambda row: clean(str(row.get("last_error") or ""))),
+)
+DAMAGED_COLUMNS = (
+    Column("BUCKET", lambda row: row["bucket"]),
+    Column("KEY", lambda row: row["key"]),
+    Column("VERSION", lambda row: row["version"]),
+    Column("SIZE", lambda row: size_text(row["size"]), right=True),
+    Column("FOUND", lambda row: time_text(parse_time(row["found"]))),
 )
 _WORKER = click.argument("worker", default="all")
 _NODE = click.option("--node", metavar="PEER", shell_complete=peers, help="Only on this peer, by name or id.")
@@ -62,6 +76,70 @@ def _show(answer: dict[str, Any]) -> int:
     for one in failed:
         note(f"{clean(str(one.get('node')))}: {clean(str(one.get('message')))}")
     return PARTLY if failed else 0
+
+
+@repair.command("damaged")
+@lists
+@connects
+def repair_damaged() -> None:
+    """List the objects whose bytes no peer has any more, and say how to mend them. For operators.
+
+    Scrub and failed gets find them. An entry goes when its version is mended, replaced or deleted.
+    """
+    with connect() as client:
+        rows = each_damaged(client)
+        if (first := next(rows, None)) is not None or current().output != "table":
+            emit(
+                chain([first] if first else [], rows),
+                DAMAGED_COLUMNS,
+                lambda row: f"{row['bucket']}/{row['key']}",
+            )
+        if current().output == "table":
+            sys.stdout.flush()
+            for line in _if_none(client) if first is None else _ways_to_mend(client):
+                note(clean(line))
+
+
+def each_damaged(client: Client) -> Iterator[dict[str, Any]]:
+    """Pages are fetched as they are needed."""
+    after: str | None = ""
+    while after is not None:
+        try:
+            rows, after = client.damaged(after=after or None)
+        except Invalid as error:
+            if error.code == "NoSuchPath":
+                raise AtollError(
+                    "this peer's version keeps no list of damaged objects; upgrade all peers"
+                ) from None
+            raise
+        yield from rows
+
+
+def damaged_name(row: dict[str, Any]) -> str:
+    return f"{row['bucket']}/{row['key']}" + (
+        "" if row["version"] == "null" else f" (version {row['version']})"
+    )
+
+
+def _if_none(client: Client) -> Iterator[str]:
+    yield "no object is known to be damaged"
+    if client.health() == "healthy":
+        yield "`atoll repair start scrub` looks for damage that no get has met"
+    else:
+        yield "an object is listed only while all peers answer; `atoll status` says what is wrong now"
+
+
+def _ways_to_mend(client: Client) -> Iterator[str]:
+    backups = client.backups()
+    if backups:
+        yield "to mend them from the backup, with their version ids and locks:"
+    for backup in backups:
+        keys = " --from-credentials-file FILE" if "://" in backup.to else ""
+        identity = " --identity FILE" if backup.raw.get("recipient") else ""
+        yield f"  atoll backup restore --damaged --from {shlex.quote(backup.to)}{keys}{identity}"
+    if not backups:
+        yield "this cluster writes no backup; an earlier one mends them: atoll backup restore --damaged --from TARGET"
+    yield "otherwise put each file again, or give it up: atoll rm BUCKET/KEY --version VERSION"
 
 
 @repair.command("start")

@@ -22,6 +22,8 @@ from tools.restoring.source import Damaged
 
 BATCH, BATCH_BYTES = 200, 1 << 20
 """The most records of one request, and about their bytes."""
+CONTENT_BYTES = 1 << 30
+"""Up to so many bytes of the versions in one request are read by the cluster, to find damage."""
 PAUSES_S = (1.0, 4.0)
 """Before further attempts, when the client or the store has given up."""
 NOTES_MOST, NAMED_MOST = 100, 20
@@ -155,7 +157,7 @@ class Restore:
         for turn in turns:
             for batch in _batches(self._found(self._source.folders(prefix_of(ACCOUNTS, turn + b"/")))):
                 versions = [
-                    Version(one, described, _entry(described))
+                    Version(one, described, entry_of(described))
                     for one, described in self._described(batch, None)
                 ]
                 for version, outcome in self._ask(versions, step="account", dry=dry):
@@ -221,7 +223,7 @@ class Restore:
     def _bucket_step(self, step: str, scope: Scope, bucket: Described, *, dry: bool) -> bool:
         note = {"into": scope.into, "prefix": scope.below or scope.name, "everything": self._plan.everything}
         try:
-            (outcome,) = self._step(step, [_entry(bucket)], dry=dry, note=note)
+            (outcome,) = self._step(step, [entry_of(bucket)], dry=dry, note=note)
         except AtollError as error:
             if not self._plan.everything:
                 raise
@@ -334,7 +336,7 @@ class Restore:
                 ):
                     where = {"area": scope.destination, "key": scope.key_for(key), "current": found.current}
                     where["elsewhere"] = (where["area"], where["key"]) != (scope.bucket, key)
-                    versions.append(Version(found, described, _entry(described) | where))
+                    versions.append(Version(found, described, entry_of(described) | where))
                 elif progress is not None:
                     progress.expect(-1, -size_of(found.record))
             yield versions
@@ -409,18 +411,22 @@ class Restore:
 
 
 def _batches(found: Iterable[Found]) -> Iterator[list[Found]]:
-    batch, size = [], 0
+    batch, size, contents = list[Found](), 0, 0
     for one in found:
+        if batch and contents + size_of(one.record) > CONTENT_BYTES:
+            yield batch
+            batch, size, contents = [], 0, 0
         batch.append(one)
+        contents += size_of(one.record)
         size += one.record.sent.size
         if len(batch) == BATCH or size >= BATCH_BYTES:
             yield batch
-            batch, size = [], 0
+            batch, size, contents = [], 0, 0
     if batch:
         yield batch
 
 
-def _entry(described: Described) -> dict[str, Any]:
+def entry_of(described: Described) -> dict[str, Any]:
     return described._asdict() | {"key": described.key.decode(), "hash": described.hash or ""}
 
 

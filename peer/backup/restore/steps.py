@@ -52,7 +52,8 @@ class Note(Struct):
 class Step(Struct):
     """A step of a restore."""
 
-    step: Literal["begin", "account", "bucket", "version", "bucket-done", "end"]
+    step: Literal["begin", "account", "bucket", "version", "mend", "bucket-done", "end"]
+    """mend: as version, but it only stores the bytes of a version that is there anew."""
     entries: Annotated[list[Entry], Meta(max_length=ENTRIES_MOST)] = []
     dry: bool = False
     """Only say what it would do."""

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any
 
 from peer.base.buffers import BufferPool, Lease
-from peer.errors import AtollError, Corrupt, NotFound, Refused, Unavailable
+from peer.errors import AtollError, Corrupt, Lost, NotFound, Refused, Unavailable
 from peer.replication.chunks.shared import Shared, error_of, has_none, silent_ones, summary_of
 from peer.replication.env import Cancellable
 from peer.replication.messages import OK
@@ -88,7 +88,9 @@ class Get:
             raise
         if all(isinstance(error, NotFound) for _, error in self.failures):
             name = self.name.hex()
-            raise Corrupt(f"chunk {name} is on none of its owners: data is lost unless a peer returns")
+            raise Lost(
+                f"chunk {name} is on none of its owners: data is lost unless a peer returns", self.name
+            )
         why = summary_of(self.failures)
         raise Unavailable(f"no owner could serve a chunk of this object ({why}); try again")
 

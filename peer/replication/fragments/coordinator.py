@@ -230,6 +230,16 @@ class Fragments:
         await survey.until(lambda: False)
         return survey.held
 
+    async def is_held(self, name: bytes) -> bool:
+        """Whether living members say that they have a copy of a chunk, or enough fragments. No bytes are read."""
+        survey = Survey(self._shared, name)
+        for members in ([self._shared.me], survey.near(), survey.everybody()):
+            survey.ask(filter(self._shared.ring.may_be_alive, members))
+            await survey.until(survey.suffices)
+            if survey.suffices():
+                return True
+        return False
+
     async def _each(
         self, members: Iterable[str], store: Callable[[str, Ended], object], failures: Failures | None
     ) -> set[str]:  # fmt: skip

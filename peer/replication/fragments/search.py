@@ -12,12 +12,13 @@ from __future__ import annotations
 
 import contextlib
 import logging
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any
 
 from peer.base.buffers import BufferPool, Lease
-from peer.errors import AtollError, Corrupt, NotFound, Refused, Unavailable
+from peer.errors import AtollError, Corrupt, Lost, NotFound, Refused, Unavailable
 from peer.replication.chunks.get import HEDGE_READ_S, TAKE_S, Get
 from peer.replication.chunks.shared import Shared, error_of, has_none, newest_tag, summary_of
 from peer.replication.chunks.store import OtherEpoch
@@ -91,6 +92,11 @@ class Survey:
         finally:
             if timer is not None:
                 timer.cancel()
+
+    def suffices(self) -> bool:
+        """Whether a copy was found, or k different fragments of one k."""
+        forms = Counter(k for k, _ in {form for held in self.held.values() for form in held})
+        return any(count >= k for k, count in forms.items())
 
     def sources(self) -> list[Source]:
         """All that was found so far, the nearest first."""
@@ -215,8 +221,9 @@ class Read:
         failures = [*survey.failures.items(), *((one.member, why) for one, why in self._failures.items())]
         if sure and not survey.failures and all(has_none(why) for _, why in failures):
             too = ", and has too few fragments" if self._shared.ring.epoch.has_fragments else ""
-            return Corrupt(
-                f"chunk {self._name.hex()} is on none of its owners{too}: data is lost unless a peer returns"
+            return Lost(
+                f"chunk {self._name.hex()} is on none of its owners{too}: data is lost unless a peer returns",
+                self._name,
             )
         why = summary_of(failures) or "it is being moved"
         return Unavailable(f"too few peers could serve a chunk of this object ({why}); try again")

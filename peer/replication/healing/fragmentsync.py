@@ -52,6 +52,8 @@ class FragmentDataset(ChunkDataset):
         self._replica = replica
         self._epoch = replica.epochs.current
         self._logged: set[bytes] = set()
+        self.on_missed: Callable[[bytes, bytes, bytes], None] = lambda back, attempt, name: None
+        """Called each time that `is_missed` says yes."""
         super().__init__(
             replica.env, chunks, attempts, check_reference, replica.throttle, chunks.store.fragments
         )
@@ -90,6 +92,7 @@ class FragmentDataset(ChunkDataset):
         """Whether a head names this reference to a chunk that has too few fragments. If so, log its key, once."""
         if not await self.is_wanted(self._chunks.store.key_of(name) + attempt, back):
             return False
+        self.on_missed(back, attempt, name)
         if back not in self._logged and len(self._logged) < MISSING_MOST:
             self._logged.add(back)
             log.error(

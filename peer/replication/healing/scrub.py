@@ -72,7 +72,7 @@ LOOKED_AT_ONCE = 100  # noted rows checked again when they are counted
 SLACK_BYTES = 64 * 1024
 ASK_S = 5.0  # deadline of one request
 TAKE_S = 10.0  # how long to wait for a buffer
-_KEY = b"scrub"
+_KEY, _ENDED = b"scrub", b"scrub/ended"
 _PHASES = ("chunks", "rows", "refs", "segments", FRAGMENTS.chunks, FRAGMENTS.refs)
 """By their numbers in the stored position."""
 _ORDER = ("chunks", FRAGMENTS.chunks, "rows", "refs", FRAGMENTS.refs, "segments", "chunks")
@@ -106,6 +106,11 @@ class Scrub(Worker):
         self.bytes_per_s = bytes_per_s
         self.on_pass: Callable[[], None] = lambda: None
         """Called at the end of each pass."""
+        self.on_unrepaired: Callable[[bytes], None] = lambda key: None
+        """Called with the key of a damaged register each time that its repair fails."""
+        ended = meta.load(rows, _ENDED)
+        self.ended_us: int = msgpack.unpackb(ended) if ended else 0
+        """When the last pass ended; 0 if none has."""
         self._held_bytes, self._counted = storage.held_bytes, storage.counted
         self._rebuilt = 0  # partitions whose digests this pass has built anew
         self._kept_s = float("-inf")
@@ -198,6 +203,8 @@ class Scrub(Worker):
             await self._delete_strays()
             self._rebuilt = 0
             self.on_pass()
+            self.ended_us = self.env.wall_us()
+            await self.keep_position(self._rows, _ENDED, self.ended_us)
             page: list[tuple[Any, bytes]] = []
         else:
             page = self._rows.scan(phase, self._cursor, KEYS_END, self._page_rows(phase))
@@ -371,6 +378,7 @@ class Scrub(Worker):
                 self.last_error = f"a damaged row is not repaired yet: {error}"
             if not good:
                 self._replica.acceptor.found_bad(key)
+                self.on_unrepaired(key)
                 self._settle_not_before_s = self.env.now() + AGAIN_S
 
     def _is_good(self, key: bytes) -> bool:

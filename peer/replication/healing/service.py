@@ -270,6 +270,7 @@ class Healing:
             "missing": self._missing,
             "damaged": self._damaged,
             "damaged_rows": self.scrub.damaged_rows,
+            "scrubbed_us": self.scrub.ended_us,
             "objects": digests.rows,
             "counted": digests.known,
             "outlook": self.eviction.outlook(),

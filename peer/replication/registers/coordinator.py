@@ -25,10 +25,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, NamedTuple, Protocol
 
-from peer.errors import AtollError, Full, ReadOnly, Unavailable, UnknownOutcome
+from peer.errors import Abstained, AtollError, Full, ReadOnly, Unavailable, UnknownOutcome
 from peer.replication.ballot import NONE, BallotClock
 from peer.replication.env import Env
 from peer.replication.messages import (
+    ABSTAIN,
     ACCEPT,
     BALLOT,
     FENCED,
@@ -318,7 +319,8 @@ class _Shared:
                 raise GateRefused(gate[1], gate[2])
         if any(one.refused_with(IS_FULL) for one in rounds):
             raise _full(why)
-        error = ReadOnly if any(one.refused_with(READ_ONLY) for one in rounds) else Unavailable
+        error = Abstained if any(one.refused_with(ABSTAIN) for one in rounds) else Unavailable
+        error = ReadOnly if any(one.refused_with(READ_ONLY) for one in rounds) else error
         raise error(f"no majority of the owners of this key answered ({why}); try again")
 
     def remember_chosen(self, key: bytes, op_id: bytes) -> None:

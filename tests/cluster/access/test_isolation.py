@@ -88,6 +88,7 @@ TABLE: dict[str, tuple[Try, ...]] = {
             "GET /v1/cluster/history",
             *("GET /v1/cluster/encryption", "POST /v1/cluster/encryption", "POST /v1/cluster/encryption/rotate"),
             *("GET /v1/cluster/epochs", "GET /v1/cluster/workers", "POST /v1/cluster/workers/{worker}/{verb}"),
+            "GET /v1/cluster/damaged",
             *(f"POST /v1/cluster/nodes/{{node}}/{verb}" for verb in ("drain", "undrain", "remove", "set")),
             *(f"POST /v1/cluster/ring/{verb}" for verb in ("replicas", "code", "upgrade", "abort")),
             *("PUT /v1/root-key", "DELETE /v1/root-key"),

@@ -50,6 +50,11 @@ export const WORK = {
     says: "Applies the rules of drives, and deletes what broken uploads left.",
     what: "object",
   },
+  damage: {
+    title: "Looking for lost files",
+    says: "Lists the files whose bytes no peer has any more.",
+    what: "object",
+  },
   backup: { title: "Copying to backups", says: "Sends new and changed files to each backup.", what: "object" },
   sweep: { title: "Ending old sessions and links", says: "", what: "record" },
   usage: { title: "Counting used space", says: "For quotas, and for the page People.", what: "object" },

@@ -1,0 +1,262 @@
+"""Decides whether the bytes of a version are lost, and keeps the cluster's list of such versions.
+
+The list consists of registers in one shard, so all peers that find a loss write the same row, and it outlives any of them.
+
+DAMAGE-1  A version is listed only if it named the same holder before and after its bytes were looked for. So its references
+    existed throughout, and neither a put under way nor a deletion explains why nothing was found.
+DAMAGE-2  A chunk is lost only if every member answers and has indexed its disk, and two gets in a row under one epoch find
+    it nowhere (CHUNK-4, FRAG-6). Inline bytes are lost if every owner answers, and none can read them.
+DAMAGE-3  An entry is removed when its version is gone or has another holder, or when all its bytes are there again. It
+    stays while that cannot be decided.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import OrderedDict
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing, suppress
+from typing import Final, NamedTuple
+
+import msgpack
+
+from peer.base.caches import remember
+from peer.errors import AtollError, Corrupt, Lost, NotFound, Unavailable
+from peer.objects.bucketkeys import KeyId
+from peer.objects.heads import INLINE, Bucket, Head, decode_head, fields_in
+from peer.objects.history import Row
+from peer.objects.layout import PART_LISTS, runs_of
+from peer.objects.naming import first_row, rows_naming
+from peer.objects.writes import Writes
+from peer.replication.chunks.rows import split_names
+from peer.replication.keys import HISTORY, OBJECT, SYSTEM, Space, escaped, key_in
+from peer.replication.messages import ABSTAIN, NO_GATE, READ
+from peer.replication.quorum import Poll
+from peer.replication.registers.coordinator import ROUND_S, Assign, Current, Keep
+from peer.replication.value import payload_of
+
+log = logging.getLogger(__name__)
+
+DAMAGED_ID: Final = (25).to_bytes(8, "big")
+AT_ONCE: Final = 8
+BUCKETS_A_PAGE, BUCKETS_CACHED = 1000, 10_000
+
+
+class Unsure(Unavailable):
+    """Bytes are on no peer that answers, but some peer does not answer."""
+
+
+class Entry(NamedTuple):
+    """A version whose bytes are lost. `chunk`: one that is lost; b"" for inline bytes."""
+
+    bucket: str
+    key: bytes
+    version: str
+    place: bytes
+    holder: bytes
+    size: int
+    chunk: bytes
+    found_us: int
+
+    def encode(self) -> bytes:
+        return bytes(msgpack.packb((1, *self)))
+
+    @staticmethod
+    def decode(payload: bytes) -> Entry:
+        return Entry(*fields_in(payload, (9,), "an entry of the list of damaged objects"))
+
+
+def damaged_space(partition_power: int) -> Space:
+    return Space(SYSTEM, DAMAGED_ID, 1, partition_power)
+
+
+class Damage:
+    """One for each peer. Its methods raise Unsure, and Unavailable if they cannot decide now for another reason."""
+
+    def __init__(self, writes: Writes) -> None:
+        self._writes = writes
+        self._replica = writes.replica
+        self._registers = writes.replica.registers
+        self._chunks = writes.chunks
+        self._buckets = OrderedDict[bytes, str]()  # by id; "" for one that is deleted
+        self.all_answer: Callable[[], Awaitable[bool]] = self._all_live
+        """Whether every member answers, and knows what its disk holds (DAMAGE-2)."""
+
+    async def _all_live(self) -> bool:
+        return all(self._replica.may_be_alive(member.id) for member in self._replica.epoch.everybody)
+
+    # --- finding a loss
+
+    async def examine(self, known: Bucket, key: bytes, head: Head, chunk: bytes = b"") -> bool:
+        """List a version, which was just read, if its bytes are lost. Return whether it is listed. With `chunk`, look
+        only for that one."""
+        if await self.is_listed(known, key, head):
+            return True
+        lost = await self._lost_in(known, key, head, chunk)
+        if lost is None or not await self._version(known, key, head.version, head.holder):  # DAMAGE-1
+            return False
+        now_us = self._replica.env.wall_us()
+        entry = Entry(known.name, key, head.version, head.place, head.holder, head.size, lost, now_us)
+        await self._registers.change(self._row(known.name, key, head.place), lambda _: Assign(entry.encode()))
+        log.error(
+            "version %s of %r in bucket %s is damaged: its bytes are lost", head.version, key, known.name
+        )
+        return True
+
+    async def examine_row(self, back: bytes, holder: bytes = b"", chunk: bytes = b"") -> None:
+        """As `examine`, for the version that a reference's back pointer and attempt stand for, if there is one. Without
+        `holder`, for the version in the row `back`."""
+
+        async def examine(known: Bucket) -> None:
+            for row in (first_row(back), *rows_naming(back, holder)) if holder else (back,):
+                payload = (await self._registers.read(row, gate=known.generation)).payload
+                head = None if payload is None else decode_head(payload)
+                if isinstance(head, Head) and holder in (b"", head.holder):
+                    await self.examine(known, key_in(back), head, chunk)
+                    return
+
+        if back[0] in (OBJECT, HISTORY) and (bucket := await self._bucket_named_by(back[3:11])):
+            with suppress(NotFound):
+                await self._writes.in_bucket(bucket, examine)
+
+    async def _bucket_named_by(self, id: bytes) -> str:
+        name, after = self._buckets.get(id), ""
+        while name is None:
+            page, rest = await self._writes.buckets.page(after, BUCKETS_A_PAGE)
+            for bucket in page:
+                remember(self._buckets, bucket.id, bucket.name, BUCKETS_CACHED)
+            name = next((one.name for one in page if one.id == id), "" if rest is None else None)
+            after = rest or ""
+        return remember(self._buckets, id, name, BUCKETS_CACHED)
+
+    async def _version(self, known: Bucket, key: bytes, version: str, holder: bytes) -> Head | None:
+        found = await self._writes.history(known, key).find(version)
+        return found.head if found is not None and found.head.holder == holder else None
+
+    async def _lost_in(self, known: Bucket, key: bytes, head: Head, chunk: bytes = b"") -> bytes | None:
+        """A chunk of the version that is lost, b"" if its inline bytes are, else None. With `chunk`, only that one and
+        the manifests count."""
+        try:
+            async with aclosing(self._names(known, head)) as names:
+                async for name in names:
+                    doubted = name == chunk if chunk else not await self._chunks.fragments.is_held(name)
+                    if doubted and await self.is_lost(name):
+                        return name
+        except Lost as error:  # a manifest
+            if await self.is_lost(error.chunk):
+                return error.chunk
+            raise Unavailable("a list of chunks was out of reach for a moment") from error
+        return (
+            b"" if head.kind == INLINE and head.size and await self._lacks_inline(known, key, head) else None
+        )
+
+    async def _names(self, known: Bucket, head: Head) -> AsyncGenerator[bytes, None]:
+        """All chunks that a reader of the version needs."""
+        if head.key_number and head.size:
+            yield await self._writes.rekeying.keys.chunk_of(KeyId(known.id, head.key_number))
+        for name in split_names((head.more or {}).get(PART_LISTS, b"")):
+            yield name
+        for run in runs_of(head, self._replica.epoch.chunk_bytes):
+            if run.manifest:
+                yield run.manifest
+            for piece in run.pieces(await self._chunks.load(run.manifest) if run.manifest else run.listed):
+                yield piece.name
+
+    async def is_lost(self, name: bytes) -> bool:
+        """DAMAGE-2 for a chunk. It is read if it is there."""
+        tag, sure = self._replica.tag, await self.all_answer()
+        if not sure and not await self._chunks.fragments.is_held(name):
+            raise Unsure("some data is on no peer that answers")
+        for _ in range(2):
+            with suppress(Lost), await self._chunks.get(name):
+                return False
+        if not sure or tag != self._replica.tag:
+            raise Unavailable("the ring or its members changed while a chunk was looked for")
+        return True
+
+    async def _lacks_inline(self, known: Bucket, key: bytes, head: Head) -> bool:
+        """DAMAGE-2 for inline bytes. The head counts if it holds the version, else its row of history."""
+        replica, history = self._replica, self._writes.history(known, key)
+        current = await history.current()
+        is_current = current is not None and current.head.place == head.place
+        row = history.row if is_current else history.row_of(Row.of(head))
+        owners, sure = replica.owners_of_row(row).everyone, await self.all_answer()
+        poll = Poll(
+            replica.env, replica.send, (READ, replica.tag, row, known.generation, True), owners, ROUND_S
+        )
+        await poll.run()
+        payloads = (payload_of(reply[2]) for _, reply in poll.oks)
+        heads = (decode_head(payload) for payload in payloads if payload is not None)
+        if not poll.refused_with(ABSTAIN) or any(
+            isinstance(one, Head) and one.holder == head.holder for one in heads
+        ):
+            return False
+        if not sure or len(poll.oks) + sum(reply[0] == ABSTAIN for _, reply in poll.refusals) < len(owners):
+            raise Unsure("some data is on no peer that answers")
+        return True
+
+    async def fails(self, known: Bucket, key: bytes, head: Head, *, read: bool) -> bool:
+        """Whether a version is listed or, with `read`, cannot be read now. Reading finds damage that no peer knew of."""
+        if not head.size or await self.is_listed(known, key, head):
+            return bool(head.size)
+        try:
+            if read and head.kind == INLINE:
+                await self._writes.history(known, key).find(head.version, want_side=True)
+            elif read:
+                async with aclosing(self._names(known, head)) as names:
+                    async for name in names:
+                        (await self._chunks.get(name)).release()
+        except (Corrupt, Unavailable):
+            return True
+        return False
+
+    # --- the list
+
+    def _row(self, bucket: str, key: bytes, place: bytes) -> bytes:
+        space = damaged_space(self._replica.epoch.partition_power)
+        return space.row_key(bucket.encode() + b"\0" + escaped(key) + place)
+
+    async def is_listed(self, known: Bucket, key: bytes, head: Head) -> bool:
+        payload = (await self._registers.read(self._row(known.name, key, head.place))).payload
+        return payload is not None and Entry.decode(payload).holder == head.holder
+
+    async def forget(self, bucket: str, key: bytes, place: bytes, holder: bytes) -> None:
+        """Remove the entry of a version, if it is about the bytes of `holder`."""
+
+        def judge(current: Current) -> Assign | type[Keep]:
+            is_it = current.payload is not None and Entry.decode(current.payload).holder == holder
+            return Assign(None) if is_it else Keep
+
+        await self._registers.change(self._row(bucket, key, place), judge)
+
+    async def page(
+        self, start: bytes, limit: int, *, bytes_too: bool = False
+    ) -> tuple[list[Entry], bytes | None]:
+        """Entries by bucket, key and age, and the `start` of the next page. Those of versions that are gone are removed
+        on the way, and with `bytes_too` those whose bytes are back (DAMAGE-3)."""
+        space = damaged_space(self._replica.epoch.partition_power)
+        page = await self._replica.scans.page(space, start, b"", limit, NO_GATE)
+        entries = dict.fromkeys(Entry.decode(payload) for _, payload in page.entries)
+
+        async def check(entry: Entry) -> None:
+            with suppress(AtollError):
+                if not await self._stands(entry, bytes_too):
+                    del entries[entry]
+                    await self.forget(entry.bucket, entry.key, entry.place, entry.holder)
+
+        await self._replica.throttle.each(list(entries), check, AT_ONCE, rests=bytes_too)
+        return list(entries), None if page.bound is None else page.bound + b"\0"
+
+    async def _stands(self, entry: Entry, bytes_too: bool) -> bool:
+        async def stands(known: Bucket) -> bool:
+            head = await self._version(known, entry.key, entry.version, entry.holder)
+            if head is None or not bytes_too:
+                return head is not None
+            if entry.chunk and await self.is_lost(entry.chunk):
+                return True
+            return await self._lost_in(known, entry.key, head) is not None
+
+        try:
+            return await self._writes.in_bucket(entry.bucket, stands)
+        except NotFound:
+            return False

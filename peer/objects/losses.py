@@ -1,0 +1,302 @@
+"""The worker `damage`: finds the versions whose bytes are lost, and keeps the list of `damage` up to date.
+
+It has three passes. Each runs only when what it depends on has changed, so an undamaged peer reads nothing (WORK-5).
+
+search   While this peer has damaged chunks or fragments: whether the others have them, and if not, which versions need them.
+         Scrub and gets only quarantine. The last peer to do so sees that nothing is left.
+walk     After `atoll recover epoch`, and on request: whether the chunks of every head are somewhere. Only this finds a chunk
+         that was lost together with all its references.
+review   While the list has entries, on its owners: whether they still hold.
+
+Besides, repair reports what it cannot get (`Losses.suspect`), and does so again at each of its attempts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from typing import Final
+
+import msgpack
+
+from peer.errors import Abstained, AtollError, Corrupt
+from peer.objects.damage import AT_ONCE, Damage, Entry, Unsure, damaged_space
+from peer.objects.heads import INLINE, NAME_BYTES
+from peer.objects.keyrows import HeadRow, HistoryRow, read_row
+from peer.replication import meta
+from peer.replication.chunks.coordinator import Chunks
+from peer.replication.chunks.rows import KEYS_END, LIVE, ROWS_A_PAGE, decode_chunk_row, decode_reference
+from peer.replication.chunks.store import ChunkStore
+from peer.replication.env import Env, RowStore
+from peer.replication.healing.antientropy import AntiEntropy
+from peer.replication.healing.service import Healing
+from peer.replication.keys import HISTORY, OBJECT, SYSTEM, prefix_end
+from peer.replication.messages import WORKERS
+from peer.replication.ownrows import OwnRows, intact_payload
+from peer.replication.replica import Replica
+from peer.replication.workers import Job, Worker
+from peer.state.report import LossReport
+
+JOBS_A_STEP: Final = 64
+SUSPECTS_MOST: Final = 10_000
+AGAIN_S: Final = 2.0
+REST_FACTOR, REST_MOST_S = 5, 600.0
+"""After a pass the worker leaves it alone for so many times as long as it took."""
+START_S: Final = 5.0
+_WALKED = b"damage/walked"
+
+
+class _Pass:
+    """Runs jobs whenever `mark()` is not None and has changed, and again if one of them failed."""
+
+    def __init__(
+        self, env: Env, mark: Callable[[], object], jobs: Callable[[], AsyncIterator[Iterable[Job]]],
+        each: Callable[[Iterable[Job], Callable[[Job], Awaitable[None]], int], Awaitable[None]],
+    ) -> None:  # fmt: skip
+        self._env, self._mark, self._jobs, self._each = env, mark, jobs, each
+        self._running: AsyncIterator[Iterable[Job]] | None = None
+        self._began_with: object = None
+        self._began_s = self._not_before_s = 0.0
+        self._error, self._unsure = "", 0
+        self.done_with: object = None
+        """The mark with which the last pass began, if it decided everything."""
+        self.error = ""
+        self.unsure = 0
+        """How many jobs of the last pass ended with Unsure."""
+
+    async def step(self) -> bool:
+        if self._running is None:
+            mark = self._mark()
+            if mark is None:
+                self.done_with, self.error, self.unsure = None, "", 0
+            if mark in (None, self.done_with) or self._env.now() < self._not_before_s:
+                return False
+            self._running, self._began_with, self._began_s = self._jobs(), mark, self._env.now()
+            self._error, self._unsure = "", 0
+        try:
+            if (jobs := await anext(self._running, None)) is not None:
+                await self._each(jobs, self._do, AT_ONCE)
+                return True
+        except AtollError as error:
+            self._error = str(error)
+        except Exception:
+            self._running = None
+            raise
+        self._running, self.error, self.unsure = None, self._error, self._unsure
+        self.done_with = None if self.error else self._began_with
+        rest_s = min(REST_MOST_S, REST_FACTOR * (self._env.now() - self._began_s))
+        self._not_before_s = self._env.now() + max(rest_s, AGAIN_S if self.error else 0.0)
+        return False
+
+    async def _do(self, job: Job) -> None:
+        try:
+            await job()
+        except AtollError as error:
+            self._error = str(error)
+            self._unsure += isinstance(error, Unsure)
+
+
+class _Count:
+    """Counts this peer's copy of the list, a page at a time, and anew after any commit."""
+
+    def __init__(self, replica: Replica, rows: RowStore) -> None:
+        self._replica, self._rows = replica, rows
+        self._sequence, self._start, self._so_far = -1, b"", 0
+        self.is_owner, self.total = False, 0
+        self.first: Entry | None = None
+
+    def advance(self) -> None:
+        replica = self._replica
+        prefix = damaged_space(replica.epoch.partition_power).prefix(0)
+        self.is_owner = replica.me in replica.owners_of_row(prefix).everyone
+        if not self.is_owner:
+            self._sequence, self._start, self.total, self.first = -1, b"", 0, None
+            return
+        if not self._start:
+            if self._sequence == self._rows.sequence:
+                return
+            self._sequence, self._start, self._so_far = self._rows.sequence, prefix, 0
+        with suppress(AtollError):
+            page = self._rows.scan("rows", self._start, prefix_end(prefix), ROWS_A_PAGE)
+            live = [payload for row in page if (payload := intact_payload(*row)) is not None]
+            if live and not self._so_far:
+                self.first = Entry.decode(live[0])
+            self._so_far += len(live)
+            self._start = page[-1][0] + b"\0" if len(page) == ROWS_A_PAGE else b""
+            self.total = max(self.total, self._so_far) if self._start else self._so_far
+
+
+class Losses(Worker):
+    """One peer's part. It must run as the system."""
+
+    name = "damage"
+    every_s = 0.5
+
+    def __init__(
+        self, replica: Replica, rows: RowStore, chunks: Chunks, healing: Healing, damage: Damage
+    ) -> None:
+        super().__init__(replica.env)
+        self._replica, self._rows, self._chunks, self._damage = replica, rows, chunks, damage
+        self._scrub = healing.scrub
+        self._own = OwnRows(replica, rows)
+        self._count = _Count(replica, rows)
+        self._suspects: dict[tuple[bytes, bytes, bytes], None] = {}
+        self._unread: set[bytes] = set()
+        """Damaged heads that the other owners cannot supply either. Without them no version can be named."""
+        stored = meta.load(rows, _WALKED)
+        self._walked: int = msgpack.unpackb(stored) if stored else 0
+        """The generation of the ring in which the last complete walk began."""
+        self._walk_wanted = False
+        self._listed = 0
+        make = partial(_Pass, self.env, each=replica.throttle.each)
+        self._search = make(self._search_mark, self._search_jobs)
+        self._walk = make(self._walk_mark, self._walk_jobs)
+        self._passes = (self._search, self._walk, make(self._review_mark, self._review_jobs))
+        self.detail = {"walks": 0}
+        healing.scrub.on_unrepaired = self.suspect
+        healing.fragment_dataset.on_missed = self.suspect
+
+    def suspect(self, back: bytes, holder: bytes = b"", chunk: bytes = b"") -> None:
+        """Have `Damage.examine_row` called soon. If too many wait, the walk finds them."""
+        if len(self._suspects) < SUSPECTS_MOST:
+            self._suspects[back, holder, chunk] = None
+        else:
+            self._walk_wanted = True
+        self.wake()
+
+    def start(self) -> None:
+        """Begin a walk."""
+        self._walk_wanted = True
+        self.wake()
+
+    def queue(self) -> int:
+        return len(self._suspects)
+
+    def report(self) -> LossReport:
+        """It counts, so that status is right while the worker is paused."""
+        self._count.advance()
+        self._unread.intersection_update(self._replica.acceptor.bad)
+        told: LossReport = {
+            "unsure": self._search.unsure + self._walk.unsure + len(self._unread),
+            "checking": self._walked < self._replica.epoch.generation,
+        }
+        if self._count.is_owner:
+            told["objects"] = self._count.total
+        if self._count.total and (first := self._count.first):
+            told["first"] = {
+                "bucket": first.bucket, "key": first.key.decode(errors="replace"), "version": first.version,
+            }  # fmt: skip
+        return told
+
+    async def step(self) -> bool:
+        self._count.advance()
+        if self._count.total < self._listed:  # peers count a chunk as missing until their next comparison
+            self._start_everywhere(AntiEntropy.name)
+        self._listed = self._count.total
+        await self._replica.throttle.each(list(islice(self._suspects, JOBS_A_STEP)), self._examine, AT_ONCE)
+        more = [await one.step() for one in self._passes]
+        if self._walk.done_with == self._replica.tag:
+            await self._end_walk()
+        self.last_error = next((one.error for one in self._passes if one.error), "")
+        return any(more) or bool(self._suspects)
+
+    async def _examine(self, suspect: tuple[bytes, bytes, bytes]) -> None:
+        del self._suspects[suspect]
+        with suppress(AtollError):  # repair reports it again
+            try:
+                await self._job(*suspect)
+            except Abstained:
+                self._unread.add(suspect[0])
+
+    async def _job(self, back: bytes, holder: bytes, chunk: bytes = b"") -> None:
+        if back[0] == SYSTEM and chunk and await self._damage.is_lost(chunk):  # the key of a bucket
+            self._start_everywhere(self.name)
+        await self._damage.examine_row(back, holder, chunk)
+        self.did()
+
+    def _start_everywhere(self, worker: str) -> None:
+        for member in self._replica.epoch.members:
+            self._replica.send(member.id, (WORKERS, 0, "start", [worker], 0.0), START_S, lambda _: None)
+
+    # --- search
+
+    @property
+    def _stores(self) -> tuple[ChunkStore, ChunkStore]:
+        return self._chunks.store, self._chunks.store.fragments
+
+    def _search_mark(self) -> object:
+        if not self._scrub.knows_damage and not any(store.damaged for store in self._stores):
+            return None
+        living = [self._replica.may_be_alive(member.id) for member in self._replica.epoch.everybody]
+        found = [(store.damaged, store.counts["quarantined"]) for store in self._stores]
+        return self._replica.tag, living, found, self._scrub.knows_damage, self._scrub.detail["passes"]
+
+    async def _search_jobs(self) -> AsyncIterator[Iterable[Job]]:
+        for store in self._stores:
+            async for page in self._pages(store.tables.chunks, b"", KEYS_END, ROWS_A_PAGE):
+                bad = [key for key, row in page if not _is_live(store, key, row)]
+                for at in range(0, len(bad) or 1, JOBS_A_STEP):
+                    yield [partial(self._look_for, store, key) for key in bad[at : at + JOBS_A_STEP]]
+
+    async def _look_for(self, store: ChunkStore, key: bytes) -> None:
+        name = key[-NAME_BYTES:]
+        if await self._chunks.fragments.is_held(name):
+            return
+        async for page in self._pages(store.tables.refs, key, key + KEYS_END, JOBS_A_STEP):
+            for reference, row in page:
+                with suppress(Corrupt):  # scrub repairs a damaged reference
+                    await self._job(decode_reference(reference, row), reference[store.name_end :], name)
+
+    async def _pages(
+        self, table: str, start: bytes, end: bytes, limit: int
+    ) -> AsyncIterator[list[tuple[bytes, bytes]]]:
+        while page := self._rows.scan(table, start, end, limit):
+            yield page
+            start = page[-1][0] + b"\0"
+            await self.env.sleep(0)
+
+    # --- walk
+
+    def _walk_mark(self) -> object:
+        """None also while this peer may lack heads."""
+        replica = self._replica
+        due = self._walk_wanted or self._walked < replica.epoch.generation
+        return replica.tag if due and not replica.recovering and replica.epoch.previous is None else None
+
+    async def _walk_jobs(self) -> AsyncIterator[Iterable[Job]]:
+        async for page in self._pages("rows", bytes((OBJECT,)), bytes((HISTORY + 1,)), JOBS_A_STEP):
+            mine = ((row, intact_payload(row, stored)) for row, stored in page if self._own.is_mine(row))
+            found = (read_row(row, payload) for row, payload in mine if payload is not None)
+            yield [
+                partial(self._job, one.row, one.head.holder)
+                for one in found
+                if isinstance(one, HeadRow | HistoryRow) and (one.head.kind != INLINE or one.head.key_number)
+            ]
+
+    async def _end_walk(self) -> None:
+        self._walk.done_with, self._walk_wanted = None, False
+        self.detail["walks"] += 1
+        if self._walked < (generation := self._replica.epoch.generation):
+            self._walked = generation
+            await self.keep_position(self._rows, _WALKED, generation)
+
+    # --- review
+
+    def _review_mark(self) -> object:
+        return self.env.now() // AGAIN_S if self._count.total else None
+
+    async def _review_jobs(self) -> AsyncIterator[Iterable[Job]]:
+        start: bytes | None = b""
+        while start is not None:
+            _, start = await self._damage.page(start, JOBS_A_STEP, bytes_too=True)
+            yield ()
+
+
+def _is_live(store: ChunkStore, key: bytes, row: bytes) -> bool:
+    try:
+        state, extent = decode_chunk_row(key, row)
+    except Corrupt:
+        return False
+    return state == LIVE and not (store.is_gone is not None and store.is_gone(extent))
