@@ -12,6 +12,7 @@
     witnesses     whether the target has gone back to an earlier state
     backlog       the keys that wait, and who gets them
     comparison    compares both sides; prunes; checks
+    stocktaking   writes the target's inventory
     worker        syncs keys for leaders
     target        one backup on one peer: what it covers, its limit, its right to write
     copier        syncs, prunes and verifies one key

@@ -1,4 +1,4 @@
-"""Compares the cluster with the target. It fills gaps, prunes, and is the first half of a check.
+"""Compares the cluster with the target. It fills gaps, prunes, renews the inventory, and is the first half of a check.
 
 Each side is listed once, and each version adds a digest to one of a fixed number of sums, chosen by its key's folder. So
 memory is flat, and the two listings need no common order. Only an area whose sums differ is listed again, and only keys
@@ -18,6 +18,7 @@ from zlib import crc32
 from peer.backup.backlog import Backlog
 from peer.backup.copier import lacks_an_earlier_state
 from peer.backup.options import Options
+from peer.backup.stocktaking import Stocktaking
 from peer.backup.target import Target
 from peer.backup.worker import Order, lane_of
 from peer.errors import Invalid
@@ -124,6 +125,9 @@ class Comparison:
         self._folders = 0
         self._unrecorded: list[str] = []
         """Folders with a content that has no record (COPIER-5). The sums do not show them."""
+        self._stock = Stocktaking(self._env, options, target, self._give_way, self._note_loss)
+        self._lost: set[str] = set()
+        self._compared = False
         if plan.fills:
             self._hold()
         else:
@@ -156,6 +160,13 @@ class Comparison:
 
     async def run(self) -> None:
         """Return when all that differed is copied, or keeps failing. After an error it may be called again."""
+        if not self._compared:
+            await self._compare()
+            self._compared = True
+        if not self.plan.areas:
+            await self._stock.take()
+
+    async def _compare(self) -> None:
         target, report = self._target, self.report
         report.update({"keys": 0, "bytes": 0, "listed": False, "done_keys": 0, "done_bytes": 0})
         self.check.update({"read_keys": 0, "read_bytes": 0, "uncopied": 0})
@@ -167,6 +178,7 @@ class Comparison:
                 target.store, self._env.wall_us(), target.backup.keep_s, one_clock=bool(target.backup.machine)
             )
             pruning.spared = self._lead.witnesses
+            await self._stock.before_pruning(pruning.horizon)
         sums = array("Q", bytes(8 * self._options.groups))
         differing = [area for area in await self._areas() if await self._differs(area, sums, pruning)]
         report["listed"], self.check["keys"] = True, report["keys"]
@@ -374,6 +386,13 @@ class Comparison:
         if len(self.check["findings"]) < FINDINGS_MOST:
             self.check["findings"].append(finding)
             log.warning("backup %s: %r", self._target.backup.name, finding)
+
+    def _note_loss(self, folder: str, what: str) -> None:
+        """Once for a key, though it may have lost many files, and the inventory may be taken again."""
+        if folder not in self._lost:
+            if len(self._lost) < REMEMBERED_MOST:
+                self._lost.add(folder)
+            self._note(f"{label_of(_order_of(key_of(folder)[0], [folder]))}: {what}" if folder else what)
 
     async def _withdraw(self, folder: str = "", damaged: Sequence[str] = ()) -> None:
         self._hold()

@@ -154,11 +154,15 @@ def summand_of(folder: str, digest: str) -> int:
     return int.from_bytes(blake3(f"{folder}{digest}".encode()).digest(16))
 
 
-async def folders_in(store: Store, prefix: str = "") -> AsyncIterator[Folder]:
+def folders_in(store: Store, prefix: str = "") -> AsyncIterator[Folder]:
     """The folders of keys below a prefix, in the order of the store's listing. Other files are passed over."""
+    return folders_of(store.list(prefix))
+
+
+async def folders_of(pages: AsyncIterator[list[Entry]]) -> AsyncIterator[Folder]:
     name, other = "", ""
     entries: list[Entry] = []
-    async for page in store.list(prefix):
+    async for page in pages:
         for entry in page:
             above = entry.name[: entry.name.rfind("/") + 1]
             if above == other or not above:

@@ -112,7 +112,7 @@ class Marks(NamedTuple):
         marker = await _read_marker(store)
         if marker is None:
             return None
-        pruned_us = max([time_us async for time_us, _, _ in _timed(store, _PRUNED)], default=0)
+        pruned_us = await read_pruned_us(store)
         return Marks(marker, await read_writer(store), await _keeps(store), await _salts(store), pruned_us)
 
     @staticmethod
@@ -236,7 +236,11 @@ class Pruning:
         await self._store.put(f"{_PRUNED}{time_text(self.horizon.named_us)}", b"")
         self._pruned_us = self.horizon.named_us
         marks = _timed(self._store, _PRUNED)
-        await _delete_all(self._store, [entry.name async for at, _, entry in marks if at < self._pruned_us])
+        await delete_all(self._store, [entry.name async for at, _, entry in marks if at < self._pruned_us])
+
+
+async def read_pruned_us(store: Store) -> int:
+    return max([time_us async for time_us, _, _ in _timed(store, _PRUNED)], default=0)
 
 
 async def read_writer(store: Store) -> Writer | None:
@@ -376,7 +380,7 @@ async def thin_claims(store: Store, pruned_us: int = 0, spared: Callable[[], Seq
     )
     kept = {first_us, *hourly[-24:], *daily.values(), *others}
     names = {_claim_name(one) for one, _ in times if one not in kept}
-    await _delete_all(store, sorted(names.difference(spared())))
+    await delete_all(store, sorted(names.difference(spared())))
 
 
 async def _unwitnessed_us(store: Store, now_us: int, keep_us: int) -> int:
@@ -463,7 +467,8 @@ async def _deleted(store: Store, name: str) -> bool:
     return True
 
 
-async def _delete_all(store: Store, names: list[str]) -> None:
+async def delete_all(store: Store, names: list[str]) -> None:
+    """It ends at the first file that the target refuses to delete."""
     for name in names:
         if not await _deleted(store, name):
             return

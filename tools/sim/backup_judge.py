@@ -22,7 +22,7 @@ from tools.sim.versioned import NULL_NAME, Expire, Op, Read, Remove, Retag, Vers
 
 T = TypeVar("T")
 _REMOVAL = re.compile(r"[^_]+_(?:deleted|removed)_([0-9a-v]{32}|null)")
-_THINNED = (".atoll/complete/", ".atoll/pruned/", ".atoll/trial/")
+_THINNED = (".atoll/complete/", ".atoll/pruned/", ".atoll/trial/", ".atoll/inventory/")
 
 
 class Sighting(NamedTuple):

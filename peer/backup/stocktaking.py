@@ -1,0 +1,95 @@
+"""Writes a target's next inventory, with all that the last one shows to be lost.
+
+INVENTORY-3  A lost file stays in the inventories until its span is older than what is kept, or its state is at the target
+    again. The span ends when the cluster is found not to have the version any more.
+INVENTORY-4  The inventory is renewed before a pruning that would make it stale, so an interrupted comparison hides no loss.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable
+
+from peer.backup.options import Options
+from peer.backup.target import LeftOut, Target
+from peer.base.times import iso_time
+from peer.offsite import inventory
+from peer.offsite.audit import Audit, Listed, Loss
+from peer.offsite.folders import Horizon
+from peer.offsite.inventory import Line
+from peer.offsite.names import folder_of, key_of, slot_of
+from peer.offsite.store import TargetError
+from peer.replication.env import Env
+
+log = logging.getLogger(__name__)
+
+
+class Stocktaking:
+    def __init__(
+        self, env: Env, options: Options, target: Target, pause: Callable[[], Awaitable[None]],
+        found: Callable[[str, str], None],
+    ) -> None:  # fmt: skip
+        """`found(folder, what)` is told of each new loss that no copy can make good; the folder may be ""."""
+        self._env = env
+        self._options = options
+        self._target = target
+        self._pause = pause
+        self._found = found
+
+    async def before_pruning(self, horizon: Horizon) -> None:
+        """INVENTORY-4. An inventory from the future would not be known to be stale."""
+        for newest in (await inventory.inventories(self._target.store))[:1]:
+            if not max(horizon) < newest.time_us <= await self._target.store.now_us():
+                await self.take()
+
+    async def take(self) -> None:
+        """A full target keeps its last inventory, so that pruning can still make room."""
+        store = self._target.store
+        if self._target.held:
+            return
+        time_us = min(self._env.wall_us(), await store.now_us())
+        audit = Audit(store, pause=self._pause)
+        await audit.open()
+        for error in audit.unreadable:
+            if error.cause == "damaged":
+                self._found("", str(error))
+        since_us = time_us if audit.inventory is None or audit.is_stale else audit.since_us
+        await self._target.guard(self._options.guard_s)
+        try:
+            nonce = self._env.rng.getrandbits(64)
+            await inventory.write(store, audit.number + 1, time_us, nonce, since_us, self._lines(audit))
+        except TargetError as error:
+            if error.cause != "full":
+                raise
+            log.warning("backup %s: its target gets no new inventory: %s", self._target.backup.name, error)
+            return
+        await self._target.guard(self._options.guard_s)
+        await inventory.thin(store, audit.inventory)
+
+    async def _lines(self, audit: Audit) -> AsyncIterator[Line]:
+        async for found in audit.run():
+            for line in found.lines if isinstance(found, Listed) else [await self._carried(found)]:
+                yield line
+
+    async def _carried(self, loss: Loss) -> Line:
+        """INVENTORY-3."""
+        line, until_us = loss.line, loss.until_us
+        if not until_us and loss.vacant and not await self._is_in_cluster(line):
+            until_us = max(self._env.wall_us(), line.time_us + 1)
+        if until_us and not loss.repeated and not (line.lost and line.until_us):
+            what = f"the target has lost its state of {iso_time(line.time_us)}, which cannot be copied again"
+            self._found(line.folder, what)
+        return line._replace(until_us=until_us, lost=True)
+
+    async def _is_in_cluster(self, line: Line) -> bool:
+        name, key, whole = key_of(line.folder)
+        area = self._target.area(name)
+        if not whole:
+            keys = {one async for one, _ in area.scan(key) if folder_of(name, one) == line.folder}
+            if not keys:
+                return False
+            key = keys.pop()
+        try:
+            return any(slot_of(item.version, item.null) == line.slot for item in await area.read(key))
+        except LeftOut:
+            return False
