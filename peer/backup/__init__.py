@@ -33,6 +33,8 @@ BACKUP-3  A target names the cluster that writes it, and no other writes or dele
     deletion is recorded, nothing is pruned and nothing claimed until an operator confirms.
 BACKUP-4  A restore needs only the target and the private key. Every object is checked against its hash. Locks are never
     shorter than they were.
+BACKUP-5  A restore notices the loss of any file that it needs, if the target had that file when its last inventory began.
+    It never takes a pruned file for a lost one.
 
 A put costs a backup one entry in memory on each owner. The cluster keeps no list of what it has copied: the names at the
 target (`peer.offsite`) say it. Start at `leader`.

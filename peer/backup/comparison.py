@@ -27,6 +27,7 @@ from peer.objects.names import check_bucket_name
 from peer.offsite.folders import Folder, folders_in, read_folder
 from peer.offsite.marks import Pruning, thin_claims
 from peer.offsite.names import BUCKETS, folder_of, key_of
+from peer.offsite.store import TargetError
 from peer.replication.keys import OBJECT, Space, partition_in
 from peer.replication.replica import Replica
 from peer.state.backups import CheckReport, ComparisonReport
@@ -110,7 +111,7 @@ class Comparison:
         )
         self.check = CheckReport(
             all=plan.reads_all, asked_us=plan.asked_us, began_us=now_us, ended_us=0, keys=0, read_keys=0, read_bytes=0,
-            found=0, mended=0, uncopied=0, findings=[],
+            found=0, mended=0, uncopied=0, unread=0, findings=[],
         )  # fmt: skip
         self.pruning_refused = ""
         self.missed: set[str] | None = None if plan.fills else set()
@@ -169,7 +170,7 @@ class Comparison:
     async def _compare(self) -> None:
         target, report = self._target, self.report
         report.update({"keys": 0, "bytes": 0, "listed": False, "done_keys": 0, "done_bytes": 0})
-        self.check.update({"read_keys": 0, "read_bytes": 0, "uncopied": 0})
+        self.check.update({"read_keys": 0, "read_bytes": 0, "uncopied": 0, "unread": 0})
         self._sample, self._folders, self._unrecorded = [], 0, []
         marks = await target.marks()
         pruning = None
@@ -425,7 +426,13 @@ class Comparison:
 
     async def _read_back(self, folder: Folder) -> None:
         await self._lead.may_read()
-        verified = await self._target.copier.verify(folder)
+        try:
+            verified = await self._target.copier.verify(folder)
+        except TargetError as error:
+            if error.cause != "archived":
+                raise
+            self.check["unread"] += 1
+            return
         self.check["read_keys"] += 1
         self.check["read_bytes"] += verified.size
         current = tuple(one.name for one in verified.damaged if one.current)

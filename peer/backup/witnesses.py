@@ -45,9 +45,9 @@ async def is_there(store: Store, name: str) -> bool:
     try:
         await anext(blocks, None)
     except TargetError as error:
-        if error.cause != "missing":
+        if error.cause not in ("missing", "archived"):
             raise
-        return False
+        return error.cause == "archived"
     finally:
         await close(blocks)
     return True

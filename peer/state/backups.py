@@ -21,6 +21,8 @@ class CheckReport(TypedDict):
     """Those of them that the cluster could copy again."""
     uncopied: int
     """Keys that differ, and whose copy keeps failing."""
+    unread: int
+    """Keys that could not be read back, as the target keeps a file of them in an archive class."""
     findings: list[str]
     """The first twenty, in words."""
 

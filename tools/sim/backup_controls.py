@@ -7,13 +7,16 @@ from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 from peer.backup.backlog import Backlog, Job
 from peer.backup.continuity import Continuity
 from peer.backup.copier import Copier
 from peer.backup.objects import BucketArea
+from peer.backup.stocktaking import Stocktaking
+from peer.offsite.audit import Audit, Loss
 from peer.offsite.folders import Folder, Horizon, read_folder
+from peer.offsite.inventory import INVENTORIES, Line
 from peer.offsite.marks import Marks, Pruning
 from peer.offsite.names import folder_of
 from peer.replication.keys import partition_in
@@ -38,7 +41,7 @@ class BackupControl:
     name: str
     breaks: str
     schedule: Callable[[Any], Awaitable[None]]
-    replaced: tuple[type, str, Callable[..., Any]]
+    replaced: tuple[type, str, object]
     """A class, the name of its method, and what takes its place."""
     versions: bool = False
     """Whether the schedule needs the bucket with versions."""
@@ -205,6 +208,45 @@ async def _by_own_clock(self: Marks, store: Any, wall_us: int, keep_s: int, **_:
     return Pruning(store, Horizon(horizon_us, horizon_us), self.pruned_us)
 
 
+async def _inventories(world: BackupWorld, count: int) -> None:
+    """Wait until so many further ones are written."""
+
+    def written() -> int:
+        return sum(one.kind == "put" and one.name.startswith(INVENTORIES) for one in world.target.log)
+
+    goal = written() + count
+    await world.nemesis.until(lambda: written() >= goal, 60.0)
+
+
+async def older_version_prunes(world: BackupWorld) -> None:
+    """A key of the inventory is deleted, and pruned by a leader that writes no inventories."""
+    await _put(world)
+    await world.until_complete()
+    await _inventories(world, 2)
+    with patch.object(Stocktaking, "take", AsyncMock()):
+        await world.operate("c1", world.cluster.peers[0], linear.DELETE, "k0")
+        await asyncio.sleep(2 * KEEP_S)
+
+
+async def replaced_record_lost(world: BackupWorld) -> None:
+    """The target loses a state that the cluster no longer has, and is compared."""
+    folder = folder_of(BUCKET, b"k0")
+    await _put(world)
+    await world.until_complete()
+    await _inventories(world, 2)
+    (record,) = (name for name in world.target.files if name.startswith(folder) and name.endswith(".json"))
+    await _put(world)
+    await world.until_complete()
+    world.judge.taken.add(folder)
+    del world.target.files[record]
+    await _inventories(world, 1)
+    world.judge.of_audit((await world.audit())[1], [folder])
+
+
+async def _forgotten(self: Stocktaking, loss: Loss) -> Line:
+    return loss.line._replace(until_us=loss.line.time_us)
+
+
 BACKUP_CONTROLS = {
     control.name: control
     for control in (
@@ -239,6 +281,14 @@ BACKUP_CONTROLS = {
         BackupControl(
             "pruned_by_own_clock", "a peer's wrong clock deletes what is to be kept", clocks_ahead,
             (Marks, "pruning", _by_own_clock),
+        ),
+        BackupControl(
+            "stale_inventory", "a key that an older version has pruned is called lost", older_version_prunes,
+            (Audit, "is_stale", False),
+        ),
+        BackupControl(
+            "loss_forgotten", "the next inventory hides that an earlier state is lost", replaced_record_lost,
+            (Stocktaking, "_carried", _forgotten),
         ),
     )
 }  # fmt: skip

@@ -4,6 +4,7 @@ BACKUP-1: whatever the target shows of a version, while T is claimed, counts as 
 the key must stay linearizable with it. That is checked for every state of the target, not only when a claim is made.
 BACKUP-2: when the last whole copy of a state is deleted, a request that can have replaced it began at least `keep` before,
 and no read has found it since.
+BACKUP-5: an audit names every folder that has lost a file of the inventory, and no other.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import json
 import math
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import NamedTuple, TypeVar
 
@@ -55,6 +56,8 @@ class BackupJudge:
         self._written: dict[str, bytes] = {}
         self._sightings: dict[str, list[Sighting]] = defaultdict(list)
         self.losses: dict[str, list[Loss]] = defaultdict(list)
+        self.taken: set[str] = set()
+        """The folders from which a schedule has taken a file that the inventory has."""
         target.watchers.append(self._changes)
 
     def _changes(self, change: Change) -> None:
@@ -107,6 +110,24 @@ class BackupJudge:
     def _states(self, folder: Mapping[str, bytes]) -> set[Version]:
         versions = (self._version(folder, file) for file in folder if file.endswith(".json"))
         return {version for version in versions if version.content != "?"}
+
+    def of_audit(self, named: Collection[str], taken: Collection[str]) -> None:
+        """`named`: the folders in which an audit has found a loss. `taken`: those that have one."""
+        self.problems += [
+            f"BACKUP-5 broken: {one} is whole, but called lost" for one in named if one not in taken
+        ]
+        self.problems += [
+            f"BACKUP-5 broken: the loss in {one} is not noticed" for one in taken if one not in named
+        ]
+
+    def last_records(self, until_us: int) -> list[str]:
+        """Of each key the last file, if that is the only record of its state and was at the target by a time."""
+        found = []
+        for key in sorted({name.partition("@/")[0] for name in self._files if "@/" in name}):
+            files = sorted(file for file in self._folder(key) if "_content_" not in file)
+            if files and files[-1].endswith(".json") and "".join(files).count(files[-1].split("_")[3]) == 1:
+                found.append(f"{key}@/{files[-1]}")
+        return [name for name in found if self._files[name].modified_us < until_us]
 
     # --- the verdict
 

@@ -1,7 +1,7 @@
 """One seeded run of whole peers that keep a backup: the run of `object_world`, with all of `peer/backup` on top.
 
-In addition the target fails, a third bucket is deleted and made again, and an operator changes the keep. Judged: BACKUP-1
-and BACKUP-2 (`backup_judge`), and that the backup becomes complete when the faults are over.
+In addition the target fails, a third bucket is deleted and made again, and an operator changes the keep. Judged: BACKUP-1,
+BACKUP-2 and BACKUP-5 (`backup_judge`), and that the backup becomes complete when the faults are over.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from peer.backup.options import Options
 from peer.backup.records import Backup, Secrets, seal
 from peer.backup.service import Backups
 from peer.errors import AtollError
+from peer.offsite.audit import Audit, Loss
 from peer.offsite.ciphers import PLAIN
 from peer.offsite.marks import Marks, found
 from peer.offsite.names import time_in
@@ -34,7 +35,7 @@ from tools.sim.object_store import Store
 from tools.sim.object_versions import VERSIONED
 from tools.sim.object_world import LEFT_OUT, ObjectOptions, ObjectWorld
 from tools.sim.result import Result
-from tools.sim.target import Change, MemoryStore
+from tools.sim.target import Change, File, MemoryStore
 
 NAME: Final = "offsite"
 FLEETING: Final = "fleeting"
@@ -69,6 +70,8 @@ EXPECTED_SAFEGUARDS: Final = {
     "comparisons: gap": "the journals were not continuous, so both sides were listed",
     "comparisons: daily": "both sides were listed although no change was missed",
     "comparisons: check": "files were read back",
+    "audits": "the target was held against its inventory, while it was written and pruned",
+    "losses noticed": "a record was taken from a copy of the target, and the inventory showed that",
     "leaders": "a peer took the lead",
 }
 
@@ -89,6 +92,7 @@ class BackupOptions(ObjectOptions):
     climate: Climate = field(default_factory=lambda: Climate(every_s=3.0, weights=dict(WEIGHTS)))
     engine: Options = ENGINE
     keep_s: int | None = None  # drawn from KEEPS_S
+    audited: bool = True
 
 
 class _Unsealed:
@@ -108,7 +112,7 @@ class BackupWorld(ObjectWorld):
         options = replace(options, peers=options.peers or self.chance.choice((3, 3, 4, 5, 6)))
         schedule = options.schedule and partial(self._scheduled, options.schedule)
         super().__init__(seed, replace(options, schedule=schedule), story)
-        self.engine = options.engine
+        self.engine, self._audited = options.engine, options.audited
         if options.schedule is None:
             self.engine = replace(
                 self.engine,
@@ -124,6 +128,7 @@ class BackupWorld(ObjectWorld):
         self.backups: dict[str, Backups] = {}
         self.views: dict[str, MemoryStore] = {}
         """The target as each peer's process reaches it."""
+        self._audit_chance = random.Random(f"audit {seed}")
         self._added = asyncio.Event()
         self._keeps: list[tuple[float, int]] = [(0.0, options.keep_s or self.chance.choice(KEEPS_S))]
         """Each keep, and when the operator began to set it."""
@@ -201,7 +206,7 @@ class BackupWorld(ObjectWorld):
                     seen.add((what, which))
                     self.counts[what] += 1
                     self.story.note(peer.name, f"{what} {which}")
-                    if what == "false alarms":
+                    if what == "false alarms" and not self.judge.taken:
                         self.problems.append(f"the target has lost nothing, yet {peer.name} says: {which}")
 
     def _reports(self) -> list[tuple[SimPeer, BackupReport]]:
@@ -213,6 +218,33 @@ class BackupWorld(ObjectWorld):
         now_s = self.loop.time()
         await self.nemesis.until(lambda: self.judge.claimed_s >= now_s, most_s)
         return self.judge.claimed_s >= now_s
+
+    # --- audits
+
+    async def audit(self, files: dict[str, File] | None = None) -> tuple[Audit, list[str]]:
+        """Look for losses as a restore does, in the target or in other files. Return the folders that have one."""
+        view = MemoryStore(self._true_us, self._audit_chance, page=7)
+        view.files = self.target.files if files is None else files
+        view.faults.delay_s = 0.1 if files is None else 0.0
+        await (audit := Audit(view)).open()
+        return audit, sorted({one.line.folder async for one in audit.run() if isinstance(one, Loss)})
+
+    async def _keep_auditing(self) -> None:
+        while True:
+            await asyncio.sleep(1.0)
+            audit, named = await self.audit()
+            self.counts["audits"] += audit.inventory is not None
+            self.judge.of_audit(set(named) - self.judge.taken, ())
+
+    async def _take_a_record(self) -> None:
+        files = dict(self.target.files)
+        audit, _ = await self.audit(files)
+        if audit.inventory is None or audit.is_stale or self.judge.taken:
+            return
+        if records := [one for one in self.judge.last_records(audit.inventory.time_us) if one in files]:
+            del files[name := self._audit_chance.choice(records)]
+            self.judge.of_audit((await self.audit(files))[1], [name[: name.rfind("/") + 1]])
+            self.counts["losses noticed"] += 1
 
     # --- the operator
 
@@ -272,11 +304,16 @@ class BackupWorld(ObjectWorld):
     # --- the run
 
     async def _main(self) -> None:
-        watcher = self.loop.create_task(self._watch_claims(), name="claims")
+        watchers = [self.loop.create_task(self._watch_claims(), name="claims")]
+        if self._audited:
+            watchers.append(self.loop.create_task(self._keep_auditing(), name="audits"))
         await super()._main()
-        if watcher.done():
-            watcher.result()
-        watcher.cancel()
+        for watcher in watchers:
+            if watcher.done():
+                watcher.result()
+            watcher.cancel()
+        if self._audited:
+            await self._take_a_record()
 
     async def _check_the_end(self) -> None:
         """Clients read everything, which leaves no doubt about what the target must hold at the next claim."""
