@@ -17,13 +17,13 @@ from peer.client.backups import BackupInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, Invalid, NotFound
 from tools.cli import backup_text, candidates
-from tools.cli.backup_restore import restore
+from tools.cli.backup_restore import opened, reads_target, restore
 from tools.cli.common_options import LIFETIME, Seconds, confirms, connects, current, lists
 from tools.cli.exits import DEGRADED, DONE, PARTLY
 from tools.cli.limits import Size
 from tools.cli.output import clean, emit, emit_one, write
 from tools.cli.progress import Waiting
-from tools.cli.rules import Case, excludes
+from tools.cli.rules import COMMAND, Case, excludes, needs
 from tools.cli.session import BucketName, confirm, connect, note, store_credentials
 
 if TYPE_CHECKING:
@@ -36,6 +36,7 @@ FAILED_BEFORE_S = 10.0
 """The same for a check of a backup that has been failing from the start."""
 NONE = "this cluster has no backup; `atoll backup add` sets one up"
 _NAME = click.argument("name", shell_complete=candidates.backups)
+_NAMED = Case("NAME", lambda given: given["name"] is not None)
 
 
 class Rate(Size):
@@ -54,6 +55,18 @@ class Keep(Seconds):
         if weeks := re.fullmatch(r"(?i)\s*(\d{1,9})\s*w(?:eeks?)?\s*", str(value)):
             value = f"{7 * int(weeks[1])}d"
         return super().convert(value, param, ctx)
+
+
+class Share(click.ParamType):  # type: ignore[type-arg]  # not generic in all versions of click
+    """A percentage, which needs its sign: 0.5 could mean a half, too."""
+
+    name = "percent"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        found = re.fullmatch(r"\s*([0-9]{1,3}(?:\.[0-9]{1,9})?)\s*%\s*", str(value))
+        if found is None or not 0 < float(found[1]) <= 100:
+            self.fail("give a percentage above 0% and up to 100%, as in 10%", param, ctx)
+        return float(found[1]) / 100
 
 
 @click.group()
@@ -215,16 +228,40 @@ def status(name: str | None, wait: bool) -> int:
 
 
 @backup.command()
-@_NAME
+@needs(COMMAND, _NAMED, "--from")
+@excludes("--from", _NAMED, "--endpoint", "--profile", "--credentials-file", "--access-key", "--ca-file")
+@excludes("--all", "--share")
+@needs("--share", "--from")
+@needs("--identity", "--from")
+@needs("--from-credentials-file", "--from")
+@needs("--from-ca-file", "--from")
+@click.argument("name", required=False, shell_complete=candidates.backups)
 @click.option("--all", "everything", is_flag=True, help="Read everything back, not a sample.")
+@click.option(
+    "--share", type=Share(), help="With --from: read this share of the keys, as in 10%, drawn anew each time."
+)
+@reads_target(required=False)
 @lists
 @connects
-def check(name: str, everything: bool) -> int:
+def check(name: str | None, everything: bool, share: float | None, place: str | None, **target: Any) -> int:
     """Compare the target with the cluster, and read a sample back. It also runs weekly by itself.
 
     The exit code is 0 if nothing is wrong, and 10 if something was missing or damaged, or if the check cannot end. What
     the cluster still has is copied again. After Ctrl-C the check goes on; `atoll backup status` shows its result.
+
+    With --from in place of NAME it needs no cluster: it holds the target against its inventory, and decrypts and verifies
+    what it reads. It changes nothing. The exit code is 7 if something could not be read or proven.
+
+    \b
+      atoll backup check offsite
+      atoll backup check --from /mnt/usb/atoll --identity backup.key --all
     """
+    if place is not None:
+        from tools.restoring.proof import Proof
+
+        with opened(place, **target) as (source, identities):
+            return Proof(source, identities).run(1.0 if everything else share)
+    assert name is not None
 
     def has_ended(one: BackupInfo) -> bool:
         told = _told(one)["check"]
@@ -235,7 +272,9 @@ def check(name: str, everything: bool) -> int:
         found = _follow(client, name, has_ended, backup_text.checking, first_s=FAILED_BEFORE_S)
     told = _told(found)
     emit_one(found.raw, name, backup_text.findings(told))
-    return DONE if has_ended(found) and backup_text.has_passed(told) else DEGRADED
+    if not (has_ended(found) and backup_text.has_passed(told)):
+        return DEGRADED
+    return PARTLY if found.raw["check"].get("unread") else DONE
 
 
 @backup.command()

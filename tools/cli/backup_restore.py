@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 import re
 import socket
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
@@ -26,24 +27,47 @@ if TYPE_CHECKING:
     from tools.restoring.source import Source
 
 
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def reads_target(*, required: bool) -> Callable[[F], F]:
+    """Add the options that name a target and open it; `opened` takes their values."""
+    options = (
+        click.option(
+            "--from", "place", metavar="URL|FOLDER", required=required,
+            help="The backup's target, as `add` got it with --to.",
+        ),
+        click.option(
+            "--from-credentials-file", "keys", type=click.Path(path_type=Path), metavar="FILE",
+            help="The store's access_key and secret_key, and perhaps its region, as JSON.",
+        ),
+        click.option("--from-ca-file", "ca", metavar="FILE", help="Certificate authorities to trust there, as PEM."),
+        click.option(
+            "--identity", metavar="FILE", help="The private key of an encrypted backup. It stays on this machine."
+        ),
+    )  # fmt: skip
+
+    def add(command: F) -> F:
+        for option in reversed(options):
+            command = option(command)
+        return command
+
+    return add
+
+
+@contextmanager
+def opened(
+    place: str, keys: Path | None, ca: str | None, identity: str | None
+) -> Iterator[tuple[Source, Cipher | None]]:
+    identities = None if identity is None else _identities(identity)
+    with terminable(), closing(_source(place, store_credentials(keys, ca))) as source:
+        yield source, identities
+
+
 @click.command()
 @needs("--into", Case("BUCKET", lambda given: given["wanted"]))
 @click.argument("wanted", metavar="[BUCKET[/FOLDER or KEY]]", required=False)
-@click.option(
-    "--from",
-    "place",
-    metavar="URL|FOLDER",
-    required=True,
-    help="The backup's target, as `add` got it with --to.",
-)
-@click.option(
-    "--from-credentials-file", "keys", type=click.Path(path_type=Path), metavar="FILE",
-    help="The store's access_key and secret_key, and perhaps its region, as JSON.",
-)  # fmt: skip
-@click.option("--from-ca-file", "ca", metavar="FILE", help="Certificate authorities to trust there, as PEM.")
-@click.option(
-    "--identity", metavar="FILE", help="The private key of an encrypted backup. It stays on this machine."
-)
+@reads_target(required=True)
 @click.option("--at", type=PastTime(), help="Restore the state of this time, not the newest.")
 @click.option("--into", metavar="BUCKET[/FOLDER]", help="Restore to another place.")
 @click.option("-n", "--dry-run", is_flag=True, help="List all that would be restored, and change nothing.")
@@ -71,8 +95,7 @@ def restore(
 
     named = None if wanted is None else split_target(_text(wanted))
     elsewhere = None if into is None else split_target(_text(into))
-    identities = None if identity is None else _identities(identity)
-    with terminable(), closing(_source(place, store_credentials(keys, ca))) as source:
+    with opened(place, keys, ca, identity) as (source, identities):
         work = Command(source, identities, at, _options_of_add(keys, ca))
         work.look(named, elsewhere)
         with connect() as client:

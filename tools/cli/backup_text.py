@@ -57,6 +57,7 @@ def findings(backup: Backup) -> Lines:
     return [
         ("checked", checking(backup)),
         *_lacking(check.get("uncopied", 0)),
+        *_unread(check.get("unread", 0)),
         *([("found", "nothing wrong")] if has_passed(backup) else _wrong(backup)),
     ]
 
@@ -70,6 +71,11 @@ def has_passed(backup: Backup) -> bool:
 def _lacking(keys: int) -> Lines:
     text = f"{count_text(keys, 'key')} {'is' if keys == 1 else 'are'} not at the target yet"
     return [("lacking", text)] if keys else []
+
+
+def _unread(keys: int) -> Lines:
+    text = f"{count_text(keys, 'key')}, which the target keeps in an archive class; only names and sizes were compared"
+    return [("not read", text)] if keys else []
 
 
 def copying(backup: Backup) -> str:

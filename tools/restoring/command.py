@@ -19,6 +19,7 @@ from tools.cli.exits import DONE, PARTLY
 from tools.cli.output import Records, clean, count_text, size_text
 from tools.cli.progress import Steps, Transfers
 from tools.cli.session import confirm, note
+from tools.restoring.losses import Losses
 from tools.restoring.plan import (
     TOO_LATE,
     Amount,
@@ -62,16 +63,29 @@ class Command:
             note(clean(line))
         self._doubts = doubts_about(self._plan.at_us, self._claims, self._marks.pruned_us)
         self._at = at
+        self._lost = 0
 
     def look(self, named: tuple[str, str] | None, into: tuple[str, str] | None) -> None:
         """Count what is to be restored, and print it."""
+        with Steps("listed") as steps:
+            scopes = self._plan.scopes_of(*named) if named else []
+            losses = Losses(self._source, scopes, self._plan.at_us, lambda: steps.advance(1))
+        for line in losses.lines():
+            note(clean(line))
+        self._lost = losses.count
+        self._doubts += losses.doubts()
         with Steps("counted") as steps:
             if named is None:
                 self._plan.take_everything(lambda: steps.advance(1))
                 if self._claims is not None:
                     self._doubts += [f"the backup leaves out {what}" for what in self._claims.at.left_out]
             else:
-                self._plan.take(*named, into, lambda: steps.advance(1))
+                try:
+                    self._plan.take(*named, into, lambda: steps.advance(1))
+                except NotFound as error:
+                    if not self._lost:
+                        raise
+                    self._doubts.append(str(error))
         if self._claims is not None:
             self._doubts += not_copied(self._claims.at, (part.scope.bucket for part in self._plan.parts))
         for line in self._amounts():
@@ -79,6 +93,9 @@ class Command:
 
     def run(self, client: Client, jobs: int, dry_run: bool) -> int:
         """Restore, or only list; return the exit code."""
+        if not (self._plan.everything or self._plan.parts):  # the target has lost all that was named
+            self._warn()
+            return PARTLY
         if TOO_LATE in self._doubts and self._is_vouched_for(client):
             self._doubts.remove(TOO_LATE)
         plan, backup_id = self._plan, self._marks.marker.id
@@ -122,6 +139,7 @@ class Command:
             client.on_trouble(progress.say)
             work = Restore(plan, client, jobs, progress.say, claimed_us)
             work.only_current = bool(only_current)
+            work.damaged = work.tally.failed = self._lost
             try:
                 if plan.everything:
                     work.begin(backup_id, salt, dry=False)
@@ -206,7 +224,7 @@ class Command:
         yield from (f"warning: {doubt}" for doubt in self._doubts)
         if work.damaged:
             yield (
-                f"the backup is damaged in {count_text(work.damaged, 'place')}, named above; "
+                f"the backup is damaged in {count_text(work.damaged, 'place')}, as told above; "
                 "if these objects have an earlier state, it may be whole: name one, with --at"
             )
         if work.accounts_left:

@@ -174,13 +174,8 @@ class Plan:
     ) -> Scope:
         """A name without a final slash is an object if the backup has one of it at any time, and otherwise a folder.
         Raises NotFound if there is nothing at the time."""
-        if bucket.startswith("."):
-            raise Invalid(f"{bucket!r} is not the name of a bucket")
+        scope = self.scopes_of(bucket, name)[0]
         folder = self.source.folder(folder_of(BUCKETS, bucket.encode()))
-        scope = Scope(bucket, name)
-        if name and not name.endswith("/"):
-            is_key = bool(self.source.folder(folder_of(bucket, name.encode())).entries)
-            scope = Scope(bucket, name if is_key else f"{name}/", folder=not is_key)
         part = self._part(scope.moved_to(*into) if into else scope, folder, counted)
         if folder.slots and not folder.at(self.at_us):
             ended_us, began_us = _around(folder, self.at_us)
@@ -197,6 +192,16 @@ class Plan:
             raise _lacking(f"{bucket}/{name}", part.ended_us, part.began_us, part.ended_us)
         self.parts.append(part)
         return scope
+
+    def scopes_of(self, bucket: str, name: str) -> list[Scope]:
+        """What a name means; and after that the object that it would mean if the target had not lost it."""
+        if bucket.startswith("."):
+            raise Invalid(f"{bucket!r} is not the name of a bucket")
+        if not name or name.endswith("/"):
+            return [Scope(bucket, name)]
+        key = Scope(bucket, name, folder=False)
+        is_key = self.source.folder(folder_of(bucket, name.encode())).entries
+        return [key] if is_key else [Scope(bucket, f"{name}/"), key]
 
     def folders(self, scope: Scope) -> Iterable[Folder]:
         if not scope.folder:
@@ -228,6 +233,11 @@ def unrecorded(folder: Folder, at_us: int | None, claimed_us: int) -> list[str]:
     """The contents without a record that a restore to a time may lack. Those after the claim may be under way."""
     until_us = min(claimed_us, at_us or claimed_us)
     return [content.name for content in folder.unrecorded(at_us) if content.modified_us <= until_us]
+
+
+def label_of(folder: str) -> str:
+    area, key, whole = key_of(folder)
+    return f"{area}/{key.decode(errors='replace')}{'' if whole else '...'}"
 
 
 def listed(names: list[str], most: int = 10) -> str:

@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from peer.errors import AtollError, Corrupt, Denied, Invalid, NotFound, Unavailable
 from peer.offsite import marks, records
+from peer.offsite.audit import Audit, Listed, Loss
 from peer.offsite.ciphers import PLAIN, Cipher
 from peer.offsite.folders import Folder, folders_in, read_folder
 from peer.offsite.names import Record
@@ -80,7 +81,7 @@ class Source:
 
     def pruned_us(self) -> int:
         """`Marks.pruned_us`, as it is now."""
-        return self._wait(marks.Marks.read(self._store)).pruned_us
+        return self._wait(marks.read_pruned_us(self._store))
 
     def salt(self, found: marks.Marks) -> bytes:
         """Empty if the target has lost it."""
@@ -95,6 +96,11 @@ class Source:
     def folders(self, prefix: str) -> Iterator[Folder]:
         for page in self._each(_pages(folders_in(self._store, prefix))):
             yield from page
+
+    def audit(self, prefixes: Sequence[str]) -> tuple[Audit, Iterator[Listed | Loss]]:
+        """An audit that has chosen its inventory, and what it finds."""
+        self._wait((audit := Audit(self._store, prefixes)).open())
+        return audit, (one for page in self._each(_pages(audit.run())) for one in page)
 
     def describe(self, wanted: Sequence[Record]) -> list[Described | AtollError]:
         """Read records, several at a time; return for each what it says, or why it cannot be read."""
@@ -159,7 +165,7 @@ class Source:
             raise _usual(error) from error
 
 
-async def _pages(folders: AsyncIterator[Folder]) -> AsyncIterator[list[Folder]]:
+async def _pages(folders: AsyncIterator[T]) -> AsyncIterator[list[T]]:
     page = []
     async for folder in folders:
         page.append(folder)

@@ -408,7 +408,8 @@ def test_objects_outlive_the_record_of_their_bucket(made: Made, atoll: Atoll, tm
 def test_a_restore_with_a_failure_is_not_finished(made: Made, atoll: Atoll, tmp_path: Path) -> None:
     """Goal: BACKUP-3. Only a run that has brought everything lets the new cluster take the target over."""
     made = made.copied(tmp_path)
-    shutil.rmtree(Path(made.target.address, "many"))
+    for folder in ("many", ".atoll/inventory"):  # less to restore
+        shutil.rmtree(Path(made.target.address, folder))
     (content,) = made.files("docs/large", "content")
     content.rename(tmp_path / "aside")
     with site(tmp_path / "new") as new:

@@ -1,0 +1,127 @@
+"""What a target has lost of its inventory, in words; and since when that cannot be told."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+
+from peer.base.times import DAY_US
+from peer.errors import NotFound
+from peer.offsite.audit import Audit, Listed, Loss
+from peer.offsite.folders import Folder
+from peer.offsite.inventory import REMOVED
+from peer.offsite.names import ACCOUNTS, BUCKETS, folder_of, key_of, prefix_of
+from tools.cli.output import count_text
+from tools.restoring.plan import Scope, label_of, listed, when
+from tools.restoring.source import Source
+
+NAMED_MOST = 20
+_AREAS = {ACCOUNTS: "accounts", BUCKETS: "the settings of buckets"}
+
+
+def search(
+    source: Source, prefixes: Sequence[str], take: Callable[[Listed | Loss], None], anew: Callable[[], None]
+) -> Audit:
+    """Give `take` all that an audit finds. If the cluster replaces the inventory meanwhile, it calls `anew` and begins
+    again."""
+    for attempts_left in (2, 1, 0):
+        audit, found = source.audit(prefixes)
+        try:
+            for one in found:
+                take(one)
+        except NotFound:
+            if not attempts_left:
+                raise
+            anew()
+        else:
+            break
+    return audit
+
+
+def text_of(loss: Loss) -> str:
+    line = loss.line
+    if line.state == REMOVED:
+        what = f"the target has lost its deletion of {when(line.time_us)}, so it comes back"
+    else:
+        what = f"the target has lost its state of {when(line.time_us)}"
+        what += "" if loss.vacant else ", so an older one takes its place"
+    span = f"; that concerns only an --at before {when(loss.until_us)}" if loss.until_us else ""
+    return f"{label_of(line.folder)}: {what}{span}"
+
+
+def limits_of(audit: Audit, at_us: int | None) -> Iterator[str]:
+    """Which losses cannot be noticed."""
+    yield from (str(error) for error in audit.unreadable)
+    if audit.inventory is None:
+        yield "the backup has no inventory, so files that the target has lost cannot be noticed"
+        return
+    yield f"the inventory is of {when(audit.inventory.time_us)}; a loss of what was copied later cannot be noticed"
+    if audit.is_stale:
+        yield f"the backup was pruned after that, so a loss of keys from before {when(audit.pruned_us)} cannot be noticed either"
+    elif at_us is not None and at_us < audit.since_us:
+        yield f"the inventories begin on {when(audit.since_us)}; what the target had lost by then cannot be noticed either"
+
+
+class Losses:
+    """What a restore to a time lacks: of everything, or of a bucket's settings and of these keys in it."""
+
+    def __init__(
+        self, source: Source, scopes: Sequence[Scope], at_us: int | None, counted: Callable[[], None]
+    ) -> None:
+        self._at_us, self._counted = at_us, counted
+        self._exact = {folder_of(BUCKETS, one.bucket.encode()) for one in scopes}
+        self._exact |= {folder_of(one.bucket, one.name.encode()) for one in scopes if not one.folder}
+        self._folders = [one for one in scopes if one.folder]
+        wide = tuple(prefix_of(one.bucket, one.name.encode()) for one in self._folders)
+        prefixes = [*wide, *sorted(name for name in self._exact if not name.startswith(wide))]
+        self._begin()
+        self._audit = search(source, prefixes, self._take, self._begin)
+
+    def _begin(self) -> None:
+        self._named: list[str] = []
+        self._counts = Counter[str]()
+        self._misdated = 0
+
+    def _take(self, found: Listed | Loss) -> None:
+        if isinstance(found, Listed):
+            self._misdated += self._wanted(found.folder.name) and self._is_misdated(found.folder)
+            self._counted()
+        elif self._wanted(found.line.folder) and found.line._replace(until_us=found.until_us).spans(
+            self._at_us
+        ):
+            self._counts[key_of(found.line.folder)[0]] += 1
+            if len(self._named) < NAMED_MOST:
+                self._named.append(text_of(found._replace(until_us=0)))
+
+    def _wanted(self, name: str) -> bool:
+        return (
+            not self._exact or name in self._exact or any(one.may_hold(Folder(name)) for one in self._folders)
+        )
+
+    def _is_misdated(self, folder: Folder) -> bool:
+        """Whether a file was at the target by the time, but bears a much later one."""
+        return self._at_us is not None and any(
+            folder.entries[file].modified_us <= self._at_us < file.time_us - DAY_US
+            for files in folder.slots.values()
+            for file in files
+        )
+
+    @property
+    def count(self) -> int:
+        return self._counts.total()
+
+    def lines(self) -> Iterator[str]:
+        yield from (f"note: {text}" for text in limits_of(self._audit, self._at_us))
+        yield from (f"atoll: {text}" for text in sorted(self._named))
+
+    def doubts(self) -> Iterator[str]:
+        if self._counts:
+            areas = [f"{count:,} in {_AREAS.get(area, area)}" for area, count in self._counts.most_common()]
+            more = "; `atoll backup check --from` names all" if self.count > NAMED_MOST else ""
+            lost = count_text(self.count, "version")
+            yield f"the target has lost {lost} of its inventory: {listed(areas, NAMED_MOST)}{more}"
+        if self._misdated:
+            yield (
+                f"a wrong clock has dated changes of {count_text(self._misdated, 'key')} in the future, so --at gives "
+                "the state before them; without --at you get the newest"
+            )

@@ -1,0 +1,187 @@
+"""Proves a backup without a cluster: `atoll backup check --from`.
+
+All names and sizes are held against the inventory. Then the chosen keys are read as a restore reads them, with all their
+earlier states.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+from collections.abc import Iterator
+from contextlib import closing
+
+from peer.backup.options import DEFAULT
+from peer.base.times import iso_time
+from peer.errors import AtollError, Unavailable
+from peer.offsite.audit import Listed, Loss
+from peer.offsite.ciphers import Cipher
+from peer.offsite.folders import Folder
+from peer.offsite.inventory import REMOVED, lines_of, state_of
+from peer.offsite.names import Content, Record, is_folder
+from peer.offsite.records import Described
+from tools.cli.exits import DEGRADED, DONE, PARTLY
+from tools.cli.output import clean, count_text, emit_one, size_text
+from tools.cli.parallel import Tally, run_parallel
+from tools.cli.progress import Steps, Transfers
+from tools.cli.session import note
+from tools.restoring.losses import NAMED_MOST, limits_of, search, text_of
+from tools.restoring.plan import doubts_about, label_of, size_of, unrecorded, when
+from tools.restoring.source import Damaged, Source
+
+JOBS = 8
+
+
+class Proof:
+    def __init__(self, source: Source, identities: Cipher | None) -> None:
+        self._source = source
+        self._pruned_us = source.open(identities).pruned_us
+        self._claims = source.claims(None)
+        self._say = note
+        self._read_keys = self._read_bytes = self._unread = 0
+        self._begin()
+
+    def _begin(self) -> None:
+        self._keys = self._bytes = self._found = self._unrecorded = 0
+        self._findings: list[str] = []
+
+    def run(self, share: float | None) -> int:
+        """Read this share of the keys, or a sample as the cluster's check does. Return the exit code."""
+        with Steps("listed") as steps:
+
+            def take(found: Listed | Loss) -> None:
+                if isinstance(found, Loss):
+                    self._find(text_of(found))
+                else:
+                    self._look_at(found.folder)
+                    steps.advance(1)
+
+            self._say = steps.say
+            audit = search(self._source, (), take, self._begin)
+        if share is None:
+            share = min(1.0, DEFAULT.sample / max(1, self._keys), DEFAULT.sample_bytes / max(1, self._bytes))
+        self._read(share)
+        doubts = doubts_about(None, self._claims, 0)
+        if audit.inventory is None or audit.is_stale or audit.unreadable:
+            doubts.append(
+                "the inventory does not vouch for all files; `atoll backup check NAME` writes a new one"
+            )
+        if self._unrecorded:
+            doubts.append(f"no record describes {count_text(self._unrecorded, 'content')}, named above")
+        if self._unread:
+            doubts.append(f"{count_text(self._unread, 'key')} could not be read, for the reasons above")
+        self._report(list(limits_of(audit, None)), doubts, audit.inventory and audit.inventory.time_us)
+        return DEGRADED if self._found else PARTLY if doubts else DONE
+
+    def _look_at(self, folder: Folder) -> None:
+        """Note what the listing shows to be missing or cut short."""
+        self._keys += 1
+        self._bytes += sum(entry.size for entry in folder.entries.values())
+        for record in self._needed(folder):
+            if not folder.holds(record) and self._is_lost(record):
+                self._find(f"{_label(record)}: the target has lost a file of it, or a part of one")
+        for name in unrecorded(folder, None, self._claims.last_us if self._claims else 0):
+            self._unrecorded += 1
+            self._say(clean(f"atoll: {label_of(folder.name)}: {name} has no record"))
+
+    def _needed(self, folder: Folder) -> list[Record]:
+        """The records of all states that are kept, but for those that were written again."""
+        lines = list(lines_of(folder))
+        following = [state_of(file) for file, _ in lines[1:]] + [REMOVED]
+        return [
+            file
+            for (file, line), state in zip(lines, following, strict=True)
+            if isinstance(file, Record)
+            if not line.until_us or (line.until_us > self._pruned_us and state != line.state)
+        ]
+
+    def _is_lost(self, record: Record) -> bool:
+        """False if it was pruned after it was listed. Pruning deletes a record before its content."""
+        return (
+            record in self._source.folder(record.folder).entries or record.time_us > self._source.pruned_us()
+        )
+
+    def _read(self, share: float) -> None:
+        with Transfers("read", "key") as progress:
+            self._say, tally = progress.say, Tally(JOBS, progress.say)
+            progress.expect(count := math.ceil(share * self._keys), round(share * self._bytes))
+            jobs = run_parallel(
+                self._drawn(count),
+                lambda one: self._verify(one, progress),
+                workers=JOBS,
+                stop=self._source.stop,
+            )
+            with closing(jobs) as done:
+                for key in done:
+                    if not tally.count(clean(label_of(key.job.name)), key.error):
+                        raise Unavailable(str(key.error))
+                    for finding in key.result or ():
+                        self._find(finding)
+            self._read_keys, self._read_bytes, self._unread = tally.done, progress.moved, tally.failed
+
+    def _drawn(self, count: int) -> Iterator[Folder]:
+        """So many keys, each with the same chance; more if keys were added since they were counted."""
+        left = self._keys
+        for area in self._source.areas():
+            for folder in self._source.folders(f"{area}/") if is_folder(f"{area}/key@/") else ():
+                if left <= 0 or random.random() * left < count:
+                    count -= 1
+                    yield folder
+                left -= 1
+
+    def _verify(self, folder: Folder, progress: Transfers) -> list[str]:
+        """Return what is damaged. Raises for a file that cannot be read now, unless damage was found."""
+        records = list(filter(folder.holds, self._needed(folder)))
+        item = progress.begin(label_of(folder.name), sum(map(size_of, records)))
+        errors: list[tuple[Record, AtollError]] = []
+        contents: set[Content | None] = {None}
+        for record, described in zip(records, self._source.describe(records), strict=True):
+            try:
+                if not isinstance(described, Described):
+                    raise described
+                item.moved(record.sent.size)
+                if record.content not in contents:
+                    contents.add(record.content)
+                    for block in self._source.content(record, described):
+                        item.moved(len(block))
+            except AtollError as error:
+                errors.append((record, error))
+        item.end(worked=True)
+        found = [
+            f"{_label(one)}: {error}"
+            for one, error in errors
+            if isinstance(error, Damaged) and self._is_lost(one)
+        ]
+        if not found and (others := [error for _, error in errors if not isinstance(error, Damaged)]):
+            raise others[0]
+        return found
+
+    def _find(self, finding: str) -> None:
+        self._found += 1
+        self._say(clean(f"atoll: {finding}"))
+        if len(self._findings) < NAMED_MOST:
+            self._findings.append(finding)
+
+    def _report(self, limits: list[str], doubts: list[str], inventory_us: int | None) -> None:
+        claims, address = self._claims, str(self._source.address)
+        left_out = list(claims.at.left_out) if claims else []
+        row = {
+            "from": address, "copied_up_to": claims and iso_time(claims.last_us), "left_out": left_out,
+            "inventory": inventory_us and iso_time(inventory_us), "keys": self._keys, "read_keys": self._read_keys,
+            "read_bytes": self._read_bytes, "unread": self._unread, "found": self._found, "findings": self._findings,
+            "doubts": doubts,
+        }  # fmt: skip
+        read = f"{self._read_keys:,} read and verified ({size_text(self._read_bytes)})"
+        found = (
+            f"{count_text(self._found, 'version')} lost or damaged, named above"
+            if self._found
+            else "nothing wrong"
+        )
+        lines = [("backup", address + (f", complete up to {when(claims.last_us)}" if claims else ""))]
+        lines += [("left out", what) for what in left_out] + [("limit", text) for text in limits]
+        lines += [("checked", f"{count_text(self._keys, 'key')} listed, {read}"), ("found", found)]
+        emit_one(row, address, lines + [("not proven", doubt) for doubt in doubts])
+
+
+def _label(record: Record) -> str:
+    return f"{label_of(record.folder)} (its state of {when(record.time_us)})"
