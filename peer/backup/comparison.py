@@ -173,10 +173,10 @@ class Comparison:
         self.check.update({"read_keys": 0, "read_bytes": 0, "uncopied": 0, "unread": 0})
         self._sample, self._folders, self._unrecorded = [], 0, []
         marks = await target.marks()
-        pruning = None
-        if not (target.held or self.plan.areas or self.plan.why == "first"):
+        pruning, cautious_us = None, self._env.clocks.cautious_us()
+        if cautious_us and not (target.held or self.plan.areas or self.plan.why == "first"):
             pruning = await marks.pruning(
-                target.store, self._env.wall_us(), target.backup.keep_s, one_clock=bool(target.backup.machine)
+                target.store, cautious_us, target.backup.keep_s, one_clock=bool(target.backup.machine)
             )
             pruning.spared = self._lead.witnesses
             await self._stock.before_pruning(pruning.horizon)

@@ -9,6 +9,8 @@ COPIER-4  A record or `Gone` whose put has failed may still arrive. The next syn
     into that slot.
 COPIER-5  If a version goes after its content was written and before its record, a `Gone` says so (`slot_for`). Otherwise a
     restore would have to take the record for lost.
+COPIER-6  The content of a key's newest version sorts after its other contents, whatever the clocks said. People who fetch
+    a file without Atoll rely on that.
 """
 
 from __future__ import annotations
@@ -262,12 +264,13 @@ class Copier:
             if isinstance(file, Record):
                 latest.setdefault(file.slot, file)
         unread: list[AtollError] = []
+        top, floor_us = _newest_content(folder, items.values())
         for digest, item in sorted(items.items(), key=lambda one: one[1].version, reverse=True):
             last = latest.pop(slot_of(item.version, item.null), None)
             if last and last.digest == digest and last.slot not in late and _is_sound(job, folder, last):
                 continue
             try:
-                await self._copy(job, key, folder, item, digest, last)
+                await self._copy(job, key, folder, item, digest, last, floor_us if item is top else 0)
             except (Corrupt, Unavailable) as error:
                 unread.append(error)
                 if isinstance(error, Changed) or len(unread) == UNREAD_MOST:
@@ -294,9 +297,16 @@ class Copier:
                 await self._commit(job, Gone(folder.name, time_us, slot).name, b"")
 
     async def _copy(
-        self, job: _Job, key: bytes, folder: Folder, item: Item, digest: str, last: Record | None
+        self,
+        job: _Job,
+        key: bytes,
+        folder: Folder,
+        item: Item,
+        digest: str,
+        last: Record | None,
+        floor_us: int,
     ) -> None:
-        """Write the record of an item. `last`: the latest record of its slot."""
+        """Write the record of an item. `last`: the latest record of its slot. `floor_us`: the least time of its content."""
         slot = slot_of(item.version, item.null)
         if last is not None and last.digest == digest:
             time_us = _above(folder, slot)  # it stands in for a damaged one, from the start
@@ -310,7 +320,7 @@ class Copier:
             if last is not None and _shares_content(job, folder, last, item):
                 content, sent, plain = last.content, last.content_sent, None
             else:
-                content, sent, plain = await self._send(job, folder.name, item)
+                content, sent, plain = await self._send(job, folder.name, item, floor_us)
             described = described._replace(hash=plain)
         suffix = self._cipher.suffix
         record = Record(
@@ -327,11 +337,11 @@ class Copier:
             raise InDoubt(error, name) from None
         job.wrote(name, len(data))
 
-    async def _send(self, job: _Job, folder: str, item: Item) -> tuple[Content, Sent, str]:
+    async def _send(self, job: _Job, folder: str, item: Item, floor_us: int) -> tuple[Content, Sent, str]:
         """Write an item's content. Return its name, what was sent, and the hash of the plain bytes."""
         assert item.size is not None
         nonce = f"{self._env.rng.getrandbits(64):016x}"
-        content = Content(folder, min(max(item.modified_us, 0), LAST_US), nonce, self._cipher.suffix)
+        content = Content(folder, min(max(item.modified_us, floor_us), LAST_US), nonce, self._cipher.suffix)
         plain = sent = Tally()
         blocks = read = plain.through(self._paced(item))
         if self._cipher.suffix:
@@ -419,6 +429,20 @@ def _above(folder: Folder, slot: str) -> int:
     return files[-1].time_us + 1 if files else 0
 
 
+def _newest_content(folder: Folder, items: Collection[Item]) -> tuple[Item | None, int]:
+    """The newest item with a content, and a time above those of the key's other contents (COPIER-6)."""
+    filled = sorted((item for item in items if item.size is not None), key=lambda item: item.version)
+    if not filled:
+        return None, 0
+    newest = filled.pop()
+    versions = {file.content: file.version for file in folder.entries if isinstance(file, Record)}
+    others = [item.modified_us for item in filled]
+    for content in folder.contents:
+        interrupted = newest.version if content.modified_us == newest.modified_us else ""
+        others += [content.modified_us] if versions.get(content, interrupted) != newest.version else []
+    return newest, max([-1, *others]) + 1
+
+
 def _is_secret(item: Item) -> bool:
     """Whether it is of an encrypted bucket. A plain backup leaves that out, but may not know of the change yet."""
     return bool(item.version and item.state.get("encrypted"))
@@ -449,7 +473,7 @@ def _shares_content(job: _Job, folder: Folder, last: Record, item: Item) -> bool
     return (
         last.content is not None
         and last.version == item.version != ""
-        and last.content.modified_us == item.modified_us
+        and last.content.modified_us >= item.modified_us
         and last.content.name not in job.distrusted
         and folder.holds_content(last)
     )

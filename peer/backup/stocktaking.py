@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 from peer.backup.options import Options
 from peer.backup.target import LeftOut, Target
-from peer.base.times import iso_time
+from peer.base.times import SECOND_US, iso_time
 from peer.offsite import inventory
 from peer.offsite.audit import Audit, Listed, Loss
 from peer.offsite.folders import Horizon
@@ -35,6 +35,8 @@ class Stocktaking:
         self._target = target
         self._pause = pause
         self._found = found
+        self._clock_us = 0
+        """The inventory's clock, less `Env.now`."""
 
     async def before_pruning(self, horizon: Horizon) -> None:
         """INVENTORY-4. An inventory from the future would not be known to be stale."""
@@ -48,6 +50,7 @@ class Stocktaking:
         if self._target.held:
             return
         time_us = min(self._env.wall_us(), await store.now_us())
+        self._clock_us = time_us - round(self._env.now() * SECOND_US)
         audit = Audit(store, pause=self._pause)
         await audit.open()
         for error in audit.unreadable:
@@ -75,7 +78,7 @@ class Stocktaking:
         """INVENTORY-3."""
         line, until_us = loss.line, loss.until_us
         if not until_us and loss.vacant and not await self._is_in_cluster(line):
-            until_us = max(self._env.wall_us(), line.time_us + 1)
+            until_us = max(self._clock_us + round(self._env.now() * SECOND_US), line.time_us + 1)
         if until_us and not loss.repeated and not (line.lost and line.until_us):
             what = f"the target has lost its state of {iso_time(line.time_us)}, which cannot be copied again"
             self._found(line.folder, what)

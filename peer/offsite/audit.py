@@ -204,12 +204,18 @@ class Audit:
         until_us = min(filter(None, (line.until_us, after and after.time_us)), default=0)
         if state_of(before) == line.state or 0 < until_us <= self.pruned_us:  # INVENTORY-1
             return None
-        if (
-            self.is_stale and before is None and line.time_us <= self.pruned_us and not line.lost
-        ):  # INVENTORY-2
-            return None
+        if (self.is_stale or line.state == REMOVED) and self._may_be_pruned(
+            line, before and folder.entries[before]
+        ):
+            return None  # INVENTORY-2
         repeated = after is not None and (after.time_us, state_of(after)) == (until_us, line.state)
         return Loss(line, until_us, state_of(before) == REMOVED, repeated)
+
+    def _may_be_pruned(self, line: Line, before: Entry | None) -> bool:
+        """Pruning empties a slot from its beginning. A file that comes afterwards may bear an earlier time."""
+        assert self.inventory is not None
+        is_first = before is None or before.modified_us >= self.inventory.time_us
+        return is_first and line.time_us <= self.pruned_us and not line.lost
 
 
 def _is_in(folder: str, share: int, shares: int) -> bool:

@@ -192,6 +192,7 @@ class Marks(NamedTuple):
         """Begin to prune. The longer of `keep_s` and the target's keep counts, and the earlier of the two clocks. A
         target that has lost its keep is not pruned. `one_clock`: the target's clock may be this peer's, as for a folder."""
         now_us = await store.now_us()
+        now_us = min(now_us, wall_us) if one_clock else now_us
         keep_us = max(keep_s, self.keep_in_force(now_us)[0]) * SECOND_US
         if one_clock:
             keep_us += await _unwitnessed_us(store, now_us, keep_us)

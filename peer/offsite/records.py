@@ -77,7 +77,7 @@ class Tally:
         return Sent(self.size, self._hash.hexdigest(16))
 
 
-async def close(blocks: AsyncIterator[bytes]) -> None:
+async def close(blocks: AsyncIterator[object]) -> None:
     """End a generator now, so that it gives back its buffer or connection."""
     if aclose := getattr(blocks, "aclose", None):
         await aclose()

@@ -117,6 +117,10 @@ HANDED_TO: dict[str, dict[str, Any]] = {
             look=print, run=lambda client, *given: print(given, client.backups())
         ),
     },
+    "backup check": {
+        "tools.cli.backup_restore._source": SimpleNamespace(close=int), "tools.cli.backup_restore._identities": "identities",
+        "tools.restoring.proof.Proof": SimpleNamespace(run=print),
+    },
     "recover export": {"Export": nullcontext(SimpleNamespace(objects=list, problems=[], peers=1))},
     "recover epoch": {"plan": OVERRIDE, "write": None},
     "recover root": {

@@ -228,8 +228,9 @@ def status(name: str | None, wait: bool) -> int:
 
 
 @backup.command()
-@needs(COMMAND, _NAMED, "--from")
-@excludes("--from", _NAMED, "--endpoint", "--profile", "--credentials-file", "--access-key", "--ca-file")
+@needs(COMMAND, "--from", _NAMED)
+@excludes("--from", _NAMED, "--endpoint", "--profile", "--credentials-file", "--access-key")
+@excludes("--from", "--secret-key-file", "--ca-file", "--patience")
 @excludes("--all", "--share")
 @needs("--share", "--from")
 @needs("--identity", "--from")

@@ -69,7 +69,8 @@ class Command:
         """Count what is to be restored, and print it."""
         with Steps("listed") as steps:
             scopes = self._plan.scopes_of(*named) if named else []
-            losses = Losses(self._source, scopes, self._plan.at_us, lambda: steps.advance(1))
+            claimed_us = self._claims.last_us if self._claims else 0
+            losses = Losses(self._source, scopes, self._plan.at_us, claimed_us, lambda: steps.advance(1))
         for line in losses.lines():
             note(clean(line))
         self._lost = losses.count

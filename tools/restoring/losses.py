@@ -12,7 +12,7 @@ from peer.offsite.folders import Folder
 from peer.offsite.inventory import REMOVED
 from peer.offsite.names import ACCOUNTS, BUCKETS, folder_of, key_of, prefix_of
 from tools.cli.output import count_text
-from tools.restoring.plan import Scope, label_of, listed, when
+from tools.restoring.plan import Scope, label_of, listed, unrecorded, when
 from tools.restoring.source import Source
 
 NAMED_MOST = 20
@@ -57,7 +57,7 @@ def limits_of(audit: Audit, at_us: int | None) -> Iterator[str]:
         return
     yield f"the inventory is of {when(audit.inventory.time_us)}; a loss of what was copied later cannot be noticed"
     if audit.is_stale:
-        yield f"the backup was pruned after that, so a loss of keys from before {when(audit.pruned_us)} cannot be noticed either"
+        yield f"it was pruned since, so a loss of keys from before {when(audit.pruned_us)} cannot be noticed either"
     elif at_us is not None and at_us < audit.since_us:
         yield f"the inventories begin on {when(audit.since_us)}; what the target had lost by then cannot be noticed either"
 
@@ -66,9 +66,14 @@ class Losses:
     """What a restore to a time lacks: of everything, or of a bucket's settings and of these keys in it."""
 
     def __init__(
-        self, source: Source, scopes: Sequence[Scope], at_us: int | None, counted: Callable[[], None]
+        self,
+        source: Source,
+        scopes: Sequence[Scope],
+        at_us: int | None,
+        claimed_us: int,
+        counted: Callable[[], None],
     ) -> None:
-        self._at_us, self._counted = at_us, counted
+        self._at_us, self._claimed_us, self._counted = at_us, claimed_us, counted
         self._exact = {folder_of(BUCKETS, one.bucket.encode()) for one in scopes}
         self._exact |= {folder_of(one.bucket, one.name.encode()) for one in scopes if not one.folder}
         self._folders = [one for one in scopes if one.folder]
@@ -79,18 +84,22 @@ class Losses:
 
     def _begin(self) -> None:
         self._named: list[str] = []
+        self._unrecorded: set[str] = set()
+        """Folders that the restore itself names, for a content without a record."""
         self._counts = Counter[str]()
         self._misdated = 0
 
     def _take(self, found: Listed | Loss) -> None:
         if isinstance(found, Listed):
             self._misdated += self._wanted(found.folder.name) and self._is_misdated(found.folder)
+            if len(self._unrecorded) < NAMED_MOST and unrecorded(found.folder, self._at_us, self._claimed_us):
+                self._unrecorded.add(found.folder.name)
             self._counted()
         elif self._wanted(found.line.folder) and found.line._replace(until_us=found.until_us).spans(
             self._at_us
         ):
             self._counts[key_of(found.line.folder)[0]] += 1
-            if len(self._named) < NAMED_MOST:
+            if len(self._named) < NAMED_MOST and found.line.folder not in self._unrecorded:
                 self._named.append(text_of(found._replace(until_us=0)))
 
     def _wanted(self, name: str) -> bool:

@@ -148,7 +148,7 @@ class Source:
             with suppress(
                 AtollError, RuntimeError
             ):  # after an interruption it is still running; `close` ends it
-                self._wait(records.close(items))  # type: ignore[arg-type]
+                self._wait(records.close(items))
 
     def _wait(self, work: Awaitable[T]) -> T:
         async def run() -> T:

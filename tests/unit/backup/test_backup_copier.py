@@ -228,6 +228,29 @@ async def test_neither_an_old_nor_a_future_time_hides_a_change_from_a_restore() 
     assert len(await world.restored(claimed_us + 60_000_000)) == 2
 
 
+@pytest.mark.parametrize("null", [True, False])
+@pytest.mark.parametrize("apart", [True, False], ids=["copied apart", "copied together"])
+@pytest.mark.parametrize("days", [(400, 0), (0, -400), (400, 0, -400, 0)])
+@run
+async def test_the_last_content_is_the_newest_whatever_the_clocks_said(
+    null: bool, apart: bool, days: tuple[int, ...]
+) -> None:
+    """Goal: COPIER-6. New tags still send no content."""
+    world = CopierWorld()
+    for number, ahead in enumerate(days, 1):
+        world.ahead_us = ahead * DAY_US
+        slot = world.put(KEY, data := b"put %d" % number, null=null)
+        if apart or number == len(days):
+            await world.sync(KEY)
+            assert (
+                world.memory.files[max(name for name in world.memory.files if "_content_" in name)].data
+                == data
+            )
+            assert (await world.restored())[KEY][-1] == data
+    world.tag(KEY, slot, "later")
+    assert (await world.sync(KEY)).files == 1 and not (await world.folder(KEY)).unrecorded()
+
+
 @run
 async def test_changes_keep_their_order_when_the_clock_goes_back() -> None:
     world = CopierWorld()

@@ -53,6 +53,7 @@ LINES = {
     "sim founding": " | --story", "login": "ann | --sso", "logout": "--profile in", "audit": " | --since 30d",
     "key root": "! | --replace | --off", "recover root": "--data tree",
     "backup restore": "--from /disk | box --from /disk",
+    "backup check": "box | --from /disk | !",
     "backup add": "box | box box", "backup status": " | box --wait",
     "profile add": "new --endpoint http://new.invalid", "bucket setting": "box tagging",
 }  # fmt: skip
@@ -71,7 +72,7 @@ VALUES = {
     "--suffix": "z", "serve --code": "auto", "--secret-file": "more/a",
     "backup add --to": "/disk", "backup add --keep": "7d", "--to-credentials-file": "keys.json",
     "--policy-file": "rules.json", "--rule": "group=a",
-    "--at": "2020-03-03", "rewind --to": "2020-03-03",
+    "--at": "2020-03-03", "--share": "10%", "rewind --to": "2020-03-03",
 }  # fmt: skip
 """By default: a number, another choice, the file "secret", the folder "more" or a word."""
 ALWAYS_HOLD = {
@@ -86,6 +87,7 @@ UNSEEN = (
     r"node remove.* --plan.* --confirm",  # only permits
     r"bucket lock (locked|.*--mode).* --enable|bucket lock box.* --no-default",  # it is so already
     r"backup restore.* --(yes|no-input|output)",  # need a backup: test_backup_restore_command.py
+    r"backup check --from.* --output",  # needs a backup: test_backup_inventory.py
     r"sim ring --space --seed",  # draws nothing, but was released as accepted
     r"demo --quiet --fast",  # has no pauses
     r"init .* --(found|join|replace|cluster-key-file)",  # as its help says, so that a job can reuse the flags of the peers
