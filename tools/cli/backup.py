@@ -228,9 +228,9 @@ def status(name: str | None, wait: bool) -> int:
 
 
 @backup.command()
+@excludes("--from", "--endpoint", "--profile", "--credentials-file", "--access-key", "--secret-key-file")
+@excludes("--from", "--ca-file", "--patience", _NAMED)
 @needs(COMMAND, "--from", _NAMED)
-@excludes("--from", _NAMED, "--endpoint", "--profile", "--credentials-file", "--access-key")
-@excludes("--from", "--secret-key-file", "--ca-file", "--patience")
 @excludes("--all", "--share")
 @needs("--share", "--from")
 @needs("--identity", "--from")

@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
-from peer.base.times import DAY_US
 from peer.errors import NotFound
 from peer.offsite.audit import Audit, Listed, Loss
 from peer.offsite.folders import Folder
 from peer.offsite.inventory import REMOVED
 from peer.offsite.names import ACCOUNTS, BUCKETS, folder_of, key_of, prefix_of
 from tools.cli.output import count_text
-from tools.restoring.plan import Scope, label_of, listed, unrecorded, when
+from tools.restoring.plan import MINUTE_US, Scope, label_of, listed, unrecorded, when
 from tools.restoring.source import Source
 
 NAMED_MOST = 20
+MISDATED_US = 60 * MINUTE_US
 _AREAS = {ACCOUNTS: "accounts", BUCKETS: "the settings of buckets"}
 
 
@@ -110,7 +110,7 @@ class Losses:
     def _is_misdated(self, folder: Folder) -> bool:
         """Whether a file was at the target by the time, but bears a much later one."""
         return self._at_us is not None and any(
-            folder.entries[file].modified_us <= self._at_us < file.time_us - DAY_US
+            folder.entries[file].modified_us <= self._at_us < file.time_us - MISDATED_US
             for files in folder.slots.values()
             for file in files
         )

@@ -28,9 +28,13 @@ def when(time_us: int) -> str:
     return moment_text(_1970 + time_us * _MICROSECOND)
 
 
+def exactly(time_us: int) -> str:
+    return format_time(_1970 + time_us * _MICROSECOND)
+
+
 def at_option(time_us: int) -> str:
     """The option that names exactly this time."""
-    return f"--at {format_time(_1970 + time_us * _MICROSECOND)}"
+    return f"--at {exactly(time_us)}"
 
 
 @dataclass(frozen=True, slots=True)

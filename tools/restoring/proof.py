@@ -11,8 +11,6 @@ import random
 from collections.abc import Iterator
 from contextlib import closing
 
-from peer.backup.options import DEFAULT
-from peer.base.times import iso_time
 from peer.errors import AtollError, Unavailable
 from peer.offsite.audit import Listed, Loss
 from peer.offsite.ciphers import Cipher
@@ -26,10 +24,11 @@ from tools.cli.parallel import Tally, run_parallel
 from tools.cli.progress import Steps, Transfers
 from tools.cli.session import note
 from tools.restoring.losses import NAMED_MOST, limits_of, search, text_of
-from tools.restoring.plan import doubts_about, label_of, size_of, unrecorded, when
+from tools.restoring.plan import doubts_about, exactly, label_of, size_of, unrecorded, when
 from tools.restoring.source import Damaged, Source
 
 JOBS = 8
+SAMPLE_KEYS, SAMPLE_BYTES = 200, 1 << 30
 
 
 class Proof:
@@ -59,7 +58,7 @@ class Proof:
             self._say = steps.say
             audit = search(self._source, (), take, self._begin)
         if share is None:
-            share = min(1.0, DEFAULT.sample / max(1, self._keys), DEFAULT.sample_bytes / max(1, self._bytes))
+            share = min(1.0, SAMPLE_KEYS / max(1, self._keys), SAMPLE_BYTES / max(1, self._bytes))
         self._read(share)
         doubts = doubts_about(None, self._claims, 0)
         if audit.inventory is None or audit.is_stale or audit.unreadable:
@@ -166,8 +165,8 @@ class Proof:
         claims, address = self._claims, str(self._source.address)
         left_out = list(claims.at.left_out) if claims else []
         row = {
-            "from": address, "copied_up_to": claims and iso_time(claims.last_us), "left_out": left_out,
-            "inventory": inventory_us and iso_time(inventory_us), "keys": self._keys, "read_keys": self._read_keys,
+            "from": address, "copied_up_to": claims and exactly(claims.last_us), "left_out": left_out,
+            "inventory": inventory_us and exactly(inventory_us), "keys": self._keys, "read_keys": self._read_keys,
             "read_bytes": self._read_bytes, "unread": self._unread, "found": self._found, "findings": self._findings,
             "doubts": doubts,
         }  # fmt: skip
