@@ -72,7 +72,7 @@ clients: .venv-clients/.installed
 	$(BIN)/uv venv --quiet --clear --python $(BIN)/python .venv-clients
 	$(BIN)/uv pip install --quiet --python .venv-clients --require-hashes --requirement requirements-clients.txt
 	if command -v micromamba >/dev/null; then $(CONDA) .venv-clients/programs duckdb-cli duckdb-extension-httpfs \
-	  opentofu terraform-provider-aws s3fs-fuse minio-client minio-server garage; fi
+	  opentofu terraform-provider-aws s3fs-fuse minio-client minio-server garage seaweedfs; fi
 	@touch $@
 
 # What test-full builds the image with, without a registry, and tries unit and Helm chart with. The base image is this machine's

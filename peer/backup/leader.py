@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import cache
 from typing import Any, Final, NamedTuple, cast
 
 from peer.backup import objects
@@ -31,7 +32,8 @@ from peer.base.times import SECOND_US
 from peer.errors import AtollError, Unavailable
 from peer.objects.heads import Bucket
 from peer.offsite import marks
-from peer.offsite.names import ACCOUNTS, BUCKETS, key_of
+from peer.offsite.names import ACCOUNTS, BUCKETS, Content, key_of, parse
+from peer.offsite.store import TargetError
 from peer.replication.keys import SYSTEM, partition_in
 from peer.replication.messages import BACKUP_PULL, OK, STALE
 from peer.replication.replica import Replica
@@ -47,6 +49,8 @@ ROUNDS_KEPT: Final = 64
 CLAIM_S: Final = 60.0
 QUIET_CLAIM_S: Final = 5.0
 """A claim is written to the target at most this often: while keys keep changing, and when they have come to rest."""
+QUIET_CLAIMS: Final = 5
+"""So many claims in a row may come sooner than CLAIM_S. Each costs about ten requests."""
 THIN_S: Final = 3600.0
 HURRY_S: Final = 5.0
 """Whoever waits for a failing backup ends its pauses, but at most this often."""
@@ -126,6 +130,8 @@ class Leader:
         self.claimed_us = 0
         """This leader's last claim at the target."""
         self._claimed_s = self._thinned_s = self._hurried_s = -math.inf
+        self._early_s = 0.0
+        """By how much the latest claims together came sooner than one in CLAIM_S."""
         self._pauses: list[asyncio.Event] = []
         self._withdrawn = 0
         self._damaged: tuple[Any, ...] = ()
@@ -505,7 +511,8 @@ class Leader:
     async def _claim_there(self, last: _Round) -> bool:
         """Write a claim to the target if one is due. Return whether one was."""
         target, age_s = self._target, self._env.now() - self._claimed_s
-        pause_s = QUIET_CLAIM_S if last.number > self._changed_in else CLAIM_S
+        may_be_early = last.number > self._changed_in and self._early_s < (QUIET_CLAIMS - 1) * CLAIM_S
+        pause_s = QUIET_CLAIM_S if may_be_early else CLAIM_S
         due = not self.complete_us or (self._claimed_in < self._wrote_in and age_s >= pause_s)
         due = due or self._claimed_in < self._wanted_in <= last.number or self._failing is not None
         if not due and age_s < self._options.compare_s:
@@ -521,6 +528,7 @@ class Leader:
             return False
         self._witnesses.forget(earlier)
         self._witnesses.note(name, self._env.now())
+        self._early_s = min(QUIET_CLAIMS * CLAIM_S, max(0.0, self._early_s + CLAIM_S - age_s))
         self._claimed_in, self._claimed_s, self.claimed_us = last.number, self._env.now(), last.time_us
         self._written()
         return True
@@ -557,7 +565,8 @@ class Leader:
         failure = self.trouble()
         doubts = failure is not None and failure.cause in _GONE
         await self._guard(self._options.guard_s if doubts else self._options.look_s)
-        every_s = CLAIM_S if self._has_new_witnesses else IDLE_LOOKS * self._options.look_s
+        # A claim that is due looks for them itself.
+        every_s = 1.25 * CLAIM_S if self._has_new_witnesses else IDLE_LOOKS * self._options.look_s
         if self._env.now() - self._witnessed_s >= every_s:
             await self._has_witnesses()
 
@@ -640,6 +649,7 @@ class Leader:
                 if not pause_s or self._troubles[what].cause in (*OF_ALL_KEYS, "peers"):
                     self._troubles.pop(what, None)
                 await comparison.run()
+                await self._abort_uploads()
                 async with self._storing:
                     await self._store(**comparison.stored())
                 break
@@ -655,6 +665,26 @@ class Leader:
         comparison.close()
         del self._comparing[comparison]
         self._nudged.set()
+
+    async def _abort_uploads(self) -> None:
+        """Those of killed peers. A store that cannot list them, or a key that may not, is no failure."""
+
+        @cache
+        def busy() -> set[str]:
+            return {folder for order in self.backlog.orders() for folder in order.folders()}
+
+        def is_dead(name: str) -> bool:
+            if isinstance(file := parse(name), Content):
+                return file.folder not in busy()
+            return name.startswith(marks.ROOT) and len(self._comparing) == 1
+
+        name = self._target.backup.name
+        await self._target.guard(self._options.guard_s)
+        try:
+            if aborted := await self._target.store.abort_uploads(is_dead):
+                log.info("backup %s: aborted %d unfinished uploads at its target", name, aborted)
+        except TargetError as error:
+            log.info("backup %s: unfinished uploads may stay at its target: %s", name, error)
 
 
 def _journals(stored: dict[str, Any]) -> Any:

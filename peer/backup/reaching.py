@@ -2,21 +2,29 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
 from peer.notifications.guard import check_target, guarded_socket
 from peer.notifications.webhook import Resolver
+from peer.offsite.escaping import EscapingStore
 from peer.offsite.opening import open_store
 from peer.offsite.store import Address, Credentials, Store
 
 
 def guarded_store(
-    address: Address, credentials: Credentials | None, local: bool, spool: Path | None = None
+    address: Address,
+    credentials: Credentials | None,
+    local: bool,
+    spool: Path | None = None,
+    clock_us: Callable[[], int] | None = None,
 ) -> Store:
-    return open_store(
-        address, credentials, sockets=partial(guarded_socket, local), resolver=Resolver, spool=spool
+    sockets = partial(guarded_socket, local)
+    store = open_store(
+        address, credentials, sockets=sockets, resolver=Resolver, spool=spool, clock_us=clock_us
     )
+    return EscapingStore(store, writes=True)
 
 
 async def need_allowed(address: Address, local: bool) -> None:

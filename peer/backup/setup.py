@@ -45,6 +45,8 @@ RETIRED_MOST: Final = 200
 KEEP_S: Final = 30 * 86_400
 KEEP_FROM: Final = "keep_from_us"
 """In `Backup.more`: when its `keep_s` begins to apply."""
+TARGET_VERSIONS: Final = "target_versions"
+"""In `Backup.more`: whether the target kept versions of its files when it was last tried."""
 DEADLINE_S: Final = 90.0
 RATE_LEAST: Final = 1000
 _SALT_ROW: Final = "~"
@@ -216,7 +218,7 @@ class Setup:
         credentials = None if address.folder else self._credentials(old, wish.credentials or TargetKeys())
 
         def opened(place: Address) -> Store:
-            return guarded_store(place, credentials, draft.local)
+            return guarded_store(place, credentials, draft.local, clock_us=self._replica.env.wall_us)
 
         try:
             async with asyncio.timeout(DEADLINE_S):
@@ -232,7 +234,8 @@ class Setup:
                         await target.refuse_nested(address, opened)
                     # Not earlier: it makes a folder take writes, even an empty mount point.
                     await store.probe()
-                    await trial.run(store, address, self._objects)
+                    has_versions = await trial.run(store, address, self._objects)
+                    draft = draft._replace(more=(draft.more or {}) | {TARGET_VERSIONS: has_versions})
                     return await self._claimed(store, marks, draft, credentials, wish.confirm)
                 finally:
                     await store.close()

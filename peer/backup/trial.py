@@ -22,8 +22,9 @@ _OF_DATA: Final = ("rows", "segments")
 """What every data directory holds."""
 
 
-async def run(store: Store, address: Address, objects: Objects) -> None:
-    """Write, list and read a file. It stays if the target refuses to delete it."""
+async def run(store: Store, address: Address, objects: Objects) -> bool:
+    """Write, list and read a file, and return whether the target keeps versions. The file stays if the target refuses to
+    delete it."""
     name, data = f"{TRIAL}{secrets.token_hex(16)}", secrets.token_hex(32).encode()
     await store.put(name, data)
     try:
@@ -33,6 +34,7 @@ async def run(store: Store, address: Address, objects: Objects) -> None:
             raise TargetError(f"{address} does not list a file that was just written to it", "missing")
         if await store.read(name, 2 * len(data)) != data:
             raise TargetError(f"{address} returns other bytes than were written to it", "damaged")
+        return await store.has_versions(name)
     finally:
         with suppress(TargetError):
             await store.delete(name)

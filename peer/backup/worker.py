@@ -18,6 +18,7 @@ from peer.backup.items import NOTHING_NOTED, Area, Item
 from peer.backup.options import Options
 from peer.backup.target import LeftOut, Target, cause_of
 from peer.errors import AtollError
+from peer.offsite.names import folder_of
 from peer.offsite.records import close
 from peer.replication import messages
 from peer.replication.env import Cancellable, Reply
@@ -55,6 +56,9 @@ class Order(NamedTuple):
     lane: int = 0
     distrusted: tuple[str, ...] = ()
     """Files in the folder that are damaged, or that may still arrive (COPIER-4)."""
+
+    def folders(self) -> list[str]:
+        return self.key.decode().split("\n") if self.by_folder else [folder_of(self.area, self.key)]
 
 
 def lane_of(options: Options, size: int, versions: int) -> int:

@@ -217,6 +217,13 @@ class FolderStore:
         async with self._errand("delete", name) as errand:
             await errand.do_all(remove)
 
+    async def abort_uploads(self, is_dead: Callable[[str], bool]) -> int:
+        """Writers sweep INCOMING by themselves."""
+        return 0
+
+    async def has_versions(self, name: str) -> bool:
+        return False
+
     async def now_us(self) -> int:
         def touch(held: ExitStack) -> int:
             """The times of a network file system are its server's."""

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from peer.errors import Invalid
 from peer.offsite.store import Address, Credentials, Store
 
 if TYPE_CHECKING:
@@ -21,11 +22,12 @@ def open_store(
     sockets: Sockets | None = None,
     resolver: Callable[[], AbstractResolver] | None = None,
     spool: Path | None = None,
+    clock_us: Callable[[], int] | None = None,
 ) -> Store:
     """It touches neither disk nor network. Raises Invalid for credentials that cannot be right.
 
     `sockets` guards each connection (GUARD-1). `spool`: where a part of an object of more than 150 GB waits, in a file
-    without a name; by default the folder for temporary files.
+    without a name; by default the folder for temporary files. `clock_us`: the time for signatures.
     """
     if address.folder:
         from peer.offsite.folder_store import FolderStore
@@ -34,4 +36,22 @@ def open_store(
     from peer.offsite.s3_requests import Bucket
     from peer.offsite.s3_store import S3Store
 
-    return S3Store(Bucket(address, credentials or Credentials(), sockets, resolver), address.prefix, spool)
+    bucket = Bucket(address, credentials or Credentials(), sockets, resolver, clock_us)
+    return S3Store(bucket, address.prefix, spool)
+
+
+def open_to_read(address: Address, credentials: Credentials | None, at_us: int | None = None) -> Store:
+    """The store for a restore or a check; with `at_us`, as it was then by the target's own clock."""
+    from peer.offsite.escaping import EscapingStore
+
+    if at_us is None:
+        return EscapingStore(open_store(address, credentials), writes=False)
+    if address.folder:
+        raise Invalid(
+            "a folder keeps no versions of its files; leave out --target-at, or give a snapshot of it as --from"
+        )
+    from peer.offsite.s3_past import PastStore
+    from peer.offsite.s3_requests import Bucket
+
+    past = PastStore(Bucket(address, credentials or Credentials(), None, None), address.prefix, at_us)
+    return EscapingStore(past, writes=False)

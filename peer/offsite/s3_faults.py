@@ -88,6 +88,8 @@ class Refusal(NamedTuple):
             return "throttled", "the store asks for fewer requests; if that lasts, set a lower --limit", True
         if says(_FULL) or self.status == 507:
             return "full", "the store is full or its quota is reached; make room, or raise the quota", False
+        if self.code == "InvalidObjectState":
+            return "archived", "it is in an archive class; have the store bring it back first", False
         if self.status == 403 or says("Object is WORM|ObjectLocked"):
             return (
                 "forbidden",

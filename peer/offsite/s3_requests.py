@@ -162,6 +162,7 @@ class Bucket:
         credentials: Credentials,
         sockets: Sockets | None,
         resolver: Callable[[], AbstractResolver] | None,
+        clock_us: Callable[[], int] | None = None,
     ) -> None:
         """Raises Invalid for credentials that cannot be right."""
         if not credentials.access_key or not credentials.secret_key:
@@ -171,6 +172,7 @@ class Bucket:
         if not re.fullmatch(r"[A-Za-z0-9_-]{0,63}", credentials.region):
             raise _invalid("the region is not a name like eu-central-1")
         self._address = address
+        self._now_s: Callable[[], float] = (lambda: clock_us() / 1e6) if clock_us else time.time
         self._credentials = credentials
         self._sockets, self._resolver = sockets, resolver
         self._host = address.endpoint.partition("://")[2]
@@ -191,7 +193,7 @@ class Bucket:
                     if len(body) >= ANSWER_BYTES:
                         raise Fault("the store's answer has no end")
                     if request.method == "POST" and re.search(rb"<Error[ >]", body):  # after the status 200
-                        raise Refusal.read(answer.status, answer.headers, body).fault(time.time())
+                        raise Refusal.read(answer.status, answer.headers, body).fault(self._now_s())
                     return Answer(answer.headers, body)
             except Fault as fault:
                 await pause(fault, pauses)
@@ -212,7 +214,7 @@ class Bucket:
             if last or refusal.status != 400 or refusal.region in ("", region):
                 break
             self._region = refusal.region
-        raise refusal.fault(time.time())
+        raise refusal.fault(self._now_s())
 
     async def block(self, request: Request, answer: aiohttp.ClientResponse) -> bytes:
         """The next slice or more of an answer; less only at its end. Raises Fault."""
@@ -265,7 +267,7 @@ class Bucket:
         if request.name:
             path += quote(f"/{self._address.prefix}{request.name}")
         query = "&".join(f"{name}={quote(value, safe='')}" for name, value in sorted(request.query.items()))
-        date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(time.time()))
+        date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(self._now_s()))
         signed = {"host": self._host, "x-amz-content-sha256": UNSIGNED, "x-amz-date": date}
         if "content-md5" in request.headers:
             signed = {"content-md5": request.headers["content-md5"]} | signed

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import builtins
 import itertools
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from contextlib import aclosing, closing, contextmanager, suppress
 from datetime import datetime
 from html import escape
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import unquote_plus
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
@@ -27,6 +27,10 @@ ABORT_S: Final = 5.0
 PAGE: Final = 1000
 EMPTY_PAGES_MOST: Final = 10_000
 """In a row. A store may give empty pages while it passes over deleted keys."""
+UPLOADS_MOST: Final = 10_000
+"""One `abort_uploads` looks at about so many."""
+_ITEMS: Final = ("Contents", "CommonPrefixes", "Version", "DeleteMarker", "Upload")
+_ENCODED: Final = ("Key", "Prefix", "NextKeyMarker")
 
 
 def part_bytes(size_about: int, number: int) -> int:
@@ -72,9 +76,9 @@ class S3Store:
 
     async def get(self, name: str) -> AsyncGenerator[bytes, None]:
         """A download that breaks goes on where it was."""
-        request = Request("GET", name)
         got, size, pauses = 0, None, iter(s3_requests.PAUSES_S)
         with self._doing("read", name):
+            request = await self._reading(name)
             while True:
                 before = got
                 try:
@@ -121,6 +125,30 @@ class S3Store:
                 if fault.cause != "missing":
                     raise
 
+    async def abort_uploads(self, is_dead: Callable[[str], bool]) -> int:
+        markers = {"key-marker": "NextKeyMarker", "upload-id-marker": "NextUploadIdMarker"}
+        query = {"uploads": "", "max-uploads": str(PAGE)}  # SeaweedFS would only pretend to encode the keys
+        found: builtins.list[tuple[str, str]] = []
+        with self._doing("list", ""):
+            async for page in self._listing("ListMultipartUploadsResult", "", query, markers):
+                found += [(page.name(one, "Key"), page.text(one, "UploadId")) for one in page.all("Upload")]
+                if len(found) >= UPLOADS_MOST:
+                    break
+        dead = [(name, upload) for name, upload in found if upload and is_dead(name)]
+        for name, upload in dead:
+            with self._doing("delete", name):
+                try:
+                    await self._bucket.ask(Request("DELETE", name, {"uploadId": upload}))
+                except Fault as fault:
+                    if fault.code != "NoSuchUpload":
+                        raise
+        return len(dead)
+
+    async def has_versions(self, name: str) -> bool:
+        with self._doing("read", name):
+            answer = await self._bucket.ask(Request("GET", name))
+        return answer.headers.get("x-amz-version-id", "null") != "null"
+
     async def now_us(self) -> int:
         with self._doing("list", ""):
             if (time_s := time_of((await self._look()).headers)) is None:
@@ -145,6 +173,9 @@ class S3Store:
             yield
         except Fault as fault:
             raise self._bucket.failed(verb, name, fault) from None
+
+    async def _reading(self, name: str) -> Request:
+        return Request("GET", name)
 
     async def _send(self, name: str, body: Body, **query: str) -> str:
         """Return the ETag."""
@@ -214,53 +245,70 @@ class S3Store:
         self, prefix: str, **more: str
     ) -> AsyncIterator[tuple[builtins.list[Entry], builtins.list[str]]]:
         """Yield the files and the folders of each page."""
-        query = {
-            "list-type": "2",
-            "encoding-type": "url",
-            "max-keys": str(PAGE),
-            "prefix": self._prefix + prefix,
-        }
-        query |= more
+        markers = {"continuation-token": "NextContinuationToken"}
+        async for page in self._listing("ListBucketResult", prefix, {"list-type": "2", **more}, markers):
+            yield page.files(), [page.name(one, "Prefix") for one in page.all("CommonPrefixes")]
+
+    async def _listing(
+        self, tag: str, prefix: str, query: dict[str, str], markers: dict[str, str]
+    ) -> AsyncIterator[Page]:
+        """`markers`: the parameters that ask for the next page, and the elements that give them."""
+        query = query | {"prefix": self._prefix + prefix}
+        if "uploads" not in query:
+            query |= {"encoding-type": "url", "max-keys": str(PAGE)}
         empty = 0
         landmark = None
         for number in itertools.count(1):
-            root, space = await _xml(await self._bucket.ask(Request("GET", query=query)), "ListBucketResult")
-            page = self._page(root, space, prefix)
-            empty = 0 if any(page) else empty + 1
-            if (any(page) and page == landmark) or empty > EMPTY_PAGES_MOST:
-                raise Fault("the store's listing goes round in a circle")
-            if number.bit_count() == 1:  # Brent's way to find a cycle of any length
-                landmark = page
-            yield page
+            root, space = await _xml(await self._bucket.ask(Request("GET", query=query)), tag)
+            yield (page := Page(root, space, self._prefix, prefix))
             if root.findtext(f"{space}IsTruncated") != "true":
                 return
-            if not (token := root.findtext(f"{space}NextContinuationToken")):
+            items = [tuple(one.itertext()) for one in page.all(*_ITEMS)]
+            empty = 0 if items else empty + 1
+            if (items and items == landmark) or empty > EMPTY_PAGES_MOST:
+                raise Fault("the store's listing goes round in a circle")
+            if number.bit_count() == 1:  # Brent's way to find a cycle of any length
+                landmark = items
+            following = {name: page.text(root, element) for name, element in markers.items()}
+            if not any(following.values()):
                 raise Fault("the store does not say where its listing goes on; it must have ListObjectsV2")
-            query["continuation-token"] = token
+            query = {name: text for name, text in (query | following).items() if text or name not in markers}
 
-    def _page(
-        self, root: Element, space: str, prefix: str
-    ) -> tuple[builtins.list[Entry], builtins.list[str]]:
-        is_encoded = root.findtext(f"{space}EncodingType") == "url"
 
-        def name_in(element: Element, tag: str) -> str:
-            key = element.findtext(space + tag, "")
-            key = unquote_plus(key) if is_encoded else key
-            if not key.startswith(self._prefix + prefix):
-                raise Fault("the store lists keys that were not asked for")
-            return key[len(self._prefix) :]
+class Page(NamedTuple):
+    """One answer to a listing of `prefix` below `above`, the prefix of the address."""
 
+    root: Element
+    space: str
+    above: str
+    prefix: str
+
+    def all(self, *tags: str) -> list[Element]:
+        return [one for one in self.root if one.tag.removeprefix(self.space) in tags]
+
+    def text(self, element: Element, tag: str) -> str:
+        text = element.findtext(self.space + tag, "")
+        return (
+            unquote_plus(text)
+            if tag in _ENCODED and self.root.findtext(f"{self.space}EncodingType") == "url"
+            else text
+        )
+
+    def name(self, element: Element, tag: str) -> str:
+        if not (key := self.text(element, tag)).startswith(self.above + self.prefix):
+            raise Fault("the store lists keys that were not asked for")
+        return key[len(self.above) :]
+
+    def files(self) -> list[Entry]:
         files = []
         try:
-            for one in root.findall(f"{space}Contents"):
-                if (name := name_in(one, "Key")) and name[-1] != "/":  # not the marker of a folder
-                    modified = datetime.fromisoformat(one.findtext(f"{space}LastModified", ""))
-                    files.append(
-                        Entry(name, int(one.findtext(f"{space}Size", "")), round(modified.timestamp() * 1e6))
-                    )
+            for one in self.root.findall(f"{self.space}Contents"):
+                if (name := self.name(one, "Key")) and name[-1] != "/":  # not the marker of a folder
+                    modified = datetime.fromisoformat(self.text(one, "LastModified"))
+                    files.append(Entry(name, int(self.text(one, "Size")), round(modified.timestamp() * 1e6)))
         except ValueError:
             raise Fault(NOT_S3) from None
-        return files, [name_in(one, "Prefix") for one in root.findall(f"{space}CommonPrefixes")]
+        return files
 
 
 async def _xml(answer: Answer, tag: str) -> tuple[Element, str]:

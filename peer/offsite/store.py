@@ -5,7 +5,7 @@ from __future__ import annotations
 import builtins
 import posixpath
 import re
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple, Protocol
 from urllib.parse import quote, unquote, urlsplit
@@ -14,7 +14,7 @@ from peer.errors import AtollError, Invalid
 
 Cause = Literal[
     "unreachable", "unavailable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "missing",
-    "damaged", "other",
+    "damaged", "archived", "other",
 ]  # fmt: skip
 PREFIX_BYTES: Final = 64
 """The longest prefix of an address. S3 allows 1,024 bytes for it and a name together."""
@@ -66,6 +66,13 @@ class Store(Protocol):
 
     async def delete(self, name: str) -> None:
         """A file that is not there is no error."""
+
+    async def abort_uploads(self, is_dead: Callable[[str], bool]) -> int:
+        """Remove what killed writers have left of the files for which `is_dead` holds, and return how many. It is asked
+        after they were listed."""
+
+    async def has_versions(self, name: str) -> bool:
+        """Whether the target would keep this small file if it were replaced or deleted."""
 
     async def now_us(self) -> int:
         """The time by the clock that `Entry.modified_us` comes from."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import pairwise
 from typing import Any
 from unittest.mock import patch
 
@@ -273,5 +274,21 @@ def test_waiting_ends_the_pause_of_a_key_that_had_no_room_while_others_had() -> 
             await asyncio.sleep(70)
         leader(world).want_claim()
         assert await world.until_complete(6.0)
+
+    run(schedule)
+
+
+def test_a_trickle_of_small_objects_costs_few_requests() -> None:
+    """Goal: one every ten seconds shares a claim a minute with the others, and none waits longer for it."""
+
+    async def schedule(world: BackupWorld) -> None:
+        for number in range(66):
+            if number == 18:
+                before, logged = world.target.requests.total(), len(world.target.log)
+            await put(world, number)
+            await asyncio.sleep(10)
+        assert (world.target.requests.total() - before) / 48 < 10
+        times = [one.at_us for one in world.target.log[logged:] if one.name.startswith(CLAIMS) and one.data]
+        assert len(times) > 6 and max(later - at for at, later in pairwise(times)) < 65e6
 
     run(schedule)

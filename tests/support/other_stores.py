@@ -1,4 +1,4 @@
-"""MinIO and Garage, as processes on this machine that call nobody."""
+"""MinIO, Garage and SeaweedFS, as processes on this machine that call nobody."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -17,6 +18,7 @@ from tests.support.s3_programs import found
 from tests.support.waiting import wait_until
 
 START_S = 120
+VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 
 
 def _program(name: str) -> str:
@@ -133,4 +135,27 @@ def garage(home: Path, database: str = "lmdb") -> Iterator[Account]:
         _run(home, *program, "layout", "apply", "--version", "1")
         _run(home, *program, "key", "import", "--yes", "-n", "old", key.access, key.secret)
         _run(home, *program, "key", "allow", "--create-bucket", "old")
+        yield key
+
+
+@contextmanager
+def seaweedfs(home: Path) -> Iterator[Account]:
+    """Start master, volume server, filer and S3 gateway of SeaweedFS as one process; yield a key that may do all."""
+    port = free_base(2)
+    key = Account(f"http://127.0.0.1:{port}", "root", secrets.token_hex(16))
+    pair = {"accessKey": key.access, "secretKey": key.secret}
+    identity = {"name": "root", "credentials": [pair], "actions": ["Admin"]}
+    (home / "s3.json").write_text(json.dumps({"identities": [identity]}))
+    (home / "data").mkdir()
+    ports = [f"{part}.port{kind}" for part in ("s3", "master", "volume", "filer") for kind in ("", ".grpc")]
+    with (
+        TemporaryDirectory() as sockets,  # their paths must be short
+        _serving(
+            home, key, _program("weed"), f"-logdir={home}", "server", f"-dir={home}/data", "-ip=127.0.0.1",
+            "-master.telemetry=false", "-master.peers=none", "-master.volumeSizeLimitMB=64", "-volume.max=1000",
+            "-s3", f"-s3.config={home}/s3.json", "-s3.port.iceberg=0",
+            *(f"-{name}={port + at}" for at, name in enumerate(ports)),
+            *(f"-{part}.localSocket={sockets}/{part}" for part in ("s3", "filer")),
+        ),
+    ):  # fmt: skip
         yield key

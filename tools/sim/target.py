@@ -118,6 +118,12 @@ class MemoryStore:
     async def delete(self, name: str) -> None:
         await self._change("delete", name, b"")
 
+    async def abort_uploads(self, is_dead: Callable[[str], bool]) -> int:
+        return 0
+
+    async def has_versions(self, name: str) -> bool:
+        return False
+
     async def now_us(self) -> int:
         await self._arrive("now")
         now_us = self._clock_us()

@@ -1,4 +1,4 @@
-"""Goal: a folder, Atoll, MinIO and Garage do the same behind `Store`, and their refusals are understood."""
+"""Goal: a folder, Atoll, MinIO, Garage and SeaweedFS do the same behind `Store`, and their refusals are understood."""
 
 from __future__ import annotations
 
@@ -16,19 +16,25 @@ from types import SimpleNamespace
 import pytest
 import uvloop
 
-from peer.offsite import folder_store, s3_requests, s3_store
+from peer.backup.reaching import guarded_store
+from peer.offsite import escaping, folder_store, s3_past, s3_requests, s3_store
 from peer.offsite.names import folder_of
-from peer.offsite.opening import open_store
+from peer.offsite.opening import open_store, open_to_read
 from peer.offsite.store import Address, Credentials, Store, TargetError
 from tests.support import other_stores
 from tests.support.s3_comparison import Account
 from tests.support.scripted_store import blocks_of
 
 FULL = pytest.mark.full
-S3 = ["atoll", pytest.param("minio", marks=FULL), pytest.param("garage", marks=FULL)]
+S3 = [
+    "atoll",
+    pytest.param("minio", marks=FULL),
+    pytest.param("garage", marks=FULL),
+    pytest.param("seaweedfs", marks=FULL),
+]
 KEYS = [
     *("a", "a/b", "a-", "a b+c", "a//b", "..", "a/", "%2F", "\x01\n", "\u00e4", "a\u0308", "A", "\U0001f3dd", "xl.meta"),
-    *("&<>'\"=;,#?~!$()[]{}^`", "k" * 1024, "d/" * 500),
+    *("&<>'\"=;,#?~!$()[]{}^`", "k" * 1024, "d/" * 500, "site/.uploads/z", "doc.versions/z"),
 ]  # fmt: skip
 LARGE = random.Random(1).randbytes((8 << 20) + 1)
 
@@ -51,6 +57,12 @@ def garage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Account]:
         yield key
 
 
+@pytest.fixture(scope="module")
+def seaweedfs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Account]:
+    with other_stores.seaweedfs(tmp_path_factory.mktemp("seaweedfs")) as key:
+        yield key
+
+
 def new_bucket(account: Account, *, locked: bool = False) -> str:
     name = f"target-{secrets.token_hex(4)}"
     headers = {"x-amz-bucket-object-lock-enabled": "true"} if locked else {}
@@ -63,9 +75,10 @@ def new_bucket(account: Account, *, locked: bool = False) -> str:
 
 
 @asynccontextmanager
-async def opened(account: Account, path: str) -> AsyncIterator[Store]:
+async def opened(account: Account, path: str, at_us: int | None = None) -> AsyncIterator[Store]:
     """The region is not given."""
-    store = open_store(Address.parse(f"{account.url}/{path}"), Credentials(account.access, account.secret))
+    place = Address.parse(f"{account.url}/{path}"), Credentials(account.access, account.secret)
+    store = guarded_store(*place, local=True) if at_us is None else open_to_read(*place, at_us)
     try:
         yield store
     finally:
@@ -78,7 +91,8 @@ async def sizes(store: Store, prefix: str = "") -> dict[str, int]:
     return {one.name: one.size for one in entries}
 
 
-async def conforms(store: Store) -> None:
+async def conforms(store: Store, *, reads_folders: bool = False) -> None:
+    """`reads_folders`: as SeaweedFS, which gives a folder as an empty file."""
     await store.probe()
     assert await sizes(store) == {}
     folders = [folder_of("photos", key.encode()) for key in KEYS]
@@ -86,6 +100,7 @@ async def conforms(store: Store) -> None:
     before_us = await store.now_us()
     await asyncio.gather(*(store.put(name, data) for name, data in files.items()))
     listed = await sizes(store)
+    listed.pop(escaping.MARK, None)
     assert listed == {name: len(data) for name, data in files.items()}
     assert len(list(itertools.groupby(name.rpartition("/")[0] for name in listed))) == len(folders)
     assert [await store.read(name, len(data)) for name, data in files.items()] == list(files.values())
@@ -110,7 +125,7 @@ async def conforms(store: Store) -> None:
     for name, most, cause in [
         ("streams/one", 10, "damaged"),
         ("streams/failed", 10, "missing"),
-        ("streams", 10, "missing"),
+        ("no folder" if reads_folders else "streams", 10, "missing"),
     ]:
         with pytest.raises(TargetError) as caught:
             await store.read(name, most)
@@ -119,7 +134,7 @@ async def conforms(store: Store) -> None:
         with pytest.raises(TargetError, match="not a name"):
             await store.put(name, b"")
     await asyncio.gather(*map(store.delete, [*files, "streams/one", "never/there"]))
-    assert await sizes(store) == {}
+    assert set(await sizes(store)) <= {escaping.MARK}
 
 
 def test_a_folder_conforms(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -133,7 +148,13 @@ def test_a_folder_conforms(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
         ("atoll", False),
         *(
             pytest.param(*one, marks=FULL)
-            for one in [("atoll", True), ("minio", False), ("minio", True), ("garage", False)]
+            for one in [
+                ("atoll", True),
+                ("minio", False),
+                ("minio", True),
+                ("garage", False),
+                ("seaweedfs", False),
+            ]
         ),
     ],
 )
@@ -147,7 +168,7 @@ def test_an_s3_store_conforms(
 
     async def main() -> None:
         async with opened(account, f"{bucket}/ü +{'p' * 59}") as store:
-            await conforms(store)
+            await conforms(store, reads_folders=kind == "seaweedfs")
 
     uvloop.run(main())
     assert account.send("GET", bucket, {"uploads": ""}).xml.find("Upload") is None
@@ -170,7 +191,8 @@ def test_real_refusals_are_understood(
 
     for wrong in (replace(account, secret="wrong" * 8), replace(account, access="GK" + "0" * 24)):
         assert [error.cause for error in refused(wrong, bucket)] == ["keys"] * 4
-    assert [error.cause for error in refused(account, "no-such-bucket")] == ["no-bucket"] * 4
+    if kind != "seaweedfs":  # a put of its administrator creates the bucket
+        assert [error.cause for error in refused(account, "no-such-bucket")] == ["no-bucket"] * 4
     behind = SimpleNamespace(time=lambda: time.time() - 3 * 86400, strftime=time.strftime, gmtime=time.gmtime)
     monkeypatch.setattr(s3_requests, "time", behind)
     for error in refused(account, bucket):
@@ -189,5 +211,70 @@ def test_a_key_that_may_not_delete_does_all_else(minio: Account, tmp_path: Path)
             with pytest.raises(TargetError) as caught:
                 await store.delete("a")
             assert caught.value.cause == "forbidden" and await store.read("a", len(LARGE)) == LARGE
+
+    uvloop.run(main())
+
+
+@pytest.mark.parametrize("kind", S3)
+def test_only_dead_uploads_are_aborted(
+    kind: str, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(s3_store, "PAGE", 2)
+    account = request.getfixturevalue(kind)
+    bucket, dead = new_bucket(account), {f"b/dead ü+%25{number}@/file" for number in range(5)}
+    for name in (*dead, "b/alive@/file"):
+        account.do("POST", f"{bucket}/{name}", {"uploads": ""})
+
+    async def main() -> None:
+        async with opened(account, bucket) as store:
+            await store.abort_uploads(dead.__contains__)
+
+    uvloop.run(main())
+    left = [one.text for one in account.do("GET", bucket, {"uploads": ""}).xml.iter("Key")]
+    assert left == ["b/alive@/file"]
+
+
+@pytest.mark.parametrize("kind", S3[:2])
+def test_the_past_of_a_target_is_what_it_listed_then(
+    kind: str, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: PAST-1, with the versions of a name spread over pages, and with more files than are remembered.
+    Garage has no versions, and SeaweedFS 4.18 skips some between pages."""
+    monkeypatch.setattr(s3_store, "PAGE", 3)
+    monkeypatch.setattr(s3_past, "REMEMBERED_MOST", 3)
+    account, rng = request.getfixturevalue(kind), random.Random(1)
+    bucket = new_bucket(account)
+    account.do("PUT", bucket, {"versioning": ""}, other_stores.VERSIONING)
+    names = ["a/x", "a/x ü+%25", "a/xy", "b/c/d", "e/f"]
+
+    async def main() -> None:
+        files: dict[str, bytes] = {}
+        states: dict[int, dict[str, bytes]] = {}
+        async with opened(account, f"{bucket}/p") as store:
+            for _ in range(3):
+                deleted = rng.sample(names, 2)
+                for name in rng.choices(names, k=12):
+                    if name in deleted:
+                        await store.delete(name)
+                        files.pop(name, None)
+                    else:
+                        files[name] = rng.randbytes(rng.randrange(1, 20))
+                        await store.put(name, files[name])
+                ended_us = await store.now_us()
+                while await store.now_us() == ended_us:  # noqa: ASYNC110 - stores tell whole seconds
+                    await asyncio.sleep(0.05)
+                states[ended_us + 999_999] = dict(files)
+            await store.put("later/file", b"")
+            assert await store.has_versions("later/file")
+        for at_us, files in {0: {}, **states}.items():
+            async with opened(account, f"{bucket}/p", at_us) as past:
+                for name in {*names, "later/file"} - files.keys():
+                    with pytest.raises(TargetError, match="not there at that time"):
+                        await past.read(name, 20)
+                assert await sizes(past) == {name: len(data) for name, data in files.items()}
+                assert {name: await past.read(name, 20) for name in files} == files
+                assert await past.folders("") == sorted({name[:2] for name in files})
+                with pytest.raises(TargetError, match="cannot be changed"):
+                    await past.put("a/x", b"")
 
     uvloop.run(main())
