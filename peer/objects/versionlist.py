@@ -127,8 +127,15 @@ class VersionLister:
         end = prefix_end(prefix)
         few = after or not page.lists(key)  # one version is enough for a common prefix
         first, column = await self._rows(prefix, end, 2 if few else page.left + 2, shard)
+        # Tombstones can end a read before the newest row that is not the null version's.
+        while (
+            unsure := head is None and column is not None and all(row.is_null for _, row in first)
+        ) and after:
+            assert column is not None
+            more, column = await self._rows(column + b"\0", end, 2, shard)
+            first += more
         rows = newest_first(head, [row for _, row in first])
-        latest = rows[0] if rows else None
+        latest = rows[0] if rows and not unsure else None
         # The head and the null version are merged in by place: the null version's row always comes first.
         apart = [version for version in rows if version is head or version.is_null]
         rows = [version for version in rows if version not in apart]

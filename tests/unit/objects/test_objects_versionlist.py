@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from peer.errors import Conflict, Invalid, NotFound
 from peer.objects import pages
-from peer.objects.heads import ENABLED, INLINE, NULL, SUSPENDED, Head, Unsettled
+from peer.objects.heads import ENABLED, INLINE, NEVER, NULL, SUSPENDED, Head, Unsettled
 from peer.objects.history import column_of
 from peer.objects.listing import list_objects
 from peer.objects.store import Objects
@@ -21,6 +21,7 @@ from peer.replication.registers import scan
 from peer.replication.registers.coordinator import Assign
 from peer.replication.value import encode_row, wrap
 from tests.support.effort import examples
+from tests.support.objects_versioned import KEY, Versioned, simulate
 from tests.support.objects_world import Body, objects_of, put
 from tests.support.replication_chunks import Store, simulate_stores
 from tests.support.replication_world import POWER, World, ballot_at, error_of
@@ -376,3 +377,25 @@ def test_a_bucket_with_old_versions_is_not_empty() -> None:
         assert isinstance(await error_of(b.versions("bucket")), NotFound)
 
     simulate_stores(scenario)
+
+
+@pytest.mark.parametrize("limit", [1, 2, 3])
+def test_a_removed_marker_does_not_make_an_old_null_version_the_latest(limit: int) -> None:
+    """Goal: the null version's row comes first in history, and tombstones can end a read right after it."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        await it.put(it.a, b"before versions")
+        await it.a.buckets.set_versioning("bucket", ENABLED)
+        for _ in range(8):
+            await it.a.delete("bucket", KEY)
+        await it.retired()
+        for one in (await it.a.versions("bucket")).entries[:6]:
+            await it.a.delete("bucket", KEY, version=one.head.version)
+        await it.retired()
+        latest, after = [], (b"", "")
+        while after is not None:
+            page = await it.b.versions("bucket", after_key=after[0], after_version=after[1], limit=limit)
+            latest, after = latest + [one.latest for one in page.entries], page.next
+        assert latest == [True, False, False]
+
+    simulate(scenario, NEVER)
