@@ -302,19 +302,33 @@ def moves(snapshot: Snapshot) -> list[Reason]:
 
 
 def _clocks(snapshot: Snapshot) -> list[Reason]:
-    """Warnings about clocks that differ from the median by more than SKEW_S."""
+    """Warnings about clocks that differ from the median by more than SKEW_S, or have leapt (CLOCK-3)."""
     names = {member.id: member.name for member in snapshot.epoch.members}
     found: list[Reason] = []
     for member, skew_s in snapshot.skews.items():
         if abs(skew_s) > SKEW_S and member in names:
             message = f"{names[member]}: its clock is {skew_of(skew_s)}; synchronise it by NTP"
             found.append({"code": "clock_skew", "node": names[member], "message": message})
+    for one in snapshot.answering:
+        if leap := snapshot.info(one.id).get("leap"):
+            message = (
+                f"{one.name}: its clock has leapt {_roughly(leap[0])} ahead, or it was off for that long; lifecycle"
+                f" rules, locks and pruning follow it after {_roughly(max(leap[1], 3600))} more of running"
+            )
+            remedy = f"Check the date on {one.zone}. If it is wrong, set it now; if it is right, just wait."
+            found.append({"code": "clock_skew", "node": one.name, "message": message, "remedy": remedy})
     return found
+
+
+def _roughly(seconds: float) -> str:
+    if seconds >= 2 * 86_400:
+        return f"{seconds / 86_400:,.0f} days"
+    return f"{seconds / 3600:.0f} h" if seconds >= 3600 else f"{seconds:.0f} s"
 
 
 def skew_of(skew_s: float) -> str:
     """How a clock differs from the others, in words."""
-    return f"{abs(skew_s):.0f} s {'ahead of' if skew_s > 0 else 'behind'} the others"
+    return f"{_roughly(abs(skew_s))} {'ahead of' if skew_s > 0 else 'behind'} the others"
 
 
 def unhealed(snapshot: Snapshot) -> list[Reason]:

@@ -223,6 +223,18 @@ async def clocks_apart(world: ObjectWorld) -> None:
         await world.versions.put("c1", peer, "v0")
 
 
+async def a_year_ahead(world: ObjectWorld) -> None:
+    """Objects are put. Then one machine after the other restarts with a clock that is 400 days ahead."""
+    for key in world.keys:
+        await world.operate("c1", world.cluster.peers[0], linear.PUT, key, chunks=0)
+    for peer in world.cluster.peers:
+        for days in (400, 0):
+            peer.crash()
+            peer.skew_s = days * 86_400.0
+            peer.start()
+            await asyncio.sleep(15.0)
+
+
 async def old_versions(world: ObjectWorld) -> None:
     """Versions are replaced, and garbage collection runs."""
     assert world.versions is not None
@@ -304,8 +316,8 @@ OBJECT_CONTROLS = {
             BY_AGE_ALONE, "an object expires by the age of the object that it has replaced", 4, given=EXPIRING
         ),
         ObjectControl(
-            BY_OWN_CLOCK, "objects expire because one machine's clock is ahead", 4,
-            given={"wrong_clocks": 1.0, "day_s": 60.0}, shows=("CLOCK-2",),
+            BY_OWN_CLOCK, "objects expire because one machine's clock is ahead", 2, schedule=a_year_ahead,
+            given={"compares_clocks": True, "day_s": 600.0}, shows=("CLOCK-2",),
         ),
         ObjectControl(
             "place_of_clock", "versions have the order of their coordinators' clocks", 2, schedule=clocks_apart,

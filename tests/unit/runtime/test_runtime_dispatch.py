@@ -97,6 +97,7 @@ VALID: dict[int, list[Any]] = {
     m.BACKUP_SET: [1, "usb", b"\x80"],
     m.INFO: [0],
     m.METRICS: [0],
+    m.CLOCK: [0, True],
     m.WORKERS: [0, "pause", ["scrub"], 0],
     m.HOLDS: [0, [NAME]],
     m.LOG: [0, 0, 0, 10],

@@ -1,0 +1,144 @@
+"""Real peers on machines whose clocks are wrong by more than a year."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+from email.utils import parsedate_to_datetime
+from urllib.request import urlopen
+
+import pytest
+
+from peer.client import AtollError
+from tests.support.cluster_world import ClusterWorld
+from tests.support.drills import s3_of
+from tests.support.waiting import wait_until
+from tests.support.wrong_clock import WrongClock
+
+KEYS = [f"new/{number:02}" for number in range(30)]
+QUICK = {"ATOLL_UPKEEP_EVERY": "300ms"}
+
+
+def machines(home, clock: WrongClock, count: int, **more) -> ClusterWorld:
+    """The last one has the clock."""
+
+    def under(index):
+        return clock.command if index == count - 1 else []
+
+    class Zoned(ClusterWorld):
+        def command(self, index):
+            return [*super().command(index), "--zone", f"m{index}"]
+
+    return Zoned(home, count, replicas=count, under=under, environment=QUICK, **more)
+
+
+def fill(world: ClusterWorld) -> str:
+    """Objects that expire after a year, and a version that is locked for 30 days. Returns its id."""
+    with world.client(0, pin=True) as client:
+        client.create_bucket("year", shards=16)
+        client.set_lifecycle("year", {"rules": [{"expire": {"days": 365}}]})
+        for key in KEYS:
+            client.put("year", key, b"x")
+        client.create_bucket("locked")
+        client.set_versioning("locked", enabled=True)
+        client.set_lock("locked", mode="compliance", days=30)
+        return client.put("locked", "deed", b"x").version
+
+
+def assert_nothing_is_destroyed(world: ClusterWorld, peer: int, version: str) -> None:
+    def passes() -> int:
+        workers = world.json_of("/v1/cluster/workers", peer=peer)["workers"]
+        own = [one for one in workers if one["node"]["name"] == world.place(peer).name]
+        return sum(one["detail"]["passes"] for one in own if one["worker"] == "upkeep")
+
+    before = passes()
+    wait_until(lambda: passes() >= before + 2, "the rules were carried out")
+    with world.client(peer, pin=True) as client:
+        assert [one.key for one in client.list("year")] == KEYS
+        with pytest.raises(AtollError) as refusal:
+            client.delete("locked", "deed", version=version)
+        assert refusal.value.code == "ObjectLocked"
+
+
+def clock_warnings(world: ClusterWorld, peer: int = 0) -> list[dict]:
+    return [one for one in world.json_of("/v1/cluster", peer=peer)["warnings"] if one["code"] == "clock_skew"]
+
+
+def is_now(moment: datetime) -> bool:
+    return abs(moment - datetime.now(UTC)) < timedelta(hours=1)
+
+
+@pytest.mark.parametrize("days", [400, pytest.param(-400, marks=pytest.mark.full)])
+def test_one_machine_of_three_goes_by_the_clocks_of_the_others(tmp_path, days):
+    clock = WrongClock(tmp_path)
+    with machines(tmp_path, clock, 3, tls="auto") as world:
+        version = fill(world)
+        world.stop(2)
+        clock.set(days=days)
+        world.start(2)
+        world.wait_ready(2)  # over TLS, so its certificate is valid
+        assert_nothing_is_destroyed(world, 2, version)
+        assert is_now(parsedate_to_datetime(world.call("GET", "/health", peer=2).headers["date"]))
+        assert [(one["node"], "400 days" in one["message"]) for one in clock_warnings(world)] == [
+            ("peer-3", True)
+        ]
+
+        clock.set(days=-2 * days)  # while it runs
+        with world.client(2, pin=True) as client:
+            client.put("year", "stamped", b"x")
+            assert is_now(client.stat("year", "stamped").modified)
+            client.delete("year", "stamped")
+        assert_nothing_is_destroyed(world, 2, version)
+
+        clock.set(days=0)  # as the warning advises
+        wait_until(lambda: world.json_of("/v1/cluster")["summary"]["title"] == "All is well")
+
+
+@pytest.mark.full
+def test_signatures_links_and_keys_work_through_the_machine_with_the_wrong_clock(tmp_path):
+    clock = WrongClock(tmp_path)
+    clock.set(days=400)
+    with machines(tmp_path, clock, 3) as world:
+        fill(world)
+        wait_until(
+            lambda: is_now(parsedate_to_datetime(world.call("GET", "/health", peer=2).headers["date"]))
+        )
+        s3 = s3_of(world, peer=2, attempts=1)
+        signed = s3.generate_presigned_url("get_object", {"Bucket": "year", "Key": KEYS[0]}, ExpiresIn=600)
+        assert urlopen(signed).read() == s3.get_object(Bucket="year", Key=KEYS[0])["Body"].read() == b"x"
+        with world.client(0, pin=True) as client:
+            link = client.share("year", KEYS[0], life=timedelta(days=1))
+        assert world.call("GET", "/" + link.url.split("/", 3)[3], peer=2, authorised=False).status == 200
+
+
+@pytest.mark.full
+def test_of_two_machines_the_earlier_clock_decides_what_is_destroyed(tmp_path):
+    clock = WrongClock(tmp_path)
+    with machines(tmp_path, clock, 2) as world:
+        version = fill(world)
+        world.kill(1)
+        clock.set(days=400)
+        world.start(1)
+        world.wait_ready(1)
+        assert_nothing_is_destroyed(world, 1, version)
+
+
+def test_a_lone_machine_doubts_a_leap_and_says_so(tmp_path):
+    clock = WrongClock(tmp_path)
+    with machines(tmp_path, clock, 1) as world:
+        version = fill(world)
+        clock.set(days=400)
+        assert_nothing_is_destroyed(world, 0, version)
+        world.kill(0)
+        world.start(0)
+        world.wait_ready(0)
+        assert_nothing_is_destroyed(world, 0, version)
+        [warning] = clock_warnings(world)
+        assert "leapt 400 days" in warning["message"] and "24 h" in warning["message"]
+
+        clock.set(days=0)  # as the warning advises
+        wait_until(lambda: not clock_warnings(world))
+        for days in range(6, 37, 6):  # smaller leaps are believed
+            clock.set(days=days)
+            assert not clock_warnings(world)
+        with world.client() as client:
+            client.delete("locked", "deed", version=version)
