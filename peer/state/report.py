@@ -147,6 +147,8 @@ class Report(TypedDict, total=False):
     """Host and peer port where it calls these members."""
     forgetful: list[str]
     """Members that lost their databases and asked to be admitted anew."""
+    arriving: dict[str, str]
+    """By name, the zones of peers that wait to be admitted, or that `atoll dev` is starting."""
     journal: list[int]
     """The mark of its last entry."""
     wall_us: int
@@ -166,6 +168,8 @@ class Report(TypedDict, total=False):
     failing: list[Fault]
     """The newest first."""
     used_bytes: int
+    file_system: str
+    """The same for peers whose chunks lie on one file system; empty if that is not known."""
     full: str
     """What its full disk refuses."""
     codec: str

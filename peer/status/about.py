@@ -12,8 +12,10 @@ from peer.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
 from peer.state.records import Doubt, Pool, Process
 from peer.state.report import DiskReport, Report
+from peer.status.arrivals import ARRIVALS
 from peer.status.interface import interface_of
 from peer.status.ringview import bitmap
+from peer.status.room import file_system
 from peer.status.sources import Sources
 
 
@@ -43,6 +45,7 @@ def about(sources: Sources) -> Report:
         },
         "called_at": {member: sources.address_of(member) for member in doubts},
         "forgetful": sorted(running.forgetful),
+        "arriving": ARRIVALS.expected(),
         "journal": list(sources.journal.newest),
         "wall_us": replica.env.wall_us(),
         "own_us": replica.env.own_us(),
@@ -55,6 +58,7 @@ def about(sources: Sources) -> Report:
         "damage": running.damage,
         "failing": FAILURES.latest(),
         "used_bytes": files.get("live_bytes", 0),
+        "file_system": file_system(sources.directory.segments_path),
         "full": full_disk(sources.files.full, rows.roomy),
         "codec": erasure.loaded(),
         "disks": [cast(DiskReport, disk._asdict()) for disk in disks],

@@ -336,7 +336,8 @@ def _subtitle(cluster: ClusterFacts) -> str:
     if down:
         verb = "is" if len(down) == 1 else "are"
         since = [
-            f"{name} (for {_span(for_s)})" if for_s else name for name, for_s in _silences(cluster).items()
+            f"{name} (for {_span(for_s) if for_s >= 10 else f'{for_s:.0f} s'})" if for_s else name
+            for name, for_s in _silences(cluster).items()
         ]
         return (
             f"{names(since)} {verb} {_down_word(cluster)}, and too few {_forms(cluster)} are left to answer."

@@ -74,6 +74,10 @@ _OF_FOLDERS: Final = {
         "Mount the backup's disk for writing, and give the peers' user access to the folder.",
     ),
 }
+_LATE: Final = (
+    "See in `atoll backup status {name}` what it waits for."
+    f" Speed up the link, or lift its limit: {_AGAIN} --limit none`."
+)
 _HELD: Final = "it records no deletions since `atoll recover epoch`"
 
 
@@ -130,7 +134,7 @@ class Standing:
                 if report["complete_us"]
                 else "copying everything takes long"
             )
-            found["late"] = why, remedy("backup_late")
+            found["late"] = why, _LATE.format(name=self.name)
         return found
 
     @property

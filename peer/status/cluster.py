@@ -292,7 +292,8 @@ class ClusterView:
                     snapshot.non_voting | snapshot.read_only | snapshot.full
                 ).machines,
             }
-        if left := room.of_cluster(epoch, room.free_bytes(epoch, snapshot.infos)):
+        left = room.of_cluster(epoch, room.free_bytes(epoch, snapshot.infos))
+        if left and health["verdict"] != "unavailable":
             facts["room"] = left
         if joining := machines.joining(snapshot):
             facts["joining"] = joining

@@ -102,9 +102,7 @@ def queued(snapshot: Snapshot) -> list[str]:
     """The peers that wait to be admitted, by their machine's name if that is new."""
     members = {member.name for member in snapshot.epoch.everybody}
     told = (
-        one
-        for member in snapshot.answering
-        for one in snapshot.info(member.id).get("arriving", {}).items()  # type: ignore[attr-defined]
+        one for member in snapshot.answering for one in snapshot.info(member.id).get("arriving", {}).items()
     )
     return _called(snapshot, (one for one in told if one[0] not in members), snapshot.machines)
 
@@ -190,6 +188,13 @@ def _joining(snapshot: Snapshot, start: str, end: str = "") -> str:
     if at["api_url"].startswith("https:"):
         return f"{command} --tls auto"
     return command if is_loopback(at["host"]) else f"{command} --insecure"  # as the others
+
+
+def grow(snapshot: Snapshot) -> str:
+    """The remedy for fewer peers than replicas."""
+    if snapshot.disks.of_member:
+        return f"Give `atoll serve` another disk, or run on another machine: `{_joining(snapshot, 'serve DIR...')}`."
+    return f"Start another peer: `{_joining(snapshot, 'peer --data DIR')}`."
 
 
 def _typed(snapshot: Snapshot, machine: str) -> str:

@@ -100,7 +100,8 @@ def _refusing(reports: Iterable[Reported]) -> list[Reason]:
         message = f"the target {target} has taken no notification since {since}Z ({worst['problem']})"
         if waiting:
             message += f"; {counted(waiting, 'event')} to send, the oldest of {iso_time(oldest)[:19]}Z"
-        found.append(_sentence("target_refusing", name, message))
+        todo = f"Mend the webhook, and test it with `atoll target test {target}`. Events wait for it for three days."
+        found.append(_sentence("target_refusing", name, message) | {"remedy": todo})
     return found
 
 

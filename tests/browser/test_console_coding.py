@@ -46,10 +46,11 @@ def test_an_operator_sets_a_code_and_follows_the_coding(tmp_path: Path) -> None:
             until(page, "stored as 2+1", ".toasts")
 
             facts = until(page, "3.0 MB to code", ".coding")
-            assert "0 % done" in facts and "2.0 GB" in facts and "The disks have 3.0 GB" in facts
+            assert "0 % done" in facts and "Data\n3.0 MB" in facts
             client.command_workers("resume", "coder")
             page.keyboard.press("1")
             until(page, "All coded", ".coding")
+            until(page, "Room for about 1.9 GiB more", ".said")
             until(page, "1 disk", ".coding")
             assert not (found := violations(page)), found
 

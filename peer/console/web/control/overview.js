@@ -47,7 +47,7 @@ const toldNow = () =>
 
 function room() {
   const { message } = states.value.cluster?.room ?? {};
-  return message && !isOld() ? `${sentence(message)}.` : "";
+  return message && !isOld() ? `${message[0].toUpperCase()}${message.slice(1)}.` : "";
 }
 
 function verdict() {

@@ -198,7 +198,7 @@ function summed() {
       machines().length ? `on ${counted(zones, "machine")}` : `in ${counted(zones, "zone")}`
     }`,
     ill.size ? [...ill].map(([word, many]) => `${count(many)} ${word}`).join(", ") : "all alive",
-    `${size(used)} used, copies ${states.value.cluster?.coding ? "and parity " : ""}included`,
+    `${size(used, true)} used, copies ${states.value.cluster?.coding ? "and parity " : ""}included`,
     states.value.cluster?.room?.message,
     versions.size > 1 ? `versions ${[...versions].sort().join(", ")}` : "",
   ];

@@ -19,14 +19,16 @@ export const listed = (words) => lists.format(words);
 /** "1 file", "3 files". @param {number} value @param {string} noun */
 export const counted = (value, noun) => `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
 
-/** Three digits at most: 812 MB, 4.2 GB. @param {number} bytes */
-export function size(bytes) {
+/** Three digits at most: 812 MB, 4.2 GB. With `binary`, as `df` and `atoll status` give disks: 3.9 GiB.
+ * @param {number} bytes */
+export function size(bytes, binary = false) {
   let unit = 0;
   while (bytes >= 999.5 && unit < UNITS.length - 1) {
-    bytes /= 1000;
+    bytes /= binary ? 1024 : 1000;
     unit += 1;
   }
-  return `${unit && bytes < 9.95 ? bytes.toFixed(1) : Math.round(bytes)} ${UNITS[unit]}`;
+  const name = binary && unit ? `${UNITS[unit]?.[0]}iB` : UNITS[unit];
+  return `${unit && bytes < 9.95 ? bytes.toFixed(1) : Math.round(bytes)} ${name}`;
 }
 
 /** A duration in its largest fitting unit: seconds, minutes, hours, days. @param {number} s */

@@ -1,0 +1,56 @@
+"""No estimate of the time left is given until the rate is known."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from peer.base.pace import LONG_S, Pace
+from tools.cli import progress
+
+
+def estimates(remaining: Callable[[int], float], end_s: int) -> dict[int, float]:
+    pace = Pace()
+    return {at: left_s for at in range(end_s) if (left_s := pace.left_s(at, remaining(at))) is not None}
+
+
+@given(st.integers(30, 20_000))
+def test_steady_work_is_estimated_exactly_and_soon(end_s: int) -> None:
+    told = estimates(lambda at: end_s - at, min(end_s, 700))
+    assert min(told) <= min(LONG_S, max(9, end_s / 20 + 1))
+    assert all(left_s == pytest.approx(end_s - at) for at, left_s in told.items())
+
+
+def test_a_slow_beginning_gives_no_estimate() -> None:
+    """Goal: a minute at a sixtieth of the later rate must not announce five hours for five minutes."""
+    told = estimates(lambda at: 18_000 - min(at, 60) - 60 * max(0, at - 60), 359)
+    assert told and all(left_s < 2 * (360 - at) for at, left_s in told.items())
+
+
+def test_work_that_stands_still_loses_its_estimate() -> None:
+    told = estimates(lambda at: 1000 - min(at, 100), 400)
+    assert 100 in told and max(told) < 150
+
+
+def test_a_transfer_that_begins_with_its_large_files_is_not_estimated_by_their_number(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Goal: 100 large files take 100 s, and 9,000 small ones 30 s more. No line promises a quarter of an hour."""
+    now = [0.0]
+    monkeypatch.setattr(progress.time, "monotonic", lambda: now[0])
+
+    def lines(sizes: list[tuple[int, float]]) -> str:
+        with progress.Transfers("restored") as transfers:
+            transfers.expect(len(sizes), sum(size for size, _ in sizes))
+            for size, takes_s in sizes:
+                now[0] += takes_s
+                transfers.advance(None, size)
+                transfers.end(None, worked=True)
+        return capsys.readouterr().err
+
+    mixed = lines([(10**8, 1.0)] * 100 + [(1000, 1 / 300)] * 9000)
+    assert "restored" in mixed and " min left" not in mixed and " h left" not in mixed
+    assert "10 s left" in lines([(10**8, 1.0)] * 100)

@@ -1,0 +1,59 @@
+"""Free space is what the file systems can take, and every view has the same figure."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.support.status_machines import Machines
+from tools.cli import cluster_text
+from tui import facts
+from tui.model import cluster_of
+from tui.state import State
+
+GIB = 1 << 30
+
+
+class Filled(Machines):
+    """Each member holds 1 GiB. `free_gib` has, by name, what its file system has free instead of 70 GiB."""
+
+    def __init__(self, *counts: int, shared: bool = False, code: str = "", **free_gib: int) -> None:
+        super().__init__(*counts, code=code)
+        self.used_bytes, self._shared, self._free_gib = GIB, shared, free_gib
+
+    def _report(self, member: str) -> Any:
+        one = self.member(member)
+        room_bytes = GIB + self._free_gib.get(one.zone, 70) * GIB
+        on = "all" if self._shared else one.name
+        return super()._report(member) | {"storage": {"room_bytes": room_bytes}, "file_system": on}
+
+
+@pytest.mark.parametrize(
+    ("world", "gib"),
+    [
+        (Filled(1, 1, 1), 70),
+        (Filled(2, 2, 2), 140),
+        (Filled(1, 1, 1, code="2+1"), 140),
+        (Filled(1, 1, 1, m2=12), 12),
+        (Filled(1, 1, 1, shared=True), 23),
+    ],
+)
+def test_the_room_is_what_fits_until_the_first_disk_is_full(world: Filled, gib: int) -> None:
+    told = world.told()
+    assert told["room"]["bytes"] == pytest.approx(gib * GIB, rel=0.02)
+    assert any(f"room for about {gib} GiB more" in line for line in cluster_text.summary(told))
+    state = State()
+    state.cluster = cluster_of(told)
+    assert facts.fact_lines(state, 80, unicode=True)["room"].plain.endswith(f"for about {gib} GiB more")
+
+
+def test_a_disk_that_other_files_fill_is_full_however_large_it_is() -> None:
+    told = Filled(1, 1, 1, code="2+1", m2=0).told()
+    assert [node["standing"]["space"] for node in told["nodes"]] == ["fine", "act", "fine"]
+    assert [node["free_bytes"] for node in told["nodes"]] == [70 * GIB, 0, 70 * GIB]
+    assert told["room"]["bytes"] == 0 and told["coding"]["used_bytes"] <= told["coding"]["usable_bytes"]
+
+
+def test_peers_that_do_not_tell_their_free_space_give_no_figure() -> None:
+    assert "room" not in Machines(1, 1, 1).told()
