@@ -51,7 +51,7 @@ class Stocktaking:
             return
         time_us = min(self._env.wall_us(), await store.now_us())
         self._clock_us = time_us - round(self._env.now() * SECOND_US)
-        audit = Audit(store, pause=self._pause)
+        audit = Audit(store, pause=self._pause, renews=True)
         await audit.open()
         for error in audit.unreadable:
             if error.cause == "damaged":

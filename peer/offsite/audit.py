@@ -86,13 +86,15 @@ class _Expected:
 
 class Audit:
     """Call `open`, then `run`. `prefixes` are as for `Store.list`, and none lies in another; by default all areas.
-    `pause` is awaited between small steps."""
+    `pause` is awaited between small steps. `renews`: the lines of `Listed` go into a new inventory."""
 
     def __init__(
-        self, store: Store, prefixes: Sequence[str] = (), pause: Callable[[], Awaitable[None]] | None = None
-    ) -> None:
+        self, store: Store, prefixes: Sequence[str] = (), pause: Callable[[], Awaitable[None]] | None = None,
+        *, renews: bool = False,
+    ) -> None:  # fmt: skip
         self._store = store
         self._prefixes = tuple(prefixes)
+        self._renews = renews
         self._pause = pause or (lambda: asyncio.sleep(0))
         self.inventory: Inventory | None = None
         """The newest that can be read."""
@@ -161,16 +163,14 @@ class Audit:
         return not 0 < line.until_us <= max(self.pruned_us, line.time_us)
 
     async def _listed(self, prefix: str, share: int, shares: int) -> AsyncIterator[Listed]:
-        """A folder that two pages share may be pruned in between, and show a record without its removal. Pruning deletes
-        the record first, so a second listing lacks it."""
+        """The last folder of a page may be pruned before the next, and show a record without its removal. Pruning
+        deletes the record first, so a second listing lacks it."""
         split: set[str] = set()
 
         async def pages() -> AsyncIterator[list[Entry]]:
-            last = ""
             async for page in self._store.list(prefix):
-                if page and last and page[0].name.startswith(last):
-                    split.add(last)
-                last = page[-1].name[: page[-1].name.rfind("/") + 1] if page else last
+                if page and self._renews:
+                    split.add(page[-1].name[: page[-1].name.rfind("/") + 1])
                 yield page
 
         async for folder in folders_of(pages()):

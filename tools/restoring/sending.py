@@ -13,11 +13,11 @@ from peer.client.restoring import Outcome
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable
 from peer.offsite.folders import Folder
-from peer.offsite.names import ACCOUNTS, Record, key_of, prefix_of
+from peer.offsite.names import ACCOUNTS, Record, prefix_of
 from peer.offsite.records import Described
 from tools.cli.parallel import Tally, run_parallel
 from tools.cli.progress import Transfers
-from tools.restoring.plan import Part, Plan, Scope, listed, size_of, unrecorded
+from tools.restoring.plan import Part, Plan, Scope, label_of, listed, size_of, unrecorded
 from tools.restoring.source import Damaged
 
 BATCH, BATCH_BYTES = 200, 1 << 20
@@ -348,7 +348,7 @@ class Restore:
                 newest = records[-1].content if records else None
                 is_older = newest is not None and newest.name < max(lost)  # names begin with their time
                 self._doubt(
-                    f"{_name_of(folder.name)}: {listed(lost, 1)} has no record, and is not restored; either the target "
+                    f"{label_of(folder.name)}: {listed(lost, 1)} has no record, and is not restored; either the target "
                     "has lost the record, or the object was deleted while it was being copied"
                     + ("; the key gets an older version in its place" if is_older else "")
                 )
@@ -360,7 +360,7 @@ class Restore:
             if isinstance(read, Described):
                 yield found, read
                 continue
-            self._fail(_name_of(found.record.folder) + _which(found), read)
+            self._fail(label_of(found.record.folder) + _which(found), read)
             if progress is not None:
                 progress.expect(-1, -size_of(found.record))
 
@@ -428,11 +428,6 @@ def _batches(found: Iterable[Found]) -> Iterator[list[Found]]:
 
 def entry_of(described: Described) -> dict[str, Any]:
     return described._asdict() | {"key": described.key.decode(), "hash": described.hash or ""}
-
-
-def _name_of(folder: str) -> str:
-    area, key, whole = key_of(folder)
-    return f"{area}/{key.decode(errors='replace')}{'' if whole else '...'}"
 
 
 def _which(found: Found) -> str:
