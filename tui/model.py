@@ -179,7 +179,7 @@ def headline(cluster: Cluster) -> str:
     """The verdict and how many failures are tolerated, in one line; the title instead if it is an alarm."""
     summary = cluster.summary
     if summary.get("look") == "act" and summary["title"]:
-        return f"{cluster.look.word}  {summary['title']}. {summary['told']}"
+        return f"{cluster.look.word}  {summary['title']}"
     return f"{cluster.look.word}  {summary['tolerance']}"
 
 

@@ -49,6 +49,10 @@ CAUSES: Final = {
     "throttled": ("its target throttles it", f"Raise the target's limits, or set one: {_AGAIN} --limit RATE`."),
     "missing": ("its target loses files", "Check the target, then run `atoll backup check {name} --all`."),
     "damaged": ("its target returns wrong bytes", "Check the target, then run `atoll backup check {name} --all`."),
+    "archived": (
+        "its target keeps files in an archive class",
+        "Have the target bring them back, and end the rule that archives them.",
+    ),
     "writer": (
         "another cluster has taken its target over",
         "Remove it with `atoll backup remove {name}`, and add a backup at another place.",

@@ -151,7 +151,7 @@ def verdict(
             warnings += coded.exposed(tolerates)
     if all(one["code"] != "no_failures_tolerated" for one in warnings):
         warnings += intolerant(word, tolerates)
-    if (joining := machines.joining(snapshot)) and not machines.absent(snapshot):
+    if (joining := machines.joining(snapshot)) and machines.absent(snapshot) <= snapshot.epoch.joining:
         wait = f"Wait until {_with_verb(joining, 'has', 'have')} joined. Stop nothing meanwhile."
         for one in (*reasons, *warnings):
             if one["code"] in OF_GROWTH:
@@ -181,7 +181,8 @@ def _reasons(snapshot: Snapshot, coded: Coded | None, lost: int, majority: bool)
     if epoch.table.width < epoch.replicas:
         missing = epoch.replicas - epoch.table.width
         needed = "1 more peer is" if missing == 1 else f"{missing} more peers are"
-        reasons.append({"code": "too_few_peers", "message": f"{needed} needed for full replication"})
+        message = f"{needed} needed for full replication"
+        reasons.append({"code": "too_few_peers", "message": message, "remedy": machines.grow(snapshot)})
     for name in machines.leaving(snapshot):
         message = f"{name} is leaving: it hands over its data, and then stops by itself"
         reasons.append({"code": "leaving", "message": message, "remedy": remedy("leaving", [name])})

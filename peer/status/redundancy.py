@@ -23,6 +23,7 @@ CATCHING_UP = ("hints", "anti-entropy", "recovery")
 MOVING = ("transition", "anti-entropy")
 """Workers that restore copies, and workers that move them. The queues of other workers hold nothing that a copy depends
 on."""
+FEW_HINTS = 1000
 POLL_S = 5.0
 """A peer asks the others at least this often for changes that they keep for it."""
 
@@ -228,8 +229,8 @@ class Redundancy:
 
     def _catch_up_s(self, waiting: Mapping[str, int]) -> float | None:
         """Estimated seconds until no member is behind, and all hints in `waiting` (from `_waiting`) are delivered. None
-        if one of these members is blocked (`_stuck`), or is behind and has no estimate, or if there is no such member.
-        Hints without an estimate count as POLL_S."""
+        if one of these members is blocked (`_stuck`), or has work without an estimate, or if there is no such member.
+        Up to FEW_HINTS without an estimate count as POLL_S."""
         left = []
         for member in self._behind | set(waiting):
             if self._stuck(member):
@@ -239,7 +240,8 @@ class Redundancy:
             rate = max((one.get("rate", 0.0) for one in workers if one.get("name") == "hints"), default=0.0)
             if waiting.get(member) and rate > 0:
                 told.append(waiting[member] / rate)
-            if not told and member in self._behind:
+            unknown = any(one.get("queue") and one.get("left_s") is None for one in workers)
+            if unknown or (not told and (member in self._behind or waiting[member] > FEW_HINTS)):
                 return None
             left.append(max(told, default=POLL_S))
         return max(left, default=None)

@@ -72,6 +72,14 @@ def test_a_folder_fails_in_the_words_of_disks(cause: str, said: str) -> None:
         assert (said in told) == bool(machine)
 
 
+@pytest.mark.parametrize(("machines", "todo"), [(["nas"], "Start nas"), (["other"], "on another machine")])
+def test_a_folder_without_a_writer_names_its_machine(machines: list[str], todo: str) -> None:
+    (warning,) = Standing(
+        report(machine="nas", leads=False, complete_us=NOW - 90 * S), NOW, machines
+    ).warnings()
+    assert "the machine nas" in warning["message"] and todo in warning["remedy"]
+
+
 def test_every_cause_of_a_target_has_its_words() -> None:
     assert set(get_args(Cause)) - set(CAUSES) == {"other"}
 
