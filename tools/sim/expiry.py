@@ -55,9 +55,9 @@ class Expiry:
         self.problems: list[str] = []
 
     def judge_time(self, who: str, key: bytes, head: Head, day_s: float) -> None:
-        """Add a problem if something expires by its age, and is not a day old by the true time (CLOCK-2)."""
+        """Add a problem if an object expires that is not a day old by the true time (CLOCK-2)."""
         early_s = head.modified_us / 1e6 + day_s - (WALL_START_S + self._now())
-        if self.judges_time and not head.is_marker and early_s > 2 * AGREE_S:
+        if self.judges_time and early_s > 2 * AGREE_S:
             self.problems.append(f"CLOCK-2 broken: {who} lets {key.decode()} expire {early_s:,.0f} s early")
 
     def begins(self, who: str, key: bytes, head: Head) -> int:
@@ -127,8 +127,6 @@ class JudgedUpkeep(Upkeep):
         """Remove an expired version after a random pause, and record the outcome unless it is unknown. Raises the
         removal's AtollError."""
         await self.env.sleep(PAUSE_S * self._chance.random())
-        assert expired.judged is not None
-        self._expiry.judge_time(self._who, key, expired.judged, self._day_s)
         number = self._expiry.removes(self._who, key, expired)
         try:
             await super()._remove(bucket, key, expired)
