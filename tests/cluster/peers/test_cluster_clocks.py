@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import time
+from base64 import b64encode
 from datetime import UTC, datetime, timedelta
 from email.utils import parsedate_to_datetime
 from urllib.request import urlopen
 
 import pytest
 
+from peer.accounts.machine import MACHINE, machine_secret
+from peer.accounts.sealing import Sealer
 from peer.client import AtollError
 from tests.support.cluster_world import ClusterWorld
 from tests.support.drills import s3_of
+from tests.support.earlier import BEFORE_INVENTORIES, earlier_code
 from tests.support.waiting import wait_until
 from tests.support.wrong_clock import WrongClock
 
@@ -108,6 +113,14 @@ def test_signatures_links_and_keys_work_through_the_machine_with_the_wrong_clock
         with world.client(0, pin=True) as client:
             link = client.share("year", KEYS[0], life=timedelta(days=1))
         assert world.call("GET", "/" + link.url.split("/", 3)[3], peer=2, authorised=False).status == 200
+        # A command on that machine makes its pass by the wrong clock.
+        key = bytes.fromhex((world.place(2).directory / "cluster.key").read_text())
+        made = machine_secret(Sealer(key), int(time.time()) + 400 * 86_400)
+        sender = {"Authorization": "Basic " + b64encode(f"{MACHINE}:{made}".encode()).decode()}
+        assert [world.call("GET", "/v1/cluster", headers=sender, peer=one).status for one in (0, 2)] == [
+            401,
+            200,
+        ]
 
 
 @pytest.mark.full
@@ -142,3 +155,17 @@ def test_a_lone_machine_doubts_a_leap_and_says_so(tmp_path):
             assert not clock_warnings(world)
         with world.client() as client:
             client.delete("locked", "deed", version=version)
+
+
+@pytest.mark.full
+def test_a_peer_goes_by_the_clocks_of_peers_that_are_not_upgraded_yet(tmp_path):
+    clock = WrongClock(tmp_path)
+    with machines(tmp_path, clock, 3, code=earlier_code(tmp_path / "earlier", BEFORE_INVENTORIES)) as world:
+        version = fill(world)
+        world.stop(2)
+        clock.set(days=400)
+        world.code = None
+        world.start(2)
+        world.wait_ready(2)
+        assert_nothing_is_destroyed(world, 2, version)
+        assert is_now(parsedate_to_datetime(world.call("GET", "/health", peer=2).headers["date"]))
