@@ -11,7 +11,7 @@ from peer.api.admin import noted
 from peer.api.context import Call
 from peer.api.declare import Answer, Later, route
 from peer.backup.records import Backup
-from peer.backup.setup import KEEP_FROM, NAME, BackupToSet
+from peer.backup.setup import KEEP_FROM, NAME, TARGET_VERSIONS, BackupToSet
 from peer.base.shapes import about
 from peer.base.times import iso_time
 from peer.errors import Unavailable
@@ -118,6 +118,7 @@ def _whole(backup: Backup, standing: Standing, infos: list[Report], at_target: b
         "problem": standing.problem,
         "remedy": standing.remedy,
         "pruning_refused": report["pruning_refused"],
+        "target_versions": (backup.more or {}).get(TARGET_VERSIONS, False),
         "waiting": report["waiting"],
         "oldest": report["oldest"] or None,
         "sent_bytes": sum(one["sent_bytes"] for one in every),

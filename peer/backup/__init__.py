@@ -13,6 +13,7 @@
     backlog       the keys that wait, and who gets them
     comparison    compares both sides; prunes; checks
     stocktaking   writes the target's inventory
+    unlisted      whether the target lists what was copied
     worker        syncs keys for leaders
     target        one backup on one peer: what it covers, its limit, its right to write
     copier        syncs, prunes and verifies one key

@@ -20,6 +20,7 @@ from peer.backup.copier import lacks_an_earlier_state
 from peer.backup.options import Options
 from peer.backup.stocktaking import Stocktaking
 from peer.backup.target import Target
+from peer.backup.unlisted import Copied, Unlisted
 from peer.backup.worker import Order, lane_of
 from peer.errors import Invalid
 from peer.objects.heads import Bucket
@@ -129,6 +130,7 @@ class Comparison:
         self._stock = Stocktaking(self._env, options, target, self._give_way, self._note_loss)
         self._lost: set[str] = set()
         self._compared = False
+        self._copied = Copied(target, now_us)
         if plan.fills:
             self._hold()
         else:
@@ -138,7 +140,7 @@ class Comparison:
     def touch(self, order: Order) -> None:
         """Note that a key has changed, so that a difference is no loss."""
         if self._touched:
-            for folder in _folders_of(order):
+            for folder in order.folders():
                 self._touched[crc32(folder.encode()) % TOUCHED] = 1
 
     def close(self) -> None:
@@ -172,6 +174,7 @@ class Comparison:
         report.update({"keys": 0, "bytes": 0, "listed": False, "done_keys": 0, "done_bytes": 0})
         self.check.update({"read_keys": 0, "read_bytes": 0, "uncopied": 0, "unread": 0})
         self._sample, self._folders, self._unrecorded = [], 0, []
+        self._copied = Copied(target, self._env.wall_us())
         marks = await target.marks()
         pruning, cautious_us = None, self._env.clocks.cautious_us()
         if cautious_us and not (target.held or self.plan.areas or self.plan.why == "first"):
@@ -193,6 +196,9 @@ class Comparison:
             if pruning.refused:
                 self.pruning_refused = f"the target refused to delete {pruning.refused:,} old files"
         await self._settle(0)
+        if unlisted := await self._copied.unlisted(self._at_target):
+            await self._withdraw()
+            raise Unlisted(label_of(unlisted[0]), len(unlisted) - 1)
 
     async def _areas(self) -> list[str]:
         """The catalog, the buckets that are covered, and those at the target that are wanted and gone."""
@@ -351,7 +357,7 @@ class Comparison:
     def _is_unchanged(self, order: Order) -> bool:
         if self.missed is None or order.area in self.missed or self._target.held:
             return False
-        return not any(self._touched[crc32(folder.encode()) % TOUCHED] for folder in _folders_of(order))
+        return not any(self._touched[crc32(folder.encode()) % TOUCHED] for folder in order.folders())
 
     async def _add(self, order: Order, size: int | None, *, found: bool, doubted: bool = False) -> None:
         await self._settle(min(OPEN_MOST, self._options.backlog // 2))
@@ -376,6 +382,8 @@ class Comparison:
         else:
             self.check["mended"] += found
             self._count(size is not None, size or 0)
+            if size is not None:
+                self._copied.note(order)
 
     async def _settle(self, most: int) -> None:
         while self._open > most:
@@ -455,7 +463,3 @@ def _may_prune(folder: Folder, pruning: Pruning) -> bool:
 def _order_of(area: str, folders: list[str]) -> Order:
     _, key, whole = key_of(folders[0])
     return Order(area, key) if whole else Order(area, "\n".join(folders).encode(), True)
-
-
-def _folders_of(order: Order) -> list[str]:
-    return order.key.decode().split("\n") if order.by_folder else [folder_of(order.area, order.key)]

@@ -26,6 +26,7 @@ from peer.backup.journal import Cursor, parts_of
 from peer.backup.options import Options
 from peer.backup.records import Progress
 from peer.backup.target import Target, cause_of
+from peer.backup.unlisted import Unlisted
 from peer.backup.witnesses import NEWEST, Witnesses, is_there
 from peer.backup.worker import OF_ALL_KEYS, Order, paused_on
 from peer.base.times import SECOND_US
@@ -56,6 +57,8 @@ HURRY_S: Final = 5.0
 """Whoever waits for a failing backup ends its pauses, but at most this often."""
 TRY_S: Final = 10.0
 """A failure that nothing has confirmed or ended for this long is put to the test by a write."""
+UNLISTED_S: Final = 3600.0
+"""The longest pause between comparisons that find keys which the target does not list. Each lists everything."""
 IDLE_LOOKS: Final = 3
 """An idle leader looks for its witnesses once in so many `look_s`."""
 DAMAGED_MOST: Final = 20
@@ -120,7 +123,8 @@ class Leader:
         """The last failure of the target or of a key. It is shown until a write succeeds, also by the next leader."""
         self._failing_s = self._env.now()
         self._witnesses = Witnesses(())
-        self._witnessed_s, self._has_new_witnesses = -math.inf, False
+        self._witnessed_s, self._new_witness_s = -math.inf, math.inf
+        """When the witnesses were last looked for, and when the first one since was noted."""
         self._changed_in = self._stored_in = 0
         """The last round in which anything changed, and the last whose claim was stored."""
         self._wrote_in, self._claimed_in = 0, -1
@@ -457,7 +461,7 @@ class Leader:
     def _ended(self, wrote: bool, witnesses: Sequence[str]) -> None:
         for name in witnesses:
             self._witnesses.note(name, self._env.now())
-            self._has_new_witnesses = True
+            self._new_witness_s = min(self._new_witness_s, self._env.now())
         if wrote:
             self._written()
         if wrote or witnesses:
@@ -536,7 +540,7 @@ class Leader:
     async def _has_witnesses(self) -> bool:
         """WITNESS-1. If the target lacks one, the claim is withdrawn and everything is compared."""
         names, lost = self._witnesses.names(), list[str]()
-        has_new, self._has_new_witnesses = self._has_new_witnesses, False
+        new_s, self._new_witness_s = self._new_witness_s, math.inf
 
         async def look_for(name: str) -> None:
             if not await is_there(self._target.store, name):
@@ -547,7 +551,7 @@ class Leader:
             if lost:
                 await self._guard(0)  # it may only be unplugged
         except AtollError:
-            self._has_new_witnesses |= has_new
+            self._new_witness_s = min(self._new_witness_s, new_s)
             raise
         self._witnessed_s = self._env.now()
         self._witnesses.forget(self._witnesses.names() if lost else names[:-NEWEST])
@@ -565,9 +569,11 @@ class Leader:
         failure = self.trouble()
         doubts = failure is not None and failure.cause in _GONE
         await self._guard(self._options.guard_s if doubts else self._options.look_s)
-        # A claim that is due looks for them itself.
-        every_s = 1.25 * CLAIM_S if self._has_new_witnesses else IDLE_LOOKS * self._options.look_s
-        if self._env.now() - self._witnessed_s >= every_s:
+        # New witnesses are left to the next claim, unless that is overdue.
+        due_s = min(
+            self._new_witness_s + 1.25 * CLAIM_S, self._witnessed_s + IDLE_LOOKS * self._options.look_s
+        )
+        if self._env.now() >= due_s:
             await self._has_witnesses()
 
     async def _guard(self, within_s: float) -> None:
@@ -657,7 +663,8 @@ class Leader:
                 return
             except Exception as error:  # noqa: BLE001 - WORK-2
                 self._failed(what, error)
-            pause_s = min(self._options.retry_most_s, max(self._options.retry_s, 2 * pause_s))
+                most_s = UNLISTED_S if isinstance(error, Unlisted) else self._options.retry_most_s
+            pause_s = min(most_s, max(self._options.retry_s, 2 * pause_s))
             await self._pause(pause_s)
         self._troubles.pop(what, None)
         if not comparison.plan.areas:

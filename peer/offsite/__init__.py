@@ -8,5 +8,7 @@ inventory, audit     the list of a target's files; which of them it has lost
 store, opening       what a backup needs of a target; the store for an address
 folder_store         a target that is a folder
 s3_store, s3_requests, s3_faults    a target in an S3 store; its requests; what its refusals mean
+s3_past              an S3 target as it was at an earlier time
+escaping             other names for those that a target would not list
 ciphers              the age format
 """

@@ -137,7 +137,7 @@ class EscapingStore:
         folder = f"{TRIAL}{secrets.token_hex(16)}/"
         await self._store.put(name := f"{folder}a/.uploads/a.versions/a@/a", b"")
         try:
-            return not [page async for page in self._store.list(folder)]
+            return not [one async for page in self._store.list(folder) for one in page]
         finally:
             with suppress(TargetError):
                 await self._store.delete(name)

@@ -1,6 +1,6 @@
 """An S3 target as it was at an earlier time, read from the versions that its store keeps.
 
-PAST-1  Only the store's own times of versions count. The times in names are chosen by whoever writes them.
+ASITWAS-1  Only the store's own times of versions count. The times in names are chosen by whoever writes them.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ class PastStore(S3Store):
             return await anext(pages, [])
 
     async def _then(self, prefix: str) -> AsyncGenerator[builtins.list[Entry], None]:
-        """PAST-1. The versions of a name are listed newest first, and may go on in the next page."""
+        """ASITWAS-1. The versions of a name are listed newest first, and may go on in the next page."""
         latest: dict[str, _Version] = {}
         async for page, _ in self._version_pages(prefix):
             for one in page:

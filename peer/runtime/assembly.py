@@ -326,7 +326,7 @@ class Assembly:
         targets = Targets(self.replica, self.accounts.sealer, Webhooks())
         self.sender = Sender(self.replica, self.rows, objects, targets)
         self.running.notifications = self.sender.info
-        open_store = partial(guarded_store, spool=config.data)
+        open_store = partial(guarded_store, spool=config.data, clock_us=self.env.wall_us)
         self.backups = Backups(self.replica, self.rows, objects, self.accounts.sealer, open_store)
         self.running.backups = self.backups.reports
         note = partial(self.reporter.process, "client_hidden", level=WARNING)

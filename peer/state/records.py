@@ -491,6 +491,8 @@ class Backup(BackupSummary):
     """By the answering peers, since they started."""
     pruning_refused: str
     """Why the target does not delete what is older than `keep_s`. That is no failure."""
+    target_versions: NotRequired[bool]
+    """Whether the target kept versions of its files when it was last tried. Then only its own rules free room there."""
     comparison: BackupComparison | None
     check: BackupCheck | None
     """The one that runs, or else the last."""

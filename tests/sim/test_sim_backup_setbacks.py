@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager
 from itertools import pairwise
 from typing import Any
@@ -15,7 +15,8 @@ from peer.backup.objects import BucketArea
 from peer.backup.worker import Order
 from peer.errors import Corrupt
 from peer.offsite.marks import TRIAL, thin_claims
-from peer.offsite.store import TargetError
+from peer.offsite.names import time_text
+from peer.offsite.store import Entry, TargetError
 from tests.support.backup_schedules import BUCKETS, ask, contents, put, report, run
 from tools.sim.backup_world import CLAIMS, NAME, BackupWorld
 from tools.sim.target import Change, File, MemoryStore
@@ -290,5 +291,53 @@ def test_a_trickle_of_small_objects_costs_few_requests() -> None:
         assert (world.target.requests.total() - before) / 48 < 10
         times = [one.at_us for one in world.target.log[logged:] if one.name.startswith(CLAIMS) and one.data]
         assert len(times) > 6 and max(later - at for at, later in pairwise(times)) < 65e6
+
+    run(schedule)
+
+
+@pytest.mark.parametrize("own_listing_shows", [True, False])
+def test_a_key_that_its_buckets_listing_lacks_is_not_copied(own_listing_shows: bool) -> None:
+    """Goal (BACKUP-1): the backup fails and names it, at ever longer pauses, until the target lists it."""
+    hidden, listing, asked = f"{BUCKETS[1]}/1@/", MemoryStore.list, list[str]()
+
+    async def hiding(store: MemoryStore, prefix: str) -> AsyncIterator[list[Entry]]:
+        asked.append(prefix)
+        shows = own_listing_shows and prefix == hidden
+        async for page in listing(store, prefix):
+            yield [one for one in page if shows or not one.name.startswith(hidden)]
+
+    async def schedule(world: BackupWorld) -> None:
+        with patch.object(MemoryStore, "list", hiding):
+            await put(world, 1)
+            await world.until_complete()
+            await world.backups[world.leader().name].check(NAME, False)
+            await asyncio.sleep(260)
+            assert (
+                not report(world)["complete_us"] and f"{BUCKETS[1]}/1 but" in leader(world).trouble().message
+            )
+            asked.clear()
+            await asyncio.sleep(200)
+            assert asked.count(f"{BUCKETS[0]}/") <= 1
+        await waited_for(world)
+
+    run(schedule, damages=True)
+
+
+def test_an_upload_is_dead_unless_its_key_is_being_copied() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        names = [f"{BUCKETS[one]}/{one}@/{time_text(0)}_content_{'0' * 16}" for one in (0, 1)]
+        dead = world.loop.create_future()
+
+        async def abort_uploads(_: MemoryStore, is_dead: Callable[[str], bool]) -> int:
+            world.target.faults.full = True
+            await put(world, 1)
+            await asyncio.sleep(10)
+            dead.set_result(list(filter(is_dead, [*names, "theirs"])))
+            world.target.faults.full = False
+            return 0
+
+        with patch.object(MemoryStore, "abort_uploads", abort_uploads):
+            await world.backups[world.leader().name].check(NAME, False)
+            assert await dead == names[:1]
 
     run(schedule)

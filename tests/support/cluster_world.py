@@ -315,9 +315,9 @@ class ClusterWorld:
         )
 
     def atoll(
-        self, *arguments: str, peer: int = 0, deadline_s: float = 300.0
+        self, *arguments: str, peer: int = 0, deadline_s: float = 300.0, code: Path | None = None
     ) -> subprocess.CompletedProcess[str]:
-        """Run a command line against one peer only. The caller checks the exit code."""
+        """Run a command line, by default today's, against one peer only. The caller checks the exit code."""
         access, secret = self.credentials
         told = {
             "ATOLL_ENDPOINT": self.api_url(peer), "ATOLL_ACCESS_KEY": access, "ATOLL_SECRET_KEY": secret,
@@ -325,6 +325,8 @@ class ClusterWorld:
         }  # fmt: skip
         if self.ca_file is not None:
             told["ATOLL_CA_FILE"] = str(self.ca_file)
+        if code is not None:
+            told["PYTHONPATH"] = str(code)
         return self._processes_of.run(
             [sys.executable, "-m", "tools.cli", *arguments],
             env=peer_environment() | told, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=deadline_s,

@@ -95,6 +95,10 @@ class Target:
     def bucket(cls, home: Path, account: Account, name: str = "atoll-copy") -> Target:
         home.mkdir(parents=True, exist_ok=True)
         account.do("PUT", name)
+        return cls.existing(home, account, name)
+
+    @classmethod
+    def existing(cls, home: Path, account: Account, name: str) -> Target:
         (home / "target.json").write_text(
             json.dumps({"access_key": account.access, "secret_key": account.secret})
         )

@@ -28,6 +28,8 @@ BEFORE_IDENTITY = "37644a75956dcda4f0c9c9168515650fdb193fa2"
 """Version 0.11.0, the last one of format level 5."""
 BEFORE_INVENTORIES = "524f6986618d230b8add9d9d892d0b19390240d2"
 """Version 0.12.0, whose backups have no inventory."""
+BEFORE_ESCAPES = "524f6986618d230b8add9d9d892d0b19390240d2"
+"""Version 0.12.0, the last one whose backups escape no names for SeaweedFS."""
 BEFORE_RELEASE = "ccb484d3d04211d1cbdab27499bd5e0459b2eca8"
 """A version before the first release. It heals data, but has no TLS, journals or views."""
 VERSION = re.compile(r'^__version__ = "([^"]+)"$', re.MULTILINE)

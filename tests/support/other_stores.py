@@ -104,6 +104,13 @@ def minio_admin(root: Account, home: Path, *command: str) -> None:
     _run(home, *mc, "admin", *command, MC_HOST_old=alias, MC_UPDATE="off", PATH="/usr/bin:/bin")
 
 
+def minio_lines(root: Account, home: Path, alias: str, lines: str) -> None:
+    """Run lines of a shell in `home`, where `mc` knows the server by this alias."""
+    host = {f"MC_HOST_{alias}": root.url.replace("//", f"//{root.access}:{root.secret}@")}
+    path = f"{Path(_program('mc')).parent}:/usr/bin:/bin"
+    _run(home, "/bin/bash", "-ec", f"cd; {lines}", MC_UPDATE="off", PATH=path, **host)
+
+
 def minio_user(root: Account, home: Path, name: str, *actions: str) -> Account:
     """Make a user of MinIO who may do only these actions."""
     user = Account(root.url, name, secrets.token_hex(16))

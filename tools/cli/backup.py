@@ -35,6 +35,10 @@ FAILING_S = 60.0
 FAILED_BEFORE_S = 10.0
 """The same for a check of a backup that has been failing from the start."""
 NONE = "this cluster has no backup; `atoll backup add` sets one up"
+VERSIONS = (
+    "the target keeps versions, so what the backup deletes still takes room; give its bucket a lifecycle rule that expires"
+    " noncurrent versions after 30 days, and expired delete markers, but never current versions"
+)
 _NAME = click.argument("name", shell_complete=candidates.backups)
 _NAMED = Case("NAME", lambda given: given["name"] is not None)
 
@@ -156,6 +160,8 @@ def add(
         note(f"`atoll backup status {made.name} --wait` waits until all is copied")
         if encrypt_to:
             note("keep the private key outside of this cluster: nothing can be restored without it")
+        if made.raw.get("target_versions"):
+            note(VERSIONS)
         if plain:
             note("a plain backup leaves out encrypted buckets, and the passwords and keys of accounts")
 
@@ -236,6 +242,7 @@ def status(name: str | None, wait: bool) -> int:
 @needs("--identity", "--from")
 @needs("--from-credentials-file", "--from")
 @needs("--from-ca-file", "--from")
+@needs("--target-at", "--from")
 @click.argument("name", required=False, shell_complete=candidates.backups)
 @click.option("--all", "everything", is_flag=True, help="Read everything back, not a sample.")
 @click.option(

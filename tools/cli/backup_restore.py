@@ -45,6 +45,10 @@ def reads_target(*, required: bool) -> Callable[[F], F]:
         click.option(
             "--identity", metavar="FILE", help="The private key of an encrypted backup. It stays on this machine."
         ),
+        click.option(
+            "--target-at", type=PastTime(),
+            help="Read the target as it was then, from the store's own versions, as after a theft of its key.",
+        ),
     )  # fmt: skip
 
     def add(command: F) -> F:
@@ -57,10 +61,10 @@ def reads_target(*, required: bool) -> Callable[[F], F]:
 
 @contextmanager
 def opened(
-    place: str, keys: Path | None, ca: str | None, identity: str | None
+    place: str, keys: Path | None, ca: str | None, identity: str | None, target_at: datetime | None
 ) -> Iterator[tuple[Source, Cipher | None]]:
     identities = None if identity is None else _identities(identity)
-    with terminable(), closing(_source(place, store_credentials(keys, ca))) as source:
+    with terminable(), closing(_source(place, store_credentials(keys, ca), target_at)) as source:
         yield source, identities
 
 
@@ -77,7 +81,7 @@ def opened(
 @connects
 def restore(
     wanted: str | None, place: str, keys: Path | None, ca: str | None, identity: str | None, at: datetime | None,
-    into: str | None, dry_run: bool, jobs: int,
+    target_at: datetime | None, into: str | None, dry_run: bool, jobs: int,
 ) -> int:  # fmt: skip
     """Restore everything into an empty cluster, or one bucket, folder or object into any.
 
@@ -95,7 +99,7 @@ def restore(
 
     named = None if wanted is None else split_target(_text(wanted))
     elsewhere = None if into is None else split_target(_text(into))
-    with opened(place, keys, ca, identity) as (source, identities):
+    with opened(place, keys, ca, identity, target_at) as (source, identities):
         work = Command(source, identities, at, _options_of_add(keys, ca))
         work.look(named, elsewhere)
         with connect() as client:
@@ -129,8 +133,9 @@ def _identities(name: str) -> Cipher:
         raise Invalid(f"{name} cannot be read: {problem.strerror}") from None
 
 
-def _source(place: str, credentials: dict[str, str] | None) -> Source:
+def _source(place: str, credentials: dict[str, str] | None, target_at: datetime | None) -> Source:
     from peer.offsite.store import Address, Credentials
+    from tools.restoring.plan import us_of
     from tools.restoring.source import Source
 
     if not os.path.isdir(place):
@@ -149,4 +154,6 @@ def _source(place: str, credentials: dict[str, str] | None) -> Source:
     address = Address.parse(place)
     if not address.folder and "access_key" not in (credentials or ()):
         raise Invalid(f"give the keys for {address.endpoint} with --from-credentials-file FILE")
-    return Source(address, Credentials(**credentials) if credentials else None)
+    return Source(
+        address, Credentials(**credentials) if credentials else None, us_of(target_at) if target_at else None
+    )

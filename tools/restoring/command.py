@@ -97,7 +97,7 @@ class Command:
         if not (self._plan.everything or self._plan.parts):  # the target has lost all that was named
             self._warn()
             return PARTLY
-        if TOO_LATE in self._doubts and self._is_vouched_for(client):
+        if TOO_LATE in self._doubts and self._source.target_at_us is None and self._is_vouched_for(client):
             self._doubts.remove(TOO_LATE)
         plan, backup_id = self._plan, self._marks.marker.id
         if is_warned := dry_run or not _is_brief(plan):
@@ -177,6 +177,8 @@ class Command:
     def _about(self) -> Iterator[str]:
         how = "not encrypted" if self._marks.marker.fingerprint == "plain" else "encrypted"
         yield f"backup at {self._source.address}, {how}"
+        if self._source.target_at_us is not None:
+            yield f"  as the target was on {when(self._source.target_at_us)}"
         if self._claims is not None:
             yield f"  complete up to {when(self._claims.last_us)}"
             first_us = max(self._claims.first_us, self._marks.pruned_us)
@@ -219,6 +221,8 @@ class Command:
 
     def _again(self) -> str:
         same = "" if self._plan.at_us is None else f", with {at_option(self._plan.at_us)}"
+        if (target_at_us := self._source.target_at_us) is not None:
+            same += f", with {at_option(target_at_us).replace('--at', '--target-at')}"
         return f"to go on, run this again{same}"
 
     def _ending(self, work: Restore) -> Iterator[str]:
@@ -228,6 +232,8 @@ class Command:
                 f"the backup is damaged in {count_text(work.damaged, 'place')}, as told above; "
                 "if these objects have an earlier state, it may be whole: name one, with --at"
             )
+        if (work.damaged or self._claims is None) and (hint := self._source.hint()):
+            yield hint
         if work.accounts_left:
             yield (
                 f"{count_text(work.accounts_left, 'record')} of accounts, named above, could not be restored; "
@@ -246,6 +252,9 @@ class Command:
             yield "all else is restored, but this cluster cannot take a damaged backup over; back up to a new place"
         elif self._plan.everything:
             yield "the restore is finished; the root key is this cluster's own, and users must sign in again"
+            if self._source.target_at_us is not None:
+                yield "this cluster has no backup yet; add one at a new place, with a new key of the store"
+                return
             yield "this cluster has no backup yet; if the old one is gone for good, take its target over:"
             yield f"  {self._take_over}"
 

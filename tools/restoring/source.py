@@ -6,7 +6,7 @@ import asyncio
 import threading
 from collections.abc import AsyncIterator, Awaitable, Generator, Iterator, Sequence
 from concurrent.futures import CancelledError
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from typing import TypeVar
 
 from peer.errors import AtollError, Corrupt, Denied, Invalid, NotFound, Unavailable
@@ -15,13 +15,14 @@ from peer.offsite.audit import Audit, Listed, Loss
 from peer.offsite.ciphers import PLAIN, Cipher
 from peer.offsite.folders import Folder, folders_in, read_folder
 from peer.offsite.names import Record
-from peer.offsite.opening import open_store
+from peer.offsite.opening import open_to_read
 from peer.offsite.records import Described
 from peer.offsite.store import Address, Credentials, TargetError
 
 T = TypeVar("T")
 RECORDS_AT_ONCE = 16
 FOLDERS_A_PAGE = 100
+EARLIER = "the store keeps versions of its files, so give --target-at with a time before they were deleted or changed"
 _KINDS: dict[str, type[AtollError]] = {
     **dict.fromkeys(("keys", "forbidden"), Denied),
     **dict.fromkeys(("no-bucket", "missing"), NotFound),
@@ -38,9 +39,13 @@ class Damaged(Corrupt):
 class Source:
     """Thread-safe. The store runs on an event loop in a thread of its own."""
 
-    def __init__(self, address: Address, credentials: Credentials | None) -> None:
-        self.address = address
-        self._store = open_store(address, credentials)
+    def __init__(
+        self, address: Address, credentials: Credentials | None, target_at_us: int | None = None
+    ) -> None:
+        """`target_at_us`: show the target as it was then."""
+        self.address, self.target_at_us = address, target_at_us
+        self._credentials = credentials
+        self._store = open_to_read(address, credentials, target_at_us)
         self._cipher = PLAIN
         self.stopped = threading.Event()
         self._loop = asyncio.new_event_loop()
@@ -49,7 +54,12 @@ class Source:
 
     def open(self, identities: Cipher | None) -> marks.Marks:
         """Read whose backup this is. Raises unless the private key is the right one."""
-        found = self._wait(marks.Marks.find(self._store))
+        with self._hinting():
+            found = self._wait(marks.Marks.find(self._store))
+        if found is None and self._has_versions():
+            why = "was not there at that time; give a later --target-at, or one before it was deleted"
+            why = f"was deleted; {EARLIER}" if self.target_at_us is None else why
+            raise NotFound(f"the backup at {self.address} {why}", code="NoBackupThere")
         if found is None:
             inside = [name for name in self._wait(self._store.folders("")) if not name.startswith(".")][:5]
             raise NotFound(
@@ -77,7 +87,37 @@ class Source:
         return found
 
     def claims(self, at_us: int | None) -> marks.Claims | None:
-        return self._wait(marks.read_claims(self._store, at_us))
+        with self._hinting():
+            return self._wait(marks.read_claims(self._store, at_us))
+
+    def hint(self) -> str:
+        """What may help against lost or changed files; empty if nothing does."""
+        if not self._has_versions():
+            return ""
+        return (
+            EARLIER
+            if self.target_at_us is None
+            else "if the damage was done by then, give an earlier --target-at"
+        )
+
+    def _has_versions(self) -> bool:
+        with suppress(AtollError):  # a folder has none, and a key may not be allowed to list them
+            past = open_to_read(self.address, self._credentials, 0)
+            try:
+                return self._wait(past.has_versions(marks.MARKER))
+            finally:
+                self._wait(past.close())
+        return False
+
+    @contextmanager
+    def _hinting(self) -> Iterator[None]:
+        try:
+            yield
+        except AtollError as error:
+            cause = error.__cause__
+            if isinstance(cause, TargetError) and cause.cause == "damaged" and (hint := self.hint()):
+                raise AtollError(f"{error}; {hint}", code=error.code, status=error.status) from cause
+            raise
 
     def pruned_us(self) -> int:
         """`Marks.pruned_us`, as it is now."""

@@ -37,7 +37,7 @@ from tests.support.s3_comparison import Account
 
 def targets(usual: str) -> Any:
     """Run a test with each kind of target; with all but one only among the large tests, and with the usual periods."""
-    kinds = ("folder", "atoll", "minio", "garage")
+    kinds = ("folder", "atoll", "minio", "garage", "seaweedfs")
     cases = [
         pytest.param(kind, kind == usual, id=kind, marks=() if kind == usual else pytest.mark.full)
         for kind in kinds

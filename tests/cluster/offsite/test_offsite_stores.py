@@ -238,7 +238,7 @@ def test_only_dead_uploads_are_aborted(
 def test_the_past_of_a_target_is_what_it_listed_then(
     kind: str, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Goal: PAST-1, with the versions of a name spread over pages, and with more files than are remembered.
+    """Goal: ASITWAS-1, with the versions of a name spread over pages, and with more files than are remembered.
     Garage has no versions, and SeaweedFS 4.18 skips some between pages."""
     monkeypatch.setattr(s3_store, "PAGE", 3)
     monkeypatch.setattr(s3_past, "REMEMBERED_MOST", 3)
