@@ -106,8 +106,8 @@ async def write(
 
 async def thin(store: Store, previous: Inventory | None) -> None:
     """Delete all but the newest and the `previous` one, which somebody may be reading, and which stands in if the newest
-    is damaged."""
-    await delete_all(store, [one.name for one in (await inventories(store))[1:] if one != previous])
+    is damaged. The oldest go first, as a lock may still hold the others."""
+    await delete_all(store, [one.name for one in (await inventories(store))[:0:-1] if one != previous])
 
 
 async def read(

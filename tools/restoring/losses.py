@@ -129,6 +129,8 @@ class Losses:
             more = "; `atoll backup check --from` names all" if self.count > NAMED_MOST else ""
             lost = count_text(self.count, "version")
             yield f"the target has lost {lost} of its inventory: {listed(areas, NAMED_MOST)}{more}"
+        if self._audit.inventory is None and self._audit.unreadable:
+            yield "no inventory can be read, so the backup may lack anything"
         if self._misdated:
             yield (
                 f"a wrong clock has dated changes of {count_text(self._misdated, 'key')} in the future, so --at gives "

@@ -36,12 +36,13 @@ class Proof:
         self._source = source
         self._pruned_us = source.open(identities).pruned_us
         self._claims = source.claims(None)
+        self._claimed_us = self._claims.last_us if self._claims else 0
         self._say = note
-        self._read_keys = self._read_bytes = self._unread = 0
+        self._read_keys = self._read_bytes = self._unread = self._unrecorded = 0
         self._begin()
 
     def _begin(self) -> None:
-        self._keys = self._bytes = self._found = self._unrecorded = 0
+        self._keys = self._bytes = self._found = 0
         self._findings: list[str] = []
 
     def run(self, share: float | None) -> int:
@@ -52,7 +53,8 @@ class Proof:
                 if isinstance(found, Loss):
                     self._find(text_of(found))
                 else:
-                    self._look_at(found.folder)
+                    self._keys += 1
+                    self._bytes += sum(entry.size for entry in found.folder.entries.values())
                     steps.advance(1)
 
             self._say = steps.say
@@ -72,16 +74,17 @@ class Proof:
         self._report(list(limits_of(audit, None)), doubts, audit.inventory and audit.inventory.time_us)
         return DEGRADED if self._found else PARTLY if doubts else DONE
 
-    def _look_at(self, folder: Folder) -> None:
-        """Note what the listing shows to be missing or cut short."""
-        self._keys += 1
-        self._bytes += sum(entry.size for entry in folder.entries.values())
-        for record in self._needed(folder):
-            if not folder.holds(record) and self._is_lost(record):
+    def _look_at(self, folder: Folder) -> Folder:
+        """Note what the listing shows to be missing or cut short. It is no snapshot, so such a folder is listed again."""
+        if doubted := [record for record in self._needed(folder) if not folder.holds(record)]:
+            folder = self._source.folder(folder.name)
+        for record in doubted:
+            if record in folder.entries and not folder.holds(record):
                 self._find(f"{_label(record)}: the target has lost a file of it, or a part of one")
-        for name in unrecorded(folder, None, self._claims.last_us if self._claims else 0):
+        for name in unrecorded(folder, None, self._claimed_us):
             self._unrecorded += 1
             self._say(clean(f"atoll: {label_of(folder.name)}: {name} has no record"))
+        return folder
 
     def _needed(self, folder: Folder) -> list[Record]:
         """The records of all states that are kept, but for those that were written again."""
@@ -94,11 +97,10 @@ class Proof:
             if not line.until_us or (line.until_us > self._pruned_us and state != line.state)
         ]
 
-    def _is_lost(self, record: Record) -> bool:
+    def _is_lost(self, folder: Folder, record: Record) -> bool:
         """False if it was pruned after it was listed. Pruning deletes a record before its content."""
-        return (
-            record in self._source.folder(record.folder).entries or record.time_us > self._source.pruned_us()
-        )
+        replaced_us = dict(lines_of(folder))[record].until_us or max(self._claimed_us, 1)
+        return record in self._source.folder(folder.name).entries or replaced_us > self._source.pruned_us()
 
     def _read(self, share: float) -> None:
         with Transfers("read", "key") as progress:
@@ -119,10 +121,11 @@ class Proof:
             self._read_keys, self._read_bytes, self._unread = tally.done, progress.moved, tally.failed
 
     def _drawn(self, count: int) -> Iterator[Folder]:
-        """So many keys, each with the same chance; more if keys were added since they were counted."""
+        """Look at all keys, and yield so many, each with the same chance; more if keys were added meanwhile."""
         left = self._keys
         for area in self._source.areas():
-            for folder in self._source.folders(f"{area}/") if is_folder(f"{area}/key@/") else ():
+            for listed in self._source.folders(f"{area}/") if is_folder(f"{area}/key@/") else ():
+                folder = self._look_at(listed)
                 if left <= 0 or random.random() * left < count:
                     count -= 1
                     yield folder
@@ -149,7 +152,7 @@ class Proof:
         found = [
             f"{_label(one)}: {error}"
             for one, error in errors
-            if isinstance(error, Damaged) and self._is_lost(one)
+            if isinstance(error, Damaged) and self._is_lost(folder, one)
         ]
         if not found and (others := [error for _, error in errors if not isinstance(error, Damaged)]):
             raise others[0]

@@ -139,6 +139,9 @@ def test_a_restore_says_since_when_it_cannot_tell(made: Made, restore: Callable[
     made.path(".atoll/pruned").mkdir(exist_ok=True)
     made.path(f".atoll/pruned/{time_text(us_of(datetime.now(UTC)))}").touch()
     assert "pruned since" in restore("photos/stays").err
+    for file in made.path(".atoll/inventory").iterdir():
+        file.write_bytes(b"rot")
+    assert restore("photos/stays").code == 7
     shutil.rmtree(made.path(".atoll/inventory"))
     ran = restore("photos/stays")
     assert ran.code == 0 and "has no inventory" in ran.err, ran.err
@@ -220,6 +223,19 @@ def test_what_goes_during_a_check_is_lost_unless_it_is_pruned(
 
     monkeypatch.setattr(Proof, "_verify", late)
     assert check("--all")[0] == (0 if pruned else 10)
+
+
+def test_a_content_that_arrives_behind_the_listing_is_not_lost(
+    check: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    listing = FolderStore.list
+
+    async def early(self: FolderStore, prefix: str) -> Any:
+        async for page in listing(self, prefix):
+            yield [one for one in page if prefix != "photos/" or "_content_" not in one.name]
+
+    monkeypatch.setattr(FolderStore, "list", early)
+    assert check("--share", "1%")[0] == 0
 
 
 def test_wrong_lines_and_keys_are_refused(made: Made, atoll: Atoll, tmp_path: Path) -> None:
