@@ -146,7 +146,8 @@ async def check_top(app: TopApp, pilot: Pilot[None]) -> None:
     for state in states():
         await tell(app, pilot, Event("cluster", state))
         shown = flat(screen(app))
-        for words in (*words_of(state), f"{state['verdict'].upper()} {state['summary']['tolerance']}"):
+        headline = state["summary"]["title" if state["summary"]["look"] == "act" else "tolerance"]
+        for words in (*words_of(state), f"{state['verdict'].upper()} {headline}"):
             assert words in shown
         assert re.findall(r"\d peer-\d(?: <)? \S (\w+(?: \w+)?) rack", shown) == [
             word for word, _ in standings_of(state)

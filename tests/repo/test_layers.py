@@ -210,6 +210,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.errors",
         "peer.base.etag",
         "peer.base.filetimes",
+        "peer.base.pace",
         "peer.runtime.settings",
         "peer.base.system",
         "peer.base.textfile",

@@ -324,7 +324,7 @@ def a_peer_is_at_its_capacity(you: Operator) -> None:
         world.call("PUT", f"/v1/buckets/kept/objects/{secrets.token_hex(4)}", os.urandom(MIB)).status == 200
     ):
         pass
-    you.advice("disk_full", "larger --capacity")
+    you.advice("disk_full", "raise its --capacity")
     for index in range(3):
         world.stop(index)
         world.start(index, "--capacity", "1GiB")

@@ -64,7 +64,10 @@ function verdict() {
   };
   return h(
     "section",
-    { class: () => `verdict ${isOld() || summary()?.look === "act" ? "alarm" : ""}`, "aria-label": "State of the cluster" },
+    {
+      class: () => `verdict ${isOld() || summary()?.look === "act" ? "alarm" : ""}`,
+      "aria-label": "State of the cluster",
+    },
     h(
       "div",
       { class: "said" },
