@@ -13,7 +13,7 @@
     │   └── ReadOnly       the disk takes no writes now: nothing changed
     ├── Full               the disk has no room: nothing changed
     ├── Corrupt            bytes or a row failed their checksum
-    │   └── Lost           no peer has them: no peer is to blame, and a retry does not help
+    │   └── Lost           no peer has them: no peer is to blame
     ├── Refused            another peer refused a connection or a message, as for an old epoch; `code` says why
     ├── ProtocolError      a message between peers is malformed
     └── StartupError       this process cannot start; the message says what to do
@@ -111,8 +111,6 @@ class Corrupt(AtollError):
 
 class Lost(Corrupt):
     """`chunk`: the name of the chunk that is lost; b"" for inline bytes."""
-
-    retry = False
 
     def __init__(self, message: str, chunk: bytes = b"") -> None:
         super().__init__(message)

@@ -85,7 +85,9 @@ async def _versions(call: Call, step: Step, rest: _Rest) -> list[Outcome]:
             call.objects.chunk_bytes,
             elsewhere=entry.elsewhere,
         )
-        keys.setdefault((entry.area, entry.key), []).append((at, entry, saved))
+        keys.setdefault((entry.area, entry.key), []).append(
+            (at, entry, saved._replace(elsewhere=entry.elsewhere))
+        )
     content = None
     if await rest.has_more():
         if len(step.entries) != 1 or not step.entries[0].size:

@@ -39,6 +39,7 @@ log = logging.getLogger(__name__)
 
 DAMAGED_ID: Final = (25).to_bytes(8, "big")
 AT_ONCE: Final = 8
+SURE_S: Final = 0.25
 BUCKETS_A_PAGE, BUCKETS_CACHED = 1000, 10_000
 
 
@@ -81,6 +82,17 @@ class Damage:
         self._buckets = OrderedDict[bytes, str]()  # by id; "" for one that is deleted
         self.all_answer: Callable[[], Awaitable[bool]] = self._all_live
         """Whether every member answers, and knows what its disk holds (DAMAGE-2)."""
+        self._sure_until: tuple[int, float] = -1, 0.0
+        self.on_listed: Callable[[Entry], None] = lambda entry: None
+
+    async def _is_sure(self) -> bool:
+        """`all_answer`, whose yes is kept for a moment: a whole disk may be lost, and each get asks everybody anyway."""
+        tag, now_s = self._replica.tag, self._replica.env.now()
+        if self._sure_until <= (tag, now_s):
+            if not await self.all_answer():
+                return False
+            self._sure_until = tag, now_s + SURE_S
+        return True
 
     async def _all_live(self) -> bool:
         return all(self._replica.may_be_alive(member.id) for member in self._replica.epoch.everybody)
@@ -98,9 +110,9 @@ class Damage:
         now_us = self._replica.env.wall_us()
         entry = Entry(known.name, key, head.version, head.place, head.holder, head.size, lost, now_us)
         await self._registers.change(self._row(known.name, key, head.place), lambda _: Assign(entry.encode()))
-        log.error(
-            "version %s of %r in bucket %s is damaged: its bytes are lost", head.version, key, known.name
-        )
+        name = f"{known.name}/{key.decode(errors='replace')}"
+        log.error("version %s of %r is damaged: its bytes are lost", head.version, name)
+        self.on_listed(entry)
         return True
 
     async def examine_row(self, back: bytes, holder: bytes = b"", chunk: bytes = b"") -> None:
@@ -108,6 +120,8 @@ class Damage:
         `holder`, for the version in the row `back`."""
 
         async def examine(known: Bucket) -> None:
+            if known.id != back[3:11]:  # another bucket has got the name
+                return
             for row in (first_row(back), *rows_naming(back, holder)) if holder else (back,):
                 payload = (await self._registers.read(row, gate=known.generation)).payload
                 head = None if payload is None else decode_head(payload)
@@ -164,7 +178,7 @@ class Damage:
 
     async def is_lost(self, name: bytes) -> bool:
         """DAMAGE-2 for a chunk. It is read if it is there."""
-        tag, sure = self._replica.tag, await self.all_answer()
+        tag, sure = self._replica.tag, await self._is_sure()
         if not sure and not await self._chunks.fragments.is_held(name):
             raise Unsure("some data is on no peer that answers")
         for _ in range(2):
@@ -180,7 +194,7 @@ class Damage:
         current = await history.current()
         is_current = current is not None and current.head.place == head.place
         row = history.row if is_current else history.row_of(Row.of(head))
-        owners, sure = replica.owners_of_row(row).everyone, await self.all_answer()
+        owners, sure = replica.owners_of_row(row).everyone, await self._is_sure()
         poll = Poll(
             replica.env, replica.send, (READ, replica.tag, row, known.generation, True), owners, ROUND_S
         )
@@ -209,6 +223,14 @@ class Damage:
         except (Corrupt, Unavailable):
             return True
         return False
+
+    async def chunks_of(self, entry: Entry) -> AsyncGenerator[bytes, None]:
+        """The chunks of a listed version, as far as they can be named."""
+        with suppress(AtollError):
+            known = await self._writes.buckets.find(entry.bucket)
+            if head := await self._version(known, entry.key, entry.version, entry.holder):
+                async for name in self._names(known, head):
+                    yield name
 
     # --- the list
 

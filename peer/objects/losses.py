@@ -1,11 +1,13 @@
 """The worker `damage`: finds the versions whose bytes are lost, and keeps the list of `damage` up to date.
 
-It has three passes. Each runs only when what it depends on has changed, so an undamaged peer reads nothing (WORK-5).
+It has four passes. Each runs only when what it depends on has changed, so an undamaged peer reads nothing (WORK-5).
 
 search   While this peer has damaged chunks or fragments: whether the others have them, and if not, which versions need them.
          Scrub and gets only quarantine. The last peer to do so sees that nothing is left.
 walk     After `atoll recover epoch`, and on request: whether the chunks of every head are somewhere. Only this finds a chunk
          that was lost together with all its references.
+reading  Of all chunks of a version that this peer has listed. A put takes an equal chunk for good until a read has shown
+         otherwise, so the same file, put again, could be damaged from the start.
 review   While the list has entries, on its owners: whether they still hold.
 
 Besides, repair reports what it cannot get (`Losses.suspect`), and does so again at each of its attempts.
@@ -13,6 +15,7 @@ Besides, repair reports what it cannot get (`Losses.suspect`), and does so again
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
@@ -42,6 +45,7 @@ from peer.state.report import LossReport
 JOBS_A_STEP: Final = 64
 SUSPECTS_MOST: Final = 10_000
 AGAIN_S: Final = 2.0
+TRIES: Final = 3
 REST_FACTOR, REST_MOST_S = 5, 600.0
 """After a pass the worker leaves it alone for so many times as long as it took."""
 START_S: Final = 5.0
@@ -90,12 +94,22 @@ class _Pass:
         self._not_before_s = self._env.now() + max(rest_s, AGAIN_S if self.error else 0.0)
         return False
 
+    def hurry(self) -> None:
+        """End the rest after a pass."""
+        self._not_before_s = 0.0
+
     async def _do(self, job: Job) -> None:
-        try:
-            await job()
-        except AtollError as error:
-            self._error = str(error)
-            self._unsure += isinstance(error, Unsure)
+        """A long pass would never end if each passing error made it begin again."""
+        for tries_left in reversed(range(1 if self._error else TRIES)):
+            try:
+                return await job()
+            except AtollError as error:
+                if isinstance(error, Unsure) or not tries_left:
+                    self._error = str(error)
+                    self._unsure += isinstance(error, Unsure)
+                    break
+            await self._env.sleep(AGAIN_S)
+        return None
 
 
 class _Count:
@@ -139,7 +153,7 @@ class Losses(Worker):
     ) -> None:
         super().__init__(replica.env)
         self._replica, self._rows, self._chunks, self._damage = replica, rows, chunks, damage
-        self._scrub = healing.scrub
+        self._scrub, self._workers = healing.scrub, healing.workers
         self._own = OwnRows(replica, rows)
         self._count = _Count(replica, rows)
         self._suspects: dict[tuple[bytes, bytes, bytes], None] = {}
@@ -153,7 +167,10 @@ class Losses(Worker):
         make = partial(_Pass, self.env, each=replica.throttle.each)
         self._search = make(self._search_mark, self._search_jobs)
         self._walk = make(self._walk_mark, self._walk_jobs)
-        self._passes = (self._search, self._walk, make(self._review_mark, self._review_jobs))
+        self._to_read: deque[Entry] = deque(maxlen=SUSPECTS_MOST)  # scrub reads the others
+        reading = make(lambda: self._to_read[0] if self._to_read else None, self._reading_jobs)
+        self._passes = (self._search, self._walk, reading, make(self._review_mark, self._review_jobs))
+        damage.on_listed = self._to_read.append
         self.detail = {"walks": 0}
         healing.scrub.on_unrepaired = self.suspect
         healing.fragment_dataset.on_missed = self.suspect
@@ -172,7 +189,7 @@ class Losses(Worker):
         self.wake()
 
     def queue(self) -> int:
-        return len(self._suspects)
+        return len(self._suspects) + len(self._to_read)
 
     def report(self) -> LossReport:
         """It counts, so that status is right while the worker is paused."""
@@ -191,6 +208,11 @@ class Losses(Worker):
         return told
 
     async def step(self) -> bool:
+        if self._scrub.name not in self._workers.names:  # this peer still adopts its chunks
+            return False
+        for one in self._passes:
+            if one.unsure and await self._damage.all_answer():
+                one.hurry()
         self._count.advance()
         if self._count.total < self._listed:  # peers count a chunk as missing until their next comparison
             self._start_everywhere(AntiEntropy.name)
@@ -281,6 +303,22 @@ class Losses(Worker):
         if self._walked < (generation := self._replica.epoch.generation):
             self._walked = generation
             await self.keep_position(self._rows, _WALKED, generation)
+
+    # --- reading
+
+    async def _reading_jobs(self) -> AsyncIterator[Iterable[Job]]:
+        while self._to_read:
+            async for name in self._damage.chunks_of(self._to_read[0]):
+                if name != self._to_read[0].chunk:
+                    yield [partial(self._read, name)]
+            self._to_read.popleft()
+
+    async def _read(self, name: bytes) -> None:
+        with suppress(AtollError):
+            with await self._chunks.get(name) as lease:
+                size = lease.length
+            self.did(0, size)
+            await self._replica.throttle.spend(size)
 
     # --- review
 

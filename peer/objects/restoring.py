@@ -96,11 +96,13 @@ _OF_BYTES: Final = (HOLDER, PARTS, PART_LISTS)
 
 
 class Saved(NamedTuple):
-    """A version as a backup has it. `head` does not say where its bytes are. `encrypted`: its bucket was."""
+    """A version as a backup has it. `head` does not say where its bytes are. `encrypted`: its bucket was. `elsewhere`:
+    it had another bucket or key."""
 
     head: Head
     parts: list[Part]
     encrypted: bool
+    elsewhere: bool = False
 
 
 class Content(NamedTuple):
@@ -181,7 +183,7 @@ class _Restore:
         self._current, self._dry, self._read = current, dry, read
         self._damage = restoring.damage
         self._result = Result()
-        self._began = False
+        self._began, self._holder = False, b""
         self._stored: tuple[tuple[KeyId, bytes], Version] | None = None
         """The key and the row for which the bytes were stored, and the version that names them, until it is written."""
         self._accepted = False
@@ -204,8 +206,8 @@ class _Restore:
                 result.why = "the key was deleted at that time; the object that was stored since stays"
             is_stranded = look.same is not None and is_top and not _is_current(look)
             differs = look.same is not None and self._as_saved(wanted, look.same) != look.same
-            if look.same is not None and not result.wrote and await self._is_damaged(known, look.same):
-                mended = await self._mend(known, versions, look.same)
+            if look.same is not None and (damaged := await self._damaged(known, look.same, shown)):
+                mended = await self._mend(known, versions, damaged)
                 if mended.is_due or mended.is_refused:
                     return mended
                 continue
@@ -215,7 +217,7 @@ class _Restore:
             if self._dry or (wants and self._content is None):
                 return replace(result, is_due=True, wants_content=wants)
             if look.same is None:
-                version = await self._store(known, versions, wanted)
+                version = await self._store(known, versions, wanted, read_back=bool(look.reading.ballot))
                 above = await (versions.push if is_top else versions.insert)(
                     look, version, self._note_accepted
                 )
@@ -242,19 +244,24 @@ class _Restore:
                 return await self._mend(known, versions, found.head)
         return Result(why="a damaged object was replaced or deleted meanwhile")
 
-    async def _is_damaged(self, known: Bucket, same: Head) -> bool:
-        is_fresh = self._replica.env.wall_us() < (same.more or {}).get(RESTORED, 0) + FRESH_US
-        return await self._damage.fails(known, self._key, same, read=self._read and not is_fresh)
+    async def _damaged(self, known: Bucket, same: Head, shown: Head | None) -> Head | None:
+        """The saved version if it is damaged, or else a newer one that stands for it as the key's object."""
+        stands_for_it = self._current and shown is not None and _looks_like(shown, self._saved.head)
+        for head in (same, shown) if stands_for_it and shown and shown.place != same.place else (same,):
+            is_fresh = self._replica.env.wall_us() < (head.more or {}).get(RESTORED, 0) + FRESH_US
+            read = self._read and not is_fresh
+            if head.holder != self._holder and await self._damage.fails(known, self._key, head, read=read):
+                return head
+        return None
 
     async def _mend(self, known: Bucket, versions: History, same: Head) -> Result:
         """RESTORE-5."""
         if known.key_number and await self._damage.is_lost(await self._keys.chunk_of(KeyId.of(known))):
             why = "the key of this encrypted bucket is lost; restore the bucket with --into another one"
             return Result(is_refused=True, why=why)
-        if self._dry or self._content is None:
+        if self._dry or self._content is None or self._began:
             return replace(self._result, is_due=True, wants_content=True, why="it is damaged")
-        self._uploads = Mending(self._uploads)
-        new, side = await self._store(known, versions, same)
+        new, side = await self._store(known, versions, same, read_back=True)
         for _ in range(TRIES):
             self._accepted = (
                 True  # also if the outcome is unknown; the walk of garbage collection decides then
@@ -307,8 +314,9 @@ class _Restore:
         lock = _stronger(Lock.of(head.more), Lock.of(wanted.more), self._replica.env.clocks.cautious_us())
         return head._replace(tags=wanted.tags, more=lock.into(more))
 
-    async def _store(self, known: Bucket, versions: History, head: Head) -> Version:
-        """Store the bytes, once, and return the version that names them."""
+    async def _store(self, known: Bucket, versions: History, head: Head, *, read_back: bool) -> Version:
+        """Store the bytes, once, and return the version that names them. `read_back`: equal chunks may be on the disks,
+        and damaged."""
         purpose = (KeyId.of(known), versions.row_of(Row.of(head)))
         if self._stored is not None and self._stored[0] == purpose:
             return self._stored[1]
@@ -317,7 +325,9 @@ class _Restore:
         self._began = True
         if head.size > self._uploads.largest:
             raise too_large(self._uploads.largest)
-        holder = self._attempts.enter_context(self._replica.attempts.one())
+        if read_back or self._saved.elsewhere:
+            self._uploads = Mending(self._uploads)
+        holder = self._holder = self._attempts.enter_context(self._replica.attempts.one())
         more = {name: value for name, value in (head.more or {}).items() if name not in _OF_BYTES}
         more |= {HOLDER: holder, RESTORED: self._replica.env.wall_us()}
         head = head._replace(kind=INLINE, names=b"", salt=b"", more=more)

@@ -469,7 +469,9 @@ class Objects:
         with contextlib.suppress(AtollError):  # the worker `damage` tries again
             examine = partial(self.damage.examine, key=found.key, head=found.head, chunk=chunk)
             if await self.in_bucket(found.bucket, examine):
-                return Lost(DAMAGED, chunk)
+                lost = Lost(DAMAGED, chunk)
+                lost.retry = False
+                return lost
         return Lost(f"{error}; {LISTED_BY}", chunk) if isinstance(error, Lost) else error
 
 

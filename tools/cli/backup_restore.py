@@ -19,7 +19,7 @@ from tools.cli.common_options import confirms, connects, lists
 from tools.cli.moments import PastTime
 from tools.cli.output import clean
 from tools.cli.parallel import terminable
-from tools.cli.rules import Case, needs
+from tools.cli.rules import Case, excludes, needs
 from tools.cli.session import connect, split_target, store_credentials
 
 if TYPE_CHECKING:
@@ -69,11 +69,13 @@ def opened(
 
 
 @click.command()
+@excludes("--damaged", "--at", "--into")
 @needs("--into", Case("BUCKET", lambda given: given["wanted"]))
 @click.argument("wanted", metavar="[BUCKET[/FOLDER or KEY]]", required=False)
 @reads_target(required=True)
 @click.option("--at", type=PastTime(), help="Restore the state of this time, not the newest.")
 @click.option("--into", metavar="BUCKET[/FOLDER]", help="Restore to another place.")
+@click.option("--damaged", is_flag=True, help="Only mend the objects that `atoll repair damaged` lists.")
 @click.option("-n", "--dry-run", is_flag=True, help="List all that would be restored, and change nothing.")
 @click.option("--jobs", type=click.IntRange(1, 64), default=8, show_default=True, help="Objects at a time.")
 @confirms
@@ -81,7 +83,7 @@ def opened(
 @connects
 def restore(
     wanted: str | None, place: str, keys: Path | None, ca: str | None, identity: str | None, at: datetime | None,
-    target_at: datetime | None, into: str | None, dry_run: bool, jobs: int,
+    target_at: datetime | None, into: str | None, damaged: bool, dry_run: bool, jobs: int,
 ) -> int:  # fmt: skip
     """Restore everything into an empty cluster, or one bucket, folder or object into any.
 
@@ -91,15 +93,21 @@ def restore(
 
     \b
       atoll backup restore --from /mnt/usb/atoll --identity backup.key
+      atoll backup restore --damaged --from /mnt/usb/atoll --identity backup.key
       atoll backup restore photos/2026 --at 'yesterday 18:00' --into scratch \\
           --from https://s3.example.org/atoll-copy \\
           --from-credentials-file keys.json --identity backup.key
     """
     from tools.restoring.command import Command
+    from tools.restoring.mending import mend
 
     named = None if wanted is None else split_target(_text(wanted))
     elsewhere = None if into is None else split_target(_text(into))
     with opened(place, keys, ca, identity, target_at) as (source, identities):
+        if damaged:
+            source.open(identities)
+            with connect() as client:
+                return mend(source, client, named, jobs, dry_run)
         work = Command(source, identities, at, _options_of_add(keys, ca))
         work.look(named, elsewhere)
         with connect() as client:

@@ -47,7 +47,7 @@ def scrubbed(cluster: Cluster) -> str:
     if "losses" not in cluster:
         return ""
     ended = cluster["losses"]["scrubbed"]
-    return f"Last scrub: {f'ended {time_text(parse_time(ended))}' if ended else 'none has ended on every peer yet'}."
+    return f"Last scrub: {f'ended {time_text(parse_time(ended))}' if ended else 'not every peer has finished one yet'}."
 
 
 def redundancy(cluster: Cluster) -> str:

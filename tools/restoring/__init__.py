@@ -7,6 +7,7 @@ command    what is said and asked, and the exit code
 source     the target, which is only read; its failures as errors with the usual exit codes
 plan       which buckets and keys are meant, how much they hold, and what is doubtful about the time
 sending    the steps in their order: start reading here
+mending    stores the bytes of the objects that the cluster lists as damaged: `--damaged`
 losses     what the target has lost of its inventory
 proof      reads and verifies a backup without a cluster: `atoll backup check --from`
 """

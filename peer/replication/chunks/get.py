@@ -46,7 +46,7 @@ class Get:
         *,
         only: bool = False,
     ) -> None:
-        """`places`: the members to ask, in this order; without any, `run` raises Corrupt after `selection.SILENT_S`.
+        """`places`: the members to ask, in this order; without any, all others are asked.
         `hedge_s`: how long one may take before the next is asked as well; None: do not hedge. `only`: ask no others."""
         self.name = name
         self.failures: list[tuple[str, AtollError]] = []
@@ -67,6 +67,8 @@ class Get:
         """Return a lease on the chunk, after calling `repair` if a member has failed. Raises Corrupt if the chunk is
         lost (CHUNK-4), else Unavailable."""
         watch = Watchdog(self._shared.heard, lambda: self._pending, self._waits_for_owners, self._give_up)
+        if not self._places and not self._asked_all:  # a repair by the only owner
+            self._ask_others()
         try:
             try:
                 await self._next()

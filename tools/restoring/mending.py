@@ -1,0 +1,113 @@
+"""`atoll backup restore --damaged`: sends the contents of the versions that the cluster lists as damaged."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from typing import Any
+
+from peer.client.sync import Client
+from peer.errors import AtollError, Conflict, NotFound
+from peer.offsite.names import Record, folder_of
+from peer.offsite.records import Described
+from tools.cli.exits import DONE, PARTLY
+from tools.cli.output import Records, clean, count_text
+from tools.cli.parallel import Tally, run_parallel
+from tools.cli.progress import Transfers
+from tools.cli.repair import damaged_name, each_damaged
+from tools.cli.session import note
+from tools.restoring.sending import entry_of
+from tools.restoring.source import Source
+
+Listed = dict[str, Any]
+LEFT = (
+    "{count} could not be mended; try another backup, put the file again, or give it up with"
+    " `atoll rm BUCKET/KEY --version VERSION`"
+)
+
+
+def mend(source: Source, client: Client, named: tuple[str, str] | None, jobs: int, dry_run: bool) -> int:
+    """Mend all damaged versions, or those of one bucket, folder or key. Return the exit code. `source` is open."""
+
+    def stop() -> None:
+        source.stop()
+        client.close()
+
+    def work(one: Listed) -> str:
+        return _mend(source, client, one, progress, dry_run)
+
+    def wanted() -> Iterator[Listed]:
+        for one in each_damaged(client):
+            if named is None or _is_within(one, *named):
+                progress.expect(1, one["size"])
+                yield one
+
+    if named is not None:
+        client.bucket(named[0])  # a misspelt name must not pass for "nothing is damaged"
+    with Transfers("mended") as progress:
+        client.on_trouble(progress.say)
+        tally, records = Tally(jobs, progress.say), Records()
+        with closing(run_parallel(wanted(), work, workers=jobs, stop=stop)) as outcomes:
+            for done in outcomes:
+                name = clean(damaged_name(done.job))
+                records.add(done.job | {"change": done.result or "stays"}, name)
+                if done.result:
+                    progress.say(f"{_SAID[done.result]}: {name}")
+                if not tally.count(name, done.error):
+                    break
+        records.end()
+        if not dry_run and (tally.done or tally.failed):
+            progress.summary(tally.failed)
+    if tally.failed:
+        note(LEFT.format(count=count_text(tally.failed, "object")))
+    elif not tally.done:
+        note("nothing is listed as damaged; `atoll repair start scrub` looks for damage that no get has met")
+    return PARTLY if tally.failed else DONE
+
+
+_SAID = {"restored": "mended", "missing": "would be mended", "there": "replaced or deleted meanwhile"}
+
+
+def _is_within(one: Listed, bucket: str, name: str) -> bool:
+    folder = name and name.removesuffix("/") + "/"
+    return bool(one["bucket"] == bucket and (one["key"] == name or one["key"].startswith(folder)))
+
+
+def _mend(source: Source, client: Client, one: Listed, progress: Transfers, dry_run: bool) -> str:
+    """Return the cluster's outcome, which is a key of _SAID."""
+    record, described = _copy_of(source, one)
+    item, moved = progress.begin(damaged_name(one), one["size"]), 0
+
+    def blocks() -> Iterator[bytes]:
+        nonlocal moved
+        item.moved(-moved)  # of an earlier attempt
+        moved = 0
+        for block in reading.enter_context(closing(source.content(record, described))):
+            yield block
+            moved += len(block)
+            item.moved(len(block))
+
+    outcome = None
+    with ExitStack() as reading:
+        try:
+            content = None if dry_run else blocks
+            (outcome,) = client.restore_step("mend", [entry_of(described)], dry=dry_run, content=content)
+        finally:
+            item.end(worked=outcome is not None and outcome.outcome == "restored")
+    if outcome.outcome not in _SAID:
+        raise Conflict(outcome.why)
+    return outcome.outcome
+
+
+def _copy_of(source: Source, one: Listed) -> tuple[Record, Described]:
+    """The newest record of exactly this version whose content the target holds, of whatever time."""
+    folder = source.folder(folder_of(one["bucket"], one["key"].encode()))
+    files = (file for slot in folder.slots.values() for file in slot)
+    records = [file for file in files if isinstance(file, Record) and file.version == one["place"]]
+    if not records:
+        raise NotFound("the backup does not have this version")
+    record = max(records, key=lambda record: (folder.holds(record), record.time_us))
+    (described,) = source.describe([record])
+    if isinstance(described, AtollError):
+        raise described
+    return record, described
