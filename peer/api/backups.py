@@ -144,6 +144,7 @@ def _check(report: BackupReport) -> records.BackupCheck | None:
         "found": check["found"],
         "mended": check["mended"],
         "uncopied": check.get("uncopied", 0),
+        "unread": check.get("unread", 0),
         "findings": list(check["findings"]),
     }
 
@@ -151,5 +152,5 @@ def _check(report: BackupReport) -> records.BackupCheck | None:
 def _waiting(asked_us: int, everything: bool) -> records.BackupCheck:
     return {
         "asked": iso_time(asked_us), "ended": None, "all": everything, "keys": 0, "read_keys": 0, "read_bytes": 0,
-        "found": 0, "mended": 0, "uncopied": 0, "findings": [],
+        "found": 0, "mended": 0, "uncopied": 0, "unread": 0, "findings": [],
     }  # fmt: skip

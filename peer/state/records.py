@@ -447,6 +447,8 @@ class BackupCheck(TypedDict):
     """Those of them that were copied again."""
     uncopied: Count
     """Keys that the target does not have as they are now, because their copy keeps failing."""
+    unread: Count
+    """Keys that could not be read back, as the target keeps a file of them in an archive class."""
     findings: list[str]
     """The first of the lost or damaged ones, in words."""
 

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import http.client
 import shutil
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +21,7 @@ import pytest
 from peer.offsite.folder_store import FolderStore
 from peer.offsite.names import time_text
 from peer.offsite.store import TargetError
+from tests.support import other_stores
 from tests.support.cli_runner import Atoll, Ran
 from tests.support.cluster_world import ClusterWorld
 from tests.support.drills import Target, backed_up, claimed_at_target, s3_of, site, succeed
@@ -331,3 +336,74 @@ def test_the_last_file_and_a_restore_give_the_newest_bytes_after_a_clock_was_ahe
         assert pyrage.decrypt(last.read_bytes(), [identity]) == b"new"
         world.atoll(*target.restore, "photos/a", "--into", "back")
         assert client.get("back", "a").read() == b"new"
+
+
+@contextmanager
+def archiving(url: str, archived: threading.Event) -> Iterator[str]:
+    """A relay to a store. While `archived` is set, it refuses contents as S3 does for an archive class."""
+
+    class Handler(BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
+        def pass_on(self) -> None:
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            status, headers, data = 403, {}, b"<Error><Code>InvalidObjectState</Code></Error>"
+            if not (
+                archived.is_set() and self.command == "GET" and "_content_" in self.path.partition("?")[0]
+            ):
+                with closing(http.client.HTTPConnection(url.removeprefix("http://"), timeout=60)) as store:
+                    store.request(self.command, self.path, body, dict(self.headers))
+                    answer = store.getresponse()
+                    status, headers, data = answer.status, dict(answer.headers), answer.read()
+            self.send_response_only(status)
+            headers.pop("Transfer-Encoding", None)
+            for name, value in (headers | {"Content-Length": str(len(data))}).items():
+                self.send_header(name, value)
+            self.end_headers()
+            self.wfile.write(data)
+
+        do_GET = do_PUT = do_POST = do_DELETE = pass_on  # noqa: N815
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()
+
+
+@pytest.mark.full
+def test_minio_with_archived_contents_and_then_with_a_lost_key(tmp_path: Path, atoll: Atoll) -> None:
+    archived = threading.Event()
+    (tmp_path / "minio").mkdir()
+    with (
+        other_stores.minio(tmp_path / "minio") as account,
+        archiving(account.url, archived) as url,
+        site(tmp_path / "site") as world,
+        world.client() as client,
+    ):
+        target = replace(Target.bucket(tmp_path, account), address=f"{url}/atoll-copy")
+        atoll.use_real(world, 0)
+        client.create_bucket("photos")
+        for key in ("a", "b"):
+            client.put("photos", key, b"data")
+        succeed(world, *target.add)
+        backed_up(world)
+        assert atoll(*checking(target), "--all").code == 0
+
+        archived.set()
+        ran = atoll("backup", "check", "offsite", "--all", "-o", "json")
+        assert (ran.code, ran.json["check"]["unread"], ran.json["check"]["found"]) == (7, 2, 0)
+        assert "not read" in atoll("backup", "check", "offsite").out
+        ran = atoll(*checking(target), "-o", "json")
+        assert (ran.code, ran.json["unread"], atoll("backup", "status", "--wait").code) == (7, 2, 0)
+
+        archived.clear()
+        client.remove_backup("offsite")
+        listed = account.send("GET", "atoll-copy").xml
+        for name in [one.text for one in listed.iter() if (one.text or "").startswith("photos/a@/")]:
+            account.do("DELETE", f"atoll-copy/{name}")
+        assert [atoll(*checking(target)).code, atoll(*target.restore, "photos", "--into", "back").code] == [
+            10,
+            7,
+        ]
