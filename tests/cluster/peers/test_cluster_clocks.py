@@ -118,7 +118,7 @@ def test_signatures_links_and_keys_work_through_the_machine_with_the_wrong_clock
         made = machine_secret(Sealer(key), int(time.time()) + 400 * 86_400)
         sender = {"Authorization": "Basic " + b64encode(f"{MACHINE}:{made}".encode()).decode()}
         assert [world.call("GET", "/v1/cluster", headers=sender, peer=one).status for one in (0, 2)] == [
-            401,
+            403,
             200,
         ]
 
