@@ -17,6 +17,7 @@ import pytest
 import uvloop
 
 from peer.backup.reaching import guarded_store
+from peer.errors import Invalid
 from peer.offsite import escaping, folder_store, s3_past, s3_requests, s3_store
 from peer.offsite.names import folder_of
 from peer.offsite.opening import open_store, open_to_read
@@ -278,3 +279,8 @@ def test_the_past_of_a_target_is_what_it_listed_then(
                     await past.put("a/x", b"")
 
     uvloop.run(main())
+
+
+def test_a_folder_has_no_past(tmp_path: Path) -> None:
+    with pytest.raises(Invalid, match="leave out --target-at"):
+        open_to_read(Address.parse(str(tmp_path)), None, 1)

@@ -72,7 +72,7 @@ VALUES = {
     "--suffix": "z", "serve --code": "auto", "--secret-file": "more/a",
     "backup add --to": "/disk", "backup add --keep": "7d", "--to-credentials-file": "keys.json",
     "--policy-file": "rules.json", "--rule": "group=a",
-    "--at": "2020-03-03", "--share": "10%", "rewind --to": "2020-03-03",
+    "--at": "2020-03-03", "--target-at": "2020-03-03", "--share": "10%", "rewind --to": "2020-03-03",
 }  # fmt: skip
 """By default: a number, another choice, the file "secret", the folder "more" or a word."""
 ALWAYS_HOLD = {
