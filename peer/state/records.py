@@ -547,7 +547,7 @@ class ClusterFacts(Health):
     machines: NotRequired[Machines]
     """Present if peers run under `atoll serve`, or if there are several zones and one has several peers."""
     room: NotRequired[Room]
-    """Absent until a peer has told its free space."""
+    """Absent until a peer has told its free space, and while the cluster is unavailable."""
     joining: NotRequired[list[str]]
     """The peers or machines that join, or wait for their turn. Absent if there are none, as `leaving`."""
     leaving: NotRequired[list[str]]

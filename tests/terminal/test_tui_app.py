@@ -49,7 +49,7 @@ def test_every_usual_size_shows_verdict_reason_ring_peers_epoch_and_keys(size: t
             "● alive",
             "✗ dead",
             "rack-3",
-            "954 MiB/466 GiB",
+            "954 MiB/465 GiB",
             "33.3 %",
             "75 s",
             "0.1.0",

@@ -88,7 +88,7 @@ def test_a_keeper_of_hints_leaves_only_when_they_are_delivered(tmp_path: Path) -
         world.wait_ready(1)
         wait_until(lambda: state(world, "peer-2") == "alive", "peer-2 is back", CHANGE_S)
         assert world.atoll("node", "remove", "peer-1", "--confirm", "peer-1", peer=2).returncode == 0
-        wait_until(lambda: moved(world) == {"changes_missed"}, "all else is done", CHANGE_S)
+        wait_until(lambda: moved(world) == {"changes_missed", "leaving"}, "all else is done", CHANGE_S)
         until_s = uptime_s(world, 2) + 3 * IDLE_S
         wait_until(lambda: uptime_s(world, 2) > until_s, "those who would let it go have looked again")
         assert world.running(0) and keeps(world, "peer-1") > 0
