@@ -309,7 +309,7 @@ def test_a_drained_survivor_gets_partitions_only_if_no_other_survives(tmp_path: 
 def test_recover_epoch_lets_two_survivors_of_five_serve_their_data(tmp_path: Path) -> None:
     """Goal: three of five peers are lost for good. Nothing changes without the option --accept-data-loss. With it the two
     survivors merge their data, serve everything that either had, and accept writes. Their verdict only names the missing
-    peers."""
+    peers, and exactly the objects that are left without their bytes."""
     with ClusterWorld(tmp_path, 5, options=["--chunk-size", "64KiB", "--partition-power", "8"]) as world:
         bucket = name_held_by(world, {"peer-1", "peer-2"})
         assert world.call("PUT", f"/v1/buckets/{bucket}", b'{"shards": 32}').status == 201
@@ -343,14 +343,18 @@ def test_recover_epoch_lets_two_survivors_of_five_serve_their_data(tmp_path: Pat
         world.wait_ready(1)
         world.wait_ready(0)
         wait_until(
-            lambda: reasons(world, 0) == {"too_few_peers"} == reasons(world, 1), "the survivors are in order"
+            lambda: all(reasons(world, peer) - {"objects_damaged"} == {"too_few_peers"} for peer in (0, 1)),
+            "the survivors are in order",
         )
+        wait_until(lambda: not world.json_of("/v1/cluster")["losses"]["checking"], "all heads are checked")
+        damaged = {int(one["key"]) for one in world.json_of("/v1/cluster/damaged")["objects"]}
         for number, size in sizes.items():
             # whether a survivor owns the object's row; its chunks may have other owners
             held = bool(owners[number] & {"peer-1", "peer-2"})
             for peer in (0, 1):
                 body = read(world, bucket, number, peer)
                 assert body == content(number, size) if body is not None else size > 16 * KIB or not held
+                assert (number in damaged) == (body is None and held)
         assert world.call("PUT", f"/v1/buckets/{bucket}/objects/new", b"new").status == 200
         assert world.call("GET", f"/v1/buckets/{bucket}/objects/new", peer=1).body == b"new"
         assert world.call("GET", "/v1/cluster").json["epoch"]["generation"] == 1

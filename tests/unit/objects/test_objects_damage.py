@@ -1,0 +1,75 @@
+"""When a version counts as lost (DAMAGE-1 to DAMAGE-3), on simulated peers."""
+
+from __future__ import annotations
+
+import pytest
+
+from peer.objects.damage import Unsure
+from peer.objects.heads import Bucket, Head
+from peer.objects.store import Objects
+from tests.support.objects_world import objects_of, put
+from tests.support.replication_chunks import Store, simulate_stores
+from tests.support.replication_world import World
+from tests.support.waiting import until
+
+CONTENT = b"some bytes " * 3000
+
+
+async def without_bytes(stores: tuple[Store, ...]) -> tuple[Objects, Bucket, Head]:
+    """An object whose first chunk is quarantined everywhere."""
+    objects = objects_of(stores[0])
+    known, _ = await objects.buckets.create("bucket")
+    await put(objects, b"key", CONTENT)
+    head = (await objects.find("bucket", b"key")).head
+    name = head.names[:32]
+    await until(lambda: all(store.holds(name) for store in stores))
+    for store in stores:
+        extent = store.chunks.store.find(name)
+        assert extent is not None
+        store.chunks.store.quarantine(name, extent)
+    await until(lambda: not any(store.holds(name) for store in stores))
+    return objects, known, head
+
+
+async def keys(objects: Objects) -> list[bytes]:
+    return [entry.key for entry in (await objects.damage.page(b"", 10, bytes_too=True))[0]]
+
+
+def test_a_version_that_went_during_the_search_is_not_listed() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        objects, known, head = await without_bytes(stores)
+        await put(objects, b"key", b"other")
+        assert not await objects.damage.examine(known, b"key", head)
+
+    simulate_stores(scenario)
+
+
+def test_nothing_is_listed_while_a_peer_may_yet_find_the_bytes() -> None:
+    """A peer that adopts its chunks answers that it has none."""
+
+    async def scenario(world: World, *stores: Store) -> None:
+        objects, known, head = await without_bytes(stores)
+        answers = [False, True]
+
+        async def all_answer() -> bool:
+            return answers.pop(0)
+
+        objects.damage.all_answer = all_answer
+        with pytest.raises(Unsure):
+            await objects.damage.examine(known, b"key", head)
+        assert await objects.damage.examine(known, b"key", head)
+
+    simulate_stores(scenario)
+
+
+def test_an_entry_stays_while_a_peer_is_silent_and_goes_when_the_bytes_are_back() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        objects, known, head = await without_bytes(stores)
+        assert await objects.damage.examine(known, b"key", head)
+        world.silence(stores[2].peer)
+        assert await keys(objects) == [b"key"]
+        world.join_up()
+        await put(objects, b"equal", CONTENT)
+        assert await keys(objects) == []
+
+    simulate_stores(scenario)
