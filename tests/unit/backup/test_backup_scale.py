@@ -65,7 +65,7 @@ def compare(sides: Sides) -> None:
     def stub(**fields: Any) -> Any:
         return SimpleNamespace(**fields)
 
-    env = stub(now=lambda: 0.0, wall_us=lambda: TIME_US)
+    env = stub(now=lambda: 0.0, wall_us=lambda: TIME_US, clocks=stub(cautious_us=lambda: TIME_US))
     copier = Copier(env, stub(), PLAIN, SALT)
     target = stub(store=sides, area=lambda _: sides, copier=copier, marks=AsyncMock(), held=False)
     replica, lead = stub(env=env, throttle=AsyncMock()), stub(backlog=stub(orders=list))
