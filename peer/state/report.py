@@ -38,6 +38,8 @@ class HealingReport(TypedDict, total=False):
     """Partitions whose registers it has still to merge."""
     fetching: int
     """About how many partitions have chunks that it has still to fetch."""
+    moving_s: float | None
+    """About how long `merging` and `fetching` still take; None while that is not known."""
     compared_s: float | None
     """Age of the last comparison with all living members; None while one was never compared."""
     hints: dict[str, int]

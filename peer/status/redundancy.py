@@ -223,8 +223,12 @@ class Redundancy:
         return [one for one in self._told.get(member, {}).get("workers", ()) if one.get("name") in names]
 
     def _left(self, names: Collection[str]) -> float | None:
-        """Seconds that the slowest worker with one of these `names` still needs, over all peers; None if one that has
-        work cannot tell."""
+        """Seconds until no peer merges or fetches; None if one cannot tell. If a peer is too old to say, the workers with
+        these `names` count, although their queues also hold routine comparisons."""
+        moving = [told for told in self._told.values() if told.get("merging") or told.get("fetching")]
+        if all("moving_s" in told for told in moving):
+            times = [left_s for told in moving if (left_s := told["moving_s"]) is not None]
+            return max(times, default=None) if len(times) == len(moving) else None
         return work.left_s(one for member in self._told for one in self._workers(member, names))
 
     def _catch_up_s(self, waiting: Mapping[str, int]) -> float | None:

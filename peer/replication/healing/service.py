@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
+from peer.base.pace import Pace
 from peer.replication import messages
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.garbage.attempt_state import AttemptStates, Naming
@@ -105,6 +106,7 @@ class Healing:
 
         self.transition = Transition(replica, rows, self.to_fetch, unsafe, self._holding)
         self.recovery = Recovery(replica)
+        self._pace = Pace()
         self.eviction = Eviction(replica, seen, options.evict_after_s)
 
         chunks.on_bad_copy, chunks.on_bad_fragment = self._bad_copy, self._bad_fragment
@@ -276,6 +278,9 @@ class Healing:
             "outlook": self.eviction.outlook(),
             "workers": [status.to_map() for status in self.workers.statuses()],
         }
+        report["moving_s"] = self._pace.left_s(
+            self._replica.env.now(), report["merging"] + report["fetching"]
+        )
         if coding := self.coder.report():
             report["coding"] = coding
         return report

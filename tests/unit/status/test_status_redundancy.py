@@ -175,3 +175,9 @@ def test_with_fewer_peers_than_replicas_the_message_asks_for_more() -> None:
     told = judged(two, infos(two))
     assert told["message"] == "Every object has 2 of 3 copies: more peers are needed."
     assert told["lacking"] == OBJECTS and not told["whole"]
+
+
+@pytest.mark.parametrize("left_s", [None, 12.0])
+def test_a_move_is_estimated_without_the_routine_comparisons_that_wait(left_s: float | None) -> None:
+    reports = infos(FIVE, fetching=32, moving_s=left_s, workers=[worker("anti-entropy", left_s=230.0)])
+    assert judged(FIVE, reports)["left_s"] == left_s
