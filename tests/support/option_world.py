@@ -112,7 +112,7 @@ HANDED_TO: dict[str, dict[str, Any]] = {
         "tools.importing.users.UserImport.run": [],
     },
     "backup restore": {
-        "_source": SimpleNamespace(close=int), "_identities": "identities",
+        "_source": SimpleNamespace(close=int, open=print), "_identities": "identities", "tools.restoring.mending.mend": 0,
         "tools.restoring.command.Command": SimpleNamespace(
             look=print, run=lambda client, *given: print(given, client.backups())
         ),
@@ -321,6 +321,8 @@ class _Download(io.BytesIO):
 
 
 def _answer(path: str, body: bytes | None) -> dict[str, Any]:
+    if path.startswith("/v1/cluster/damaged"):
+        return {"objects": [OBJECT | {"bucket": "box", "found": LONG_AGO}]}
     route = path.partition("?")[0]
     last = route.rpartition("/")[2]
     if last == "delete":
