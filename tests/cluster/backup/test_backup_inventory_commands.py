@@ -6,6 +6,7 @@ import http.client
 import shutil
 import subprocess
 import sys
+import tarfile
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -21,6 +22,7 @@ import pytest
 from peer.offsite.folder_store import FolderStore
 from peer.offsite.names import time_text
 from peer.offsite.store import TargetError
+from tests import ROOT
 from tests.support import other_stores
 from tests.support.cli_runner import Atoll, Ran
 from tests.support.cluster_world import ClusterWorld
@@ -100,6 +102,16 @@ def check(made: Made, atoll: Atoll) -> Callable[..., tuple[int, Any]]:
         return ran.code, ran.json
 
     return run
+
+
+def test_the_inventory_that_version_0_13_0_wrote_is_read(atoll: Atoll, tmp_path: Path) -> None:
+    with tarfile.open(ROOT / "tests/data/backup-1-inventory.tar.xz") as archive:
+        archive.extractall(tmp_path, filter="data")
+    check = checking(Target(str(tmp_path / "target"), tmp_path, ""))
+    assert atoll(*check, "--all").code == 0
+    shutil.rmtree(tmp_path / "target/photos/2026")
+    ran = atoll(*check, "--all")
+    assert ran.code == 10 and "photos/2026/ä b.jpg" in ran.out + ran.err
 
 
 def test_a_restore_of_everything_says_what_is_missing(made: Made, atoll: Atoll, tmp_path: Path) -> None:
