@@ -14,9 +14,9 @@ from peer.backup.options import Options
 from peer.backup.target import LeftOut, Target
 from peer.base.times import SECOND_US, iso_time
 from peer.offsite import inventory
-from peer.offsite.audit import Audit, Listed, Loss
 from peer.offsite.folders import Horizon
 from peer.offsite.inventory import Line
+from peer.offsite.inventory_check import InventoryCheck, Listed, Loss
 from peer.offsite.names import folder_of, key_of, slot_of
 from peer.offsite.store import TargetError
 from peer.replication.env import Env
@@ -51,26 +51,26 @@ class Stocktaking:
             return
         time_us = min(self._env.wall_us(), await store.now_us())
         self._clock_us = time_us - round(self._env.now() * SECOND_US)
-        audit = Audit(store, pause=self._pause, renews=True)
-        await audit.open()
-        for error in audit.unreadable:
+        check = InventoryCheck(store, pause=self._pause, renews=True)
+        await check.open()
+        for error in check.unreadable:
             if error.cause == "damaged":
                 self._found("", str(error))
-        since_us = time_us if audit.inventory is None or audit.is_stale else audit.since_us
+        since_us = time_us if check.inventory is None or check.is_stale else check.since_us
         await self._target.guard(self._options.guard_s)
         try:
             nonce = self._env.rng.getrandbits(64)
-            await inventory.write(store, audit.number + 1, time_us, nonce, since_us, self._lines(audit))
+            await inventory.write(store, check.number + 1, time_us, nonce, since_us, self._lines(check))
         except TargetError as error:
             if error.cause != "full":
                 raise
             log.warning("backup %s: its target gets no new inventory: %s", self._target.backup.name, error)
             return
         await self._target.guard(self._options.guard_s)
-        await inventory.thin(store, audit.inventory)
+        await inventory.thin(store, check.inventory)
 
-    async def _lines(self, audit: Audit) -> AsyncIterator[Line]:
-        async for found in audit.run():
+    async def _lines(self, check: InventoryCheck) -> AsyncIterator[Line]:
+        async for found in check.run():
             for line in found.lines if isinstance(found, Listed) else [await self._carried(found)]:
                 yield line
 

@@ -21,7 +21,7 @@
     rewinding    the writes of a rewind
     restoring    puts a version from a backup back at its place
     damage       decides whether the bytes of a version are lost; the list of such versions
-    losses       the worker that finds them, and reviews the list
+    damage_search   the worker that finds them, and reviews the list
     deletions    deletes many objects in one call
     ciphers      how the bytes of an encrypted bucket are encrypted
     masters      the master keys, which seal the keys of buckets

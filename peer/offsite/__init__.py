@@ -4,7 +4,8 @@ names                the folder of a key, and the names of its files; start here
 folders              a key's versions at any time, and what may be pruned
 records              the bytes of records; reading records and contents with every check
 marks                whose backup it is, which cluster writes it, the keep, claims
-inventory, audit     the list of a target's files; which of them it has lost
+inventory            the list of a target's files
+inventory_check      which of them it has lost
 store, opening       what a backup needs of a target; the store for an address
 folder_store         a target that is a folder
 s3_store, s3_requests, s3_faults    a target in an S3 store; its requests; what its refusals mean

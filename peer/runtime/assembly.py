@@ -32,7 +32,7 @@ from peer.metrics.page import Metrics
 from peer.notifications.sender import Sender
 from peer.notifications.targets import Targets
 from peer.notifications.webhook import Webhooks
-from peer.objects.losses import Losses
+from peer.objects.damage_search import DamageSearch
 from peer.objects.naming import NAMING
 from peer.objects.store import Objects
 from peer.objects.upkeep import Upkeep
@@ -292,8 +292,8 @@ class Assembly:
             self.replica, self.rows, objects, pass_every_s=config.upkeep_every_s, day_s=config.lifecycle_day_s
         )  # fmt: skip
         objects.damage.all_answer = self.cluster.all_answer
-        self.losses = Losses(self.replica, self.rows, self.chunks, self.healing, objects.damage)
-        self.running.losses = self.losses.report
+        self.damage_search = DamageSearch(self.replica, self.rows, self.chunks, self.healing, objects.damage)
+        self.running.losses = self.damage_search.report
         self.widened = Widened(self.replica, self.rows, objects)
         self.cluster.widened = self.widened.names
         self.hasher = Argon2()

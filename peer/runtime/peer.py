@@ -227,8 +227,9 @@ class Peer:
             self._parts.env.spawn_loop(self._parts.timekeeper.run, "clocks")
             self._parts.healing.begin(self._adopting)
             with as_system():  # their tasks inherit it
-                for worker in (self._parts.upkeep, self._parts.sweep, self._parts.sender, self._parts.losses):
+                for worker in (self._parts.upkeep, self._parts.sweep, self._parts.sender):
                     self._parts.healing.workers.add(worker)
+                self._parts.healing.workers.add(self._parts.damage_search)
             self._parts.healing.workers.add(self._parts.backups.worker)
             self._parts.backups.begin()
             self._parts.env.spawn(self._parts.widened.look(), "widened denies")

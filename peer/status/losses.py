@@ -1,4 +1,4 @@
-"""Lost objects in the cluster's state, from what the workers `damage` report (`peer.objects.losses`)."""
+"""Lost objects in the cluster's state, from what the workers `damage` report (`peer.objects.damage_search`)."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ def test_a_comparison_mends_what_the_cluster_has_and_admits_the_rest() -> None:
         check = await checked(world)
         assert sorted(one.partition(":")[0] for one in check["findings"]) == ["extra-a/0", "extra-b/1"]
         assert check["mended"] == 1 and not (await checked(world))["found"]
-        assert (await world.audit())[1] == ["extra-a/0@/"]
+        assert (await world.check_inventory())[1] == ["extra-a/0@/"]
 
     run(schedule, damages=True)
 

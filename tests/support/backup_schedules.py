@@ -30,7 +30,7 @@ def run(schedule: Schedule, *, damages: bool = False, keep_s: int = 86_400, **en
     written.clear()
     options = BackupOptions(
         peers=3, versions=0.0, in_parts=0.0, keep_s=keep_s, engine=replace(DEFAULT, **engine), schedule=prepared,
-        audited=not damages,
+        checks_inventory=not damages,
     )  # fmt: skip
     problems = run_backup_seed(1, options).problems
     assert [one for one in problems if not (damages and "has lost nothing" in one)] == []

@@ -8,6 +8,6 @@ source     the target, which is only read; its failures as errors with the usual
 plan       which buckets and keys are meant, how much they hold, and what is doubtful about the time
 sending    the steps in their order: start reading here
 mending    stores the bytes of the objects that the cluster lists as damaged: `--damaged`
-losses     what the target has lost of its inventory
+shortfall  what the target has lost of its inventory
 proof      reads and verifies a backup without a cluster: `atoll backup check --from`
 """

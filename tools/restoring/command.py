@@ -19,7 +19,6 @@ from tools.cli.exits import DONE, PARTLY
 from tools.cli.output import Records, clean, count_text, size_text
 from tools.cli.progress import Steps, Transfers
 from tools.cli.session import confirm, note
-from tools.restoring.losses import Losses
 from tools.restoring.plan import (
     TOO_LATE,
     Amount,
@@ -32,6 +31,7 @@ from tools.restoring.plan import (
     when,
 )
 from tools.restoring.sending import Restore, Version
+from tools.restoring.shortfall import Shortfall
 from tools.restoring.source import Source
 
 NAMED = 5
@@ -70,11 +70,13 @@ class Command:
         with Steps("listed") as steps:
             scopes = self._plan.scopes_of(*named) if named else []
             claimed_us = self._claims.last_us if self._claims else 0
-            losses = Losses(self._source, scopes, self._plan.at_us, claimed_us, lambda: steps.advance(1))
-        for line in losses.lines():
+            shortfall = Shortfall(
+                self._source, scopes, self._plan.at_us, claimed_us, lambda: steps.advance(1)
+            )
+        for line in shortfall.lines():
             note(clean(line))
-        self._lost = losses.count
-        self._doubts += losses.doubts()
+        self._lost = shortfall.count
+        self._doubts += shortfall.doubts()
         with Steps("counted") as steps:
             if named is None:
                 self._plan.take_everything(lambda: steps.advance(1))

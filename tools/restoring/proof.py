@@ -12,10 +12,10 @@ from collections.abc import Iterator
 from contextlib import closing
 
 from peer.errors import AtollError, Unavailable
-from peer.offsite.audit import Listed, Loss
 from peer.offsite.ciphers import Cipher
 from peer.offsite.folders import Folder
 from peer.offsite.inventory import REMOVED, lines_of, state_of
+from peer.offsite.inventory_check import Listed, Loss
 from peer.offsite.names import Content, Record, is_folder
 from peer.offsite.records import Described
 from tools.cli.exits import DEGRADED, DONE, PARTLY
@@ -23,8 +23,8 @@ from tools.cli.output import clean, count_text, emit_one, size_text
 from tools.cli.parallel import Tally, run_parallel
 from tools.cli.progress import Steps, Transfers
 from tools.cli.session import note
-from tools.restoring.losses import NAMED_MOST, limits_of, search, text_of
 from tools.restoring.plan import doubts_about, exactly, label_of, size_of, unrecorded, when
+from tools.restoring.shortfall import NAMED_MOST, limits_of, search, text_of
 from tools.restoring.source import Damaged, Source
 
 JOBS = 8
@@ -58,12 +58,12 @@ class Proof:
                     steps.advance(1)
 
             self._say = steps.say
-            audit = search(self._source, (), take, self._begin)
+            check = search(self._source, (), take, self._begin)
         if share is None:
             share = min(1.0, SAMPLE_KEYS / max(1, self._keys), SAMPLE_BYTES / max(1, self._bytes))
         self._read(share)
         doubts = doubts_about(None, self._claims, 0)
-        if audit.inventory is None or audit.is_stale or audit.unreadable:
+        if check.inventory is None or check.is_stale or check.unreadable:
             doubts.append(
                 "the inventory does not vouch for all files; `atoll backup check NAME` writes a new one"
             )
@@ -71,7 +71,7 @@ class Proof:
             doubts.append(f"no record describes {count_text(self._unrecorded, 'content')}, named above")
         if self._unread:
             doubts.append(f"{count_text(self._unread, 'key')} could not be read, for the reasons above")
-        self._report(list(limits_of(audit, None)), doubts, audit.inventory and audit.inventory.time_us)
+        self._report(list(limits_of(check, None)), doubts, check.inventory and check.inventory.time_us)
         return DEGRADED if self._found else PARTLY if doubts else DONE
 
     def _look_at(self, folder: Folder) -> Folder:

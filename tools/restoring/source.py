@@ -11,9 +11,9 @@ from typing import TypeVar
 
 from peer.errors import AtollError, Corrupt, Denied, Invalid, NotFound, Unavailable
 from peer.offsite import marks, records
-from peer.offsite.audit import Audit, Listed, Loss
 from peer.offsite.ciphers import PLAIN, Cipher
 from peer.offsite.folders import Folder, folders_in, read_folder
+from peer.offsite.inventory_check import InventoryCheck, Listed, Loss
 from peer.offsite.names import Record
 from peer.offsite.opening import open_to_read
 from peer.offsite.records import Described
@@ -137,10 +137,10 @@ class Source:
         for page in self._each(_pages(folders_in(self._store, prefix))):
             yield from page
 
-    def audit(self, prefixes: Sequence[str]) -> tuple[Audit, Iterator[Listed | Loss]]:
-        """An audit that has chosen its inventory, and what it finds."""
-        self._wait((audit := Audit(self._store, prefixes)).open())
-        return audit, (one for page in self._each(_pages(audit.run())) for one in page)
+    def check_inventory(self, prefixes: Sequence[str]) -> tuple[InventoryCheck, Iterator[Listed | Loss]]:
+        """A check that has chosen its inventory, and what it finds."""
+        self._wait((check := InventoryCheck(self._store, prefixes)).open())
+        return check, (one for page in self._each(_pages(check.run())) for one in page)
 
     def describe(self, wanted: Sequence[Record]) -> list[Described | AtollError]:
         """Read records, several at a time; return for each what it says, or why it cannot be read."""

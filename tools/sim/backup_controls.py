@@ -14,9 +14,9 @@ from peer.backup.continuity import Continuity
 from peer.backup.copier import Copier
 from peer.backup.objects import BucketArea
 from peer.backup.stocktaking import Stocktaking
-from peer.offsite.audit import Audit, Loss
 from peer.offsite.folders import Folder, Horizon, read_folder
 from peer.offsite.inventory import INVENTORIES, Line
+from peer.offsite.inventory_check import InventoryCheck, Loss
 from peer.offsite.marks import Marks, Pruning
 from peer.offsite.names import folder_of
 from peer.replication.keys import partition_in
@@ -240,7 +240,7 @@ async def replaced_record_lost(world: BackupWorld) -> None:
     world.judge.taken.add(folder)
     del world.target.files[record]
     await _inventories(world, 1)
-    world.judge.of_audit((await world.audit())[1], [folder])
+    world.judge.of_inventory_check((await world.check_inventory())[1], [folder])
 
 
 async def _forgotten(self: Stocktaking, loss: Loss) -> Line:
@@ -284,7 +284,7 @@ BACKUP_CONTROLS = {
         ),
         BackupControl(
             "stale_inventory", "a key that an older version has pruned is called lost", older_version_prunes,
-            (Audit, "is_stale", False),
+            (InventoryCheck, "is_stale", False),
         ),
         BackupControl(
             "loss_forgotten", "the next inventory hides that an earlier state is lost", replaced_record_lost,

@@ -4,7 +4,7 @@ BACKUP-1: whatever the target shows of a version, while T is claimed, counts as 
 the key must stay linearizable with it. That is checked for every state of the target, not only when a claim is made.
 BACKUP-2: when the last whole copy of a state is deleted, a request that can have replaced it began at least `keep` before,
 and no read has found it since.
-BACKUP-5: an audit names every folder that has lost a file of the inventory, and no other.
+BACKUP-5: a check names every folder that has lost a file of the inventory, and no other.
 """
 
 from __future__ import annotations
@@ -111,8 +111,8 @@ class BackupJudge:
         versions = (self._version(folder, file) for file in folder if file.endswith(".json"))
         return {version for version in versions if version.content != "?"}
 
-    def of_audit(self, named: Collection[str], taken: Collection[str]) -> None:
-        """`named`: the folders in which an audit has found a loss. `taken`: those that have one."""
+    def of_inventory_check(self, named: Collection[str], taken: Collection[str]) -> None:
+        """`named`: the folders in which a check has found a loss. `taken`: those that have one."""
         self.problems += [
             f"BACKUP-5 broken: {one} is whole, but called lost" for one in named if one not in taken
         ]

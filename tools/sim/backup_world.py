@@ -19,8 +19,8 @@ from peer.backup.options import Options
 from peer.backup.records import Backup, Secrets, seal
 from peer.backup.service import Backups
 from peer.errors import AtollError
-from peer.offsite.audit import Audit, Loss
 from peer.offsite.ciphers import PLAIN
+from peer.offsite.inventory_check import InventoryCheck, Loss
 from peer.offsite.marks import Marks, found
 from peer.offsite.names import time_in
 from peer.state.backups import BackupReport
@@ -70,7 +70,7 @@ EXPECTED_SAFEGUARDS: Final = {
     "comparisons: gap": "the journals were not continuous, so both sides were listed",
     "comparisons: daily": "both sides were listed although no change was missed",
     "comparisons: check": "files were read back",
-    "audits": "the target was held against its inventory, while it was written and pruned",
+    "inventory checks": "the target was held against its inventory, while it was written and pruned",
     "losses noticed": "a record was taken from a copy of the target, and the inventory showed that",
     "leaders": "a peer took the lead",
 }
@@ -92,7 +92,7 @@ class BackupOptions(ObjectOptions):
     climate: Climate = field(default_factory=lambda: Climate(every_s=3.0, weights=dict(WEIGHTS)))
     engine: Options = ENGINE
     keep_s: int | None = None  # drawn from KEEPS_S
-    audited: bool = True
+    checks_inventory: bool = True
 
 
 class _Unsealed:
@@ -112,7 +112,7 @@ class BackupWorld(ObjectWorld):
         options = replace(options, peers=options.peers or self.chance.choice((3, 3, 4, 5, 6)))
         schedule = options.schedule and partial(self._scheduled, options.schedule)
         super().__init__(seed, replace(options, schedule=schedule), story)
-        self.engine, self._audited = options.engine, options.audited
+        self.engine, self._audited = options.engine, options.checks_inventory
         if options.schedule is None:
             self.engine = replace(
                 self.engine,
@@ -128,7 +128,7 @@ class BackupWorld(ObjectWorld):
         self.backups: dict[str, Backups] = {}
         self.views: dict[str, MemoryStore] = {}
         """The target as each peer's process reaches it."""
-        self._audit_chance = random.Random(f"audit {seed}")
+        self._check_chance = random.Random(f"audit {seed}")
         self._added = asyncio.Event()
         self._keeps: list[tuple[float, int]] = [(0.0, options.keep_s or self.chance.choice(KEEPS_S))]
         """Each keep, and when the operator began to set it."""
@@ -221,29 +221,31 @@ class BackupWorld(ObjectWorld):
 
     # --- audits
 
-    async def audit(self, files: dict[str, File] | None = None) -> tuple[Audit, list[str]]:
+    async def check_inventory(self, files: dict[str, File] | None = None) -> tuple[InventoryCheck, list[str]]:
         """Look for losses as a restore does, in the target or in other files. Return the folders that have one."""
-        view = MemoryStore(self._true_us, self._audit_chance, page=7)
+        view = MemoryStore(self._true_us, self._check_chance, page=7)
         view.files = self.target.files if files is None else files
         view.faults.delay_s = 0.1 if files is None else 0.0
-        await (audit := Audit(view)).open()
-        return audit, sorted({one.line.folder async for one in audit.run() if isinstance(one, Loss)})
+        await (check := InventoryCheck(view)).open()
+        return check, sorted({one.line.folder async for one in check.run() if isinstance(one, Loss)})
 
-    async def _keep_auditing(self) -> None:
+    async def _keep_checking_inventory(self) -> None:
         while True:
             await asyncio.sleep(1.0)
-            audit, named = await self.audit()
-            self.counts["audits"] += audit.inventory is not None
-            self.judge.of_audit(set(named) - self.judge.taken, ())
+            check, named = await self.check_inventory()
+            self.counts["inventory checks"] += check.inventory is not None
+            self.judge.of_inventory_check(set(named) - self.judge.taken, ())
 
     async def _take_a_record(self) -> None:
         files = dict(self.target.files)
-        audit, _ = await self.audit(files)
-        if audit.inventory is None or audit.is_stale or self.judge.taken:
+        check, _ = await self.check_inventory(files)
+        if check.inventory is None or check.is_stale or self.judge.taken:
             return
-        if records := [one for one in self.judge.last_records(audit.inventory.time_us) if one in files]:
-            del files[name := self._audit_chance.choice(records)]
-            self.judge.of_audit((await self.audit(files))[1], [name[: name.rfind("/") + 1]])
+        if records := [one for one in self.judge.last_records(check.inventory.time_us) if one in files]:
+            del files[name := self._check_chance.choice(records)]
+            self.judge.of_inventory_check(
+                (await self.check_inventory(files))[1], [name[: name.rfind("/") + 1]]
+            )
             self.counts["losses noticed"] += 1
 
     # --- the operator
@@ -306,7 +308,7 @@ class BackupWorld(ObjectWorld):
     async def _main(self) -> None:
         watchers = [self.loop.create_task(self._watch_claims(), name="claims")]
         if self._audited:
-            watchers.append(self.loop.create_task(self._keep_auditing(), name="audits"))
+            watchers.append(self.loop.create_task(self._keep_checking_inventory(), name="inventory checks"))
         await super()._main()
         for watcher in watchers:
             if watcher.done():

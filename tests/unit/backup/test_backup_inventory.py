@@ -19,10 +19,10 @@ from peer.backup.options import DEFAULT
 from peer.backup.stocktaking import Stocktaking
 from peer.base.times import DAY_US, SECOND_US
 from peer.errors import Invalid
-from peer.offsite import audit
-from peer.offsite.audit import Audit, Loss
+from peer.offsite import inventory_check
 from peer.offsite.folders import folders_in
 from peer.offsite.inventory import INVENTORIES
+from peer.offsite.inventory_check import InventoryCheck, Loss
 from peer.offsite.marks import Marks
 from peer.offsite.names import Gone, folder_of
 from peer.offsite.opening import open_store
@@ -66,7 +66,7 @@ class World(CopierWorld):
         await self.prune()
 
     async def losses(self) -> list[Loss]:
-        await (one := Audit(self.store)).open()
+        await (one := InventoryCheck(self.store)).open()
         return [found async for found in one.run() if isinstance(found, Loss)]
 
     async def lacking(self, at_us: int | None = None) -> set[str]:
@@ -146,7 +146,7 @@ def test_a_restore_lacks_exactly_what_is_named(steps: Any, chance: Any, bounds: 
                 assert await world.lacking(at_us) == {name for name, _ in before ^ await world.states(at_us)}
             await world.take()
 
-    with patch.multiple(audit, HASHES_MOST=bounds[0], LINES_KEPT=bounds[1]):
+    with patch.multiple(inventory_check, HASHES_MOST=bounds[0], LINES_KEPT=bounds[1]):
         asyncio.run(main())
 
 
@@ -270,7 +270,10 @@ def test_an_interrupted_inventory_leaves_nothing_and_a_full_or_held_target_keeps
     async def main() -> None:
         await (world := World()).play([("put", b"a"), ("take", b"")])
         before = dict(world.memory.files)
-        with patch.object(audit, "lines_of", side_effect=TargetError("gone")), pytest.raises(TargetError):
+        with (
+            patch.object(inventory_check, "lines_of", side_effect=TargetError("gone")),
+            pytest.raises(TargetError),
+        ):
             await world.take()
         world.memory.faults.full = True
         await world.take()
@@ -325,5 +328,5 @@ def peak_bytes(count: int) -> int:
 
 @pytest.mark.full
 def test_memory_does_not_grow_with_the_keys() -> None:
-    with patch.multiple(audit, HASHES_MOST=3001, LINES_KEPT=100):
+    with patch.multiple(inventory_check, HASHES_MOST=3001, LINES_KEPT=100):
         assert peak_bytes(12_000) - peak_bytes(3000) < 9000 * 20

@@ -10,7 +10,7 @@ reading  Of all chunks of a version that this peer has listed. A put takes an eq
          otherwise, so the same file, put again, could be damaged from the start.
 review   While the list has entries, on its owners: whether they still hold.
 
-Besides, repair reports what it cannot get (`Losses.suspect`), and does so again at each of its attempts.
+Besides, repair reports what it cannot get (`DamageSearch.suspect`), and does so again at each of its attempts.
 """
 
 from __future__ import annotations
@@ -142,7 +142,7 @@ class _Count:
             self.total = max(self.total, self._so_far) if self._start else self._so_far
 
 
-class Losses(Worker):
+class DamageSearch(Worker):
     """One peer's part. It must run as the system."""
 
     name = "damage"

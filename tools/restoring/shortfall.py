@@ -6,9 +6,9 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
 from peer.errors import NotFound
-from peer.offsite.audit import Audit, Listed, Loss
 from peer.offsite.folders import Folder
 from peer.offsite.inventory import REMOVED
+from peer.offsite.inventory_check import InventoryCheck, Listed, Loss
 from peer.offsite.names import ACCOUNTS, BUCKETS, folder_of, key_of, prefix_of
 from tools.cli.output import count_text
 from tools.restoring.plan import MINUTE_US, Scope, label_of, listed, unrecorded, when
@@ -21,11 +21,11 @@ _AREAS = {ACCOUNTS: "accounts", BUCKETS: "the settings of buckets"}
 
 def search(
     source: Source, prefixes: Sequence[str], take: Callable[[Listed | Loss], None], anew: Callable[[], None]
-) -> Audit:
-    """Give `take` all that an audit finds. If the cluster replaces the inventory meanwhile, it calls `anew` and begins
+) -> InventoryCheck:
+    """Give `take` all that a check finds. If the cluster replaces the inventory meanwhile, it calls `anew` and begins
     again."""
     for attempts_left in (2, 1, 0):
-        audit, found = source.audit(prefixes)
+        check, found = source.check_inventory(prefixes)
         try:
             for one in found:
                 take(one)
@@ -35,7 +35,7 @@ def search(
             anew()
         else:
             break
-    return audit
+    return check
 
 
 def text_of(loss: Loss) -> str:
@@ -49,20 +49,20 @@ def text_of(loss: Loss) -> str:
     return f"{label_of(line.folder)}: {what}{span}"
 
 
-def limits_of(audit: Audit, at_us: int | None) -> Iterator[str]:
+def limits_of(check: InventoryCheck, at_us: int | None) -> Iterator[str]:
     """Which losses cannot be noticed."""
-    yield from (str(error) for error in audit.unreadable)
-    if audit.inventory is None:
+    yield from (str(error) for error in check.unreadable)
+    if check.inventory is None:
         yield "the backup has no inventory, so files that the target has lost cannot be noticed"
         return
-    yield f"the inventory is of {when(audit.inventory.time_us)}; a loss of what was copied later cannot be noticed"
-    if audit.is_stale:
-        yield f"it was pruned since, so a loss of keys from before {when(audit.pruned_us)} cannot be noticed either"
-    elif at_us is not None and at_us < audit.since_us:
-        yield f"the inventories begin on {when(audit.since_us)}; what the target had lost by then cannot be noticed either"
+    yield f"the inventory is of {when(check.inventory.time_us)}; a loss of what was copied later cannot be noticed"
+    if check.is_stale:
+        yield f"it was pruned since, so a loss of keys from before {when(check.pruned_us)} cannot be noticed either"
+    elif at_us is not None and at_us < check.since_us:
+        yield f"the inventories begin on {when(check.since_us)}; what the target had lost by then cannot be noticed either"
 
 
-class Losses:
+class Shortfall:
     """What a restore to a time lacks: of everything, or of a bucket's settings and of these keys in it."""
 
     def __init__(

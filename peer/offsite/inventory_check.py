@@ -84,7 +84,7 @@ class _Expected:
         return self._hashes[int.from_bytes(digest[8:]) >> 2], digest[:8]
 
 
-class Audit:
+class InventoryCheck:
     """Call `open`, then `run`. `prefixes` are as for `Store.list`, and none lies in another; by default all areas.
     `pause` is awaited between small steps. `renews`: the lines of `Listed` go into a new inventory."""
 
