@@ -214,7 +214,9 @@ def lost_majorities(epoch: Epoch, dead: Collection[str], of: str = "") -> str:
 
 
 def duration_text(seconds: float) -> str:
-    """A duration as text: "40 s", "15 min" or "2.5 h"."""
+    """A duration as text: "40 s", "15 min", "2.5 h" or "400 days"."""
+    if seconds >= 2 * 86_400:
+        return f"{seconds / 86_400:,.0f} days"
     if seconds < 100:
         return f"{seconds:.0f} s"
     return f"{seconds / 60:.0f} min" if seconds < 6000 else f"{seconds / 3600:.1f} h"

@@ -6,8 +6,9 @@ CLOCK-1  **The time** is the own clock, unless the other machines form a majorit
     for stamps, signatures, certificates and the expiry of credentials.
 CLOCK-2  **The cautious time** is for whatever destroys or unlocks. It is that of a majority of the machines, and without
     one the earliest of their clocks. It is 0 until a starting peer has compared its clock.
-CLOCK-3  A machine that hears no other does not follow a leap of more than LEAP_S ahead of its last cautious time, whether
-    it ran or was off, until it has run for DOUBT_S since. A further leap then begins a doubt of its own.
+CLOCK-3  The only machine of a ring does not follow a leap of more than LEAP_S ahead of its last cautious time, whether it
+    ran or was off, until it has run for DOUBT_S since. A further leap then begins a doubt of its own. One that is cut off
+    from the others follows no leap at all, because it has a majority again before it has read their clocks.
 
 Every clock is kept as its offset from the monotonic one. So readings stay true when the own clock is set, and a leap counts
 from the moment at which it happens.
@@ -34,10 +35,11 @@ class Trusted(NamedTuple):
 
 
 class Leap(NamedTuple):
-    """The own clock is `by_s` ahead of the cautious time, which follows after `left_s` more of running."""
+    """The own clock is `by_s` ahead of the cautious time, which follows after `left_s` more of running; with None, only
+    once another machine agrees."""
 
     by_s: float
-    left_s: float
+    left_s: float | None
 
 
 class Clocks:
@@ -49,6 +51,7 @@ class Clocks:
         self._begun = False
         self._others: Sequence[float] = ()
         self._siblings: Sequence[float] = ()
+        self._cut_off = False
         self._most: float | None = None
         self._trusted: float | None = None
         self._doubt: tuple[float, float] | None = None  # the clock that has leapt, and since when
@@ -69,9 +72,10 @@ class Clocks:
         """The offset of a clock that shows this time now."""
         return time_us / 1e6 - self._now()
 
-    def compared(self, others: Sequence[float], siblings: Sequence[float] = ()) -> None:
-        """Take the offsets of the other machines, one for each, and those of the other peers in this zone."""
-        self._others, self._siblings = others, siblings
+    def compared(self, others: Sequence[float], siblings: Sequence[float] = (), *, lone: bool = True) -> None:
+        """Take the offsets of the other machines, one for each, and those of the other peers in this zone. `lone`: the
+        ring has no other machine."""
+        self._others, self._siblings, self._cut_off = others, siblings, not (others or lone)
         self._most = _majority(others, of=len(others) + 1)
         self.corrects = abs(self.time_us() - self._own_us()) > AGREE_S * 1e6
 
@@ -111,9 +115,12 @@ class Clocks:
 
     def leap(self) -> Leap | None:
         kept = self.trusted()
-        if not self.known or kept is None or not kept.doubted_us:
+        if not self.known or kept is None:
             return None
-        return Leap((self._own_us() - kept.time_us) / 1e6, DOUBT_S - kept.doubted_for_s)
+        by_s = (self._own_us() - kept.time_us) / 1e6
+        if self._cut_off and by_s > LEAP_S:
+            return Leap(by_s, None)
+        return Leap(by_s, DOUBT_S - kept.doubted_for_s) if kept.doubted_us else None
 
     def _judge(self, own: float) -> float:
         if not self._others:
@@ -126,6 +133,9 @@ class Clocks:
     def _alone(self, own: float) -> float:
         """CLOCK-3."""
         trusted = own if self._trusted is None else self._trusted
+        if self._cut_off:
+            self._trusted, self._doubt = min(own, trusted), None
+            return self._trusted
         if self._doubt is not None and self._now() - self._doubt[1] >= DOUBT_S:
             trusted, self._doubt = max(trusted, self._doubt[0]), None
         if own - trusted <= LEAP_S:

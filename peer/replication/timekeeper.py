@@ -2,8 +2,8 @@
 
 A reading is taken as of the arrival of its answer, so a slow answer only makes a clock seem early.
 
-CLOCK-4  A starting peer knows the time once it may vote, and another machine has answered. If none does, it counts as alone
-    after PATIENCE_S, but never with a new disk, which has nothing to hold its clock against.
+CLOCK-4  A starting peer knows the time once it may vote, and another machine has answered. If none does, it goes on
+    without after PATIENCE_S, but never with a new disk, which has nothing to hold its clock against.
 CLOCK-5  The trusted time is written at a start, at a stop, and while the disk writes anyway (WORK-5). After a crash it is
     as old as the last write, so a machine that was idle for more than a week then doubts its clock.
 """
@@ -100,7 +100,7 @@ class Timekeeper:
         others = {zones[member]: one.offset for member, one in self._readings.items()}
         others.pop(own or "", None)
         siblings = [one.offset for member, one in self._readings.items() if zones[member] == own]
-        self._clocks.compared(list(others.values()), siblings)
+        self._clocks.compared(list(others.values()), siblings, lone=set(zones.values()) <= {own})
         return complete
 
     def _chosen(self, zones: dict[str, str]) -> list[str]:

@@ -156,7 +156,7 @@ class Report(TypedDict, total=False):
     wall_us: int
     own_us: int
     """Its machine's clock, uncorrected."""
-    leap: tuple[float, float] | None
+    leap: tuple[float, float | None] | None
     """`clocks.Leap`."""
     condition: Condition
     network: Network | None

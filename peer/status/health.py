@@ -312,24 +312,22 @@ def _clocks(snapshot: Snapshot) -> list[Reason]:
             found.append({"code": "clock_skew", "node": names[member], "message": message})
     for one in snapshot.answering:
         if leap := snapshot.info(one.id).get("leap"):
+            by_s, left_s = leap
+            when = "once another machine agrees"
+            if left_s is not None:
+                when = f"after {max(left_s / 3600, 1):.0f} h more of running"
             message = (
-                f"{one.name}: its clock has leapt {_roughly(leap[0])} ahead, or it was off for that long; lifecycle"
-                f" rules, locks and pruning follow it after {_roughly(max(leap[1], 3600))} more of running"
+                f"{one.name}: its clock has leapt {duration_text(by_s)} ahead, or it was off for that long; lifecycle"
+                f" rules, locks and pruning follow it {when}"
             )
             remedy = f"Check the date on {one.zone}. If it is wrong, set it now; if it is right, just wait."
             found.append({"code": "clock_skew", "node": one.name, "message": message, "remedy": remedy})
     return found
 
 
-def _roughly(seconds: float) -> str:
-    if seconds >= 2 * 86_400:
-        return f"{seconds / 86_400:,.0f} days"
-    return f"{seconds / 3600:.0f} h" if seconds >= 3600 else f"{seconds:.0f} s"
-
-
 def skew_of(skew_s: float) -> str:
     """How a clock differs from the others, in words."""
-    return f"{_roughly(abs(skew_s))} {'ahead of' if skew_s > 0 else 'behind'} the others"
+    return f"{duration_text(abs(skew_s))} {'ahead of' if skew_s > 0 else 'behind'} the others"
 
 
 def unhealed(snapshot: Snapshot) -> list[Reason]:

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.replication import messages
+from peer.replication import clocks, messages
 from peer.replication.clocks import AGREE_S, DOUBT_S, Clocks
 from peer.replication.messages import FAILED, OK
 from peer.replication.timekeeper import EVERY_S, FORGET_S, KEEP_EVERY_S, PATIENCE_S, Timekeeper
@@ -205,6 +205,28 @@ def test_a_machine_whose_only_witness_goes_away_stays_cautious():
         assert cautious(a) == 0 and a.env.clocks.leap()
 
     simulate(scenario, peers=2, founded=False)
+
+
+@pytest.mark.parametrize("days", [3, 400])
+def test_a_machine_that_is_cut_off_follows_no_leap_until_another_confirms_it(days, monkeypatch):
+    """It has a majority again as soon as the others are back, which is before it has read their clocks."""
+    monkeypatch.setattr(clocks, "DOUBT_S", PATIENCE_S)
+
+    async def scenario(world, a, b, c):
+        await in_zones(world, "a", "b", "c")
+        keeping(a), keeping(b), keeping(c)
+        await asyncio.sleep(2 * EVERY_S)
+        await a.restart()
+        world.isolate(a)
+        keeping(a, days)
+        await asyncio.sleep(3 * PATIENCE_S)
+        assert cautious(a) == 0
+        assert a.env.clocks.leap() == (None if days < 7 else (pytest.approx(days * DAY_S, abs=60), None))
+        b.env.skew_s = c.env.skew_s = days * DAY_S
+        world.join_up()
+        await until(lambda: cautious(a) == days, 3 * EVERY_S)
+
+    simulate(scenario, founded=False)
 
 
 def test_a_new_disk_shares_the_doubt_of_its_machine():

@@ -436,7 +436,15 @@ def test_a_joining_member_never_gives_up_its_own_join() -> None:
 
 
 @pytest.mark.parametrize(
-    "seconds, words", [(4.2, "4 s"), (99, "99 s"), (240, "4 min"), (900, "15 min"), (9000, "2.5 h")]
+    "seconds, words",
+    [
+        (4.2, "4 s"),
+        (99, "99 s"),
+        (240, "4 min"),
+        (900, "15 min"),
+        (9000, "2.5 h"),
+        (400 * 86_400, "400 days"),
+    ],
 )
 def test_durations_are_rounded_to_a_readable_unit(seconds: float, words: str) -> None:
     """Goal: times are rounded to a readable unit for `status`."""
