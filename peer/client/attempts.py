@@ -111,6 +111,8 @@ class Attempts:
         self._lost = 0  # number of lost answers
         self._doubt = False  # an earlier attempt may have been applied
         self.last_problem = ""
+        self.last_kind: tuple[object, ...] = ()
+        """The same for two failures that differ only in details, such as the id of the request."""
 
     @property
     def in_doubt(self) -> bool:
@@ -169,6 +171,7 @@ class Attempts:
         overloaded = failure.fate is Fate.ANSWERED
         self._over(worked=None if overloaded else False)
         self.last_problem = f"{peer}: {failure}"
+        self.last_kind = peer, type(failure.cause), getattr(failure.cause, "code", None)
         self._fates[peer] = failure.fate
         self._lost += failure.fate is Fate.LOST
         unknown = isinstance(failure.cause, UnknownOutcome)

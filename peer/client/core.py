@@ -76,7 +76,7 @@ class Core:
         self._requests = 0
         self.on_trouble: Callable[[str], None] = lambda _: None
         self._last_message_s = -TELL_EVERY_S
-        self._last_told = ("", "")
+        self._last_told: tuple[object, ...] = ()
         self._learned = False
         self._learn_at = 0.0
         # otherwise all forked processes would choose the same peers at the same times
@@ -146,7 +146,7 @@ class Core:
             and now - self._last_message_s >= TELL_EVERY_S
         ):
             problem = attempts.last_problem.replace(f"{request.what}: ", "")
-            told = request.what, problem.rpartition(" (request ")[0] or problem
+            told = request.what, attempts.last_kind
             if told != self._last_told or now - self._last_message_s >= TELL_AGAIN_S:
                 self._last_message_s, self._last_told = now, told
                 self.on_trouble(f"{request.what}: {problem}; trying again")
