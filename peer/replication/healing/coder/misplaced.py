@@ -207,7 +207,7 @@ class Misplaced:
     def _count_soon(self) -> None:
         if not self._counting and (self._searches or self._recounts):
             self._counting = True
-            self._replica.env.spawn(self._count_all(), "count misplaced bytes")
+            self._replica.env.spawn_loop(self._count_all, "count misplaced bytes")
 
     async def _count_all(self) -> None:
         while self._searches or self._recounts:
