@@ -85,9 +85,7 @@ async def _versions(call: Call, step: Step, rest: _Rest) -> list[Outcome]:
             call.objects.chunk_bytes,
             elsewhere=entry.elsewhere,
         )
-        keys.setdefault((entry.area, entry.key), []).append(
-            (at, entry, saved._replace(elsewhere=entry.elsewhere))
-        )
+        keys.setdefault((entry.area, entry.key), []).append((at, entry, saved))
     content = None
     if await rest.has_more():
         if len(step.entries) != 1 or not step.entries[0].size:

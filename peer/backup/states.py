@@ -138,7 +138,7 @@ def saved_of(
     )  # fmt: skip
     if len(head.encode()) > HEAD_BYTES_MOST:
         raise _unusable("its metadata and tags are too long")
-    return Saved(head, parts, state.encrypted)
+    return Saved(head, parts, state.encrypted, elsewhere)
 
 
 def _of_name(state: State) -> dict[str, Any]:

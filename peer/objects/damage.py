@@ -160,9 +160,9 @@ class Damage:
             if await self.is_lost(error.chunk):
                 return error.chunk
             raise Unavailable("a list of chunks was out of reach for a moment") from error
-        return (
-            b"" if head.kind == INLINE and head.size and await self._lacks_inline(known, key, head) else None
-        )
+        if head.kind == INLINE and head.size and await self._lacks_inline(known, key, head):
+            return b""
+        return None
 
     async def _names(self, known: Bucket, head: Head) -> AsyncGenerator[bytes, None]:
         """All chunks that a reader of the version needs."""
@@ -211,8 +211,10 @@ class Damage:
 
     async def fails(self, known: Bucket, key: bytes, head: Head, *, read: bool) -> bool:
         """Whether a version is listed or, with `read`, cannot be read now. Reading finds damage that no peer knew of."""
-        if not head.size or await self.is_listed(known, key, head):
-            return bool(head.size)
+        if not head.size:
+            return False
+        if await self.is_listed(known, key, head):
+            return True
         try:
             if read and head.kind == INLINE:
                 await self._writes.history(known, key).find(head.version, want_side=True)

@@ -71,9 +71,9 @@ from peer.objects.names import check_key
 from peer.objects.parts import LIST_IN_HEAD, PARTS, Part, encode_parts
 from peer.objects.upload import (
     Body,
-    Mending,
     Upload,
     Uploads,
+    VerifiedUploads,
     incomplete,
     is_etag_of,
     read_all,
@@ -263,9 +263,8 @@ class _Restore:
             return replace(self._result, is_due=True, wants_content=True, why="it is damaged")
         new, side = await self._store(known, versions, same, read_back=True)
         for _ in range(TRIES):
-            self._accepted = (
-                True  # also if the outcome is unknown; the walk of garbage collection decides then
-            )
+            # Also if the outcome is unknown; the walk of garbage collection decides then.
+            self._accepted = True
             if await versions.swap(same, same._replace(**_bytes_of(new, same)), side):
                 await self._damage.forget(known.name, self._key, same.place, same.holder)
                 self._result.wrote, self._result.why, self._stored = True, MENDED, None
@@ -326,7 +325,7 @@ class _Restore:
         if head.size > self._uploads.largest:
             raise too_large(self._uploads.largest)
         if read_back or self._saved.elsewhere:
-            self._uploads = Mending(self._uploads)
+            self._uploads = VerifiedUploads(self._uploads)
         holder = self._holder = self._attempts.enter_context(self._replica.attempts.one())
         more = {name: value for name, value in (head.more or {}).items() if name not in _OF_BYTES}
         more |= {HOLDER: holder, RESTORED: self._replica.env.wall_us()}

@@ -163,7 +163,7 @@ class Uploads:
         return 0.0 if self.pool.stats.waiting else None
 
 
-class Mending(Uploads):
+class VerifiedUploads(Uploads):
     """Stores chunks that may be damaged on the disks. A put takes an equal chunk for good unless a read has shown
     otherwise, so each is read back, and stored again if that fails."""
 

@@ -19,7 +19,7 @@ from tools.cli.session import note
 from tools.restoring.sending import entry_of
 from tools.restoring.source import Source
 
-Listed = dict[str, Any]
+Row = dict[str, Any]
 LEFT = (
     "{count} could not be mended; try another backup, put the file again, or give it up with"
     " `atoll rm BUCKET/KEY --version VERSION`"
@@ -33,10 +33,10 @@ def mend(source: Source, client: Client, named: tuple[str, str] | None, jobs: in
         source.stop()
         client.close()
 
-    def work(one: Listed) -> str:
+    def work(one: Row) -> str:
         return _mend(source, client, one, progress, dry_run)
 
-    def wanted() -> Iterator[Listed]:
+    def wanted() -> Iterator[Row]:
         for one in each_damaged(client):
             if named is None or _is_within(one, *named):
                 progress.expect(1, one["size"])
@@ -68,12 +68,12 @@ def mend(source: Source, client: Client, named: tuple[str, str] | None, jobs: in
 _SAID = {"restored": "mended", "missing": "would be mended", "there": "replaced or deleted meanwhile"}
 
 
-def _is_within(one: Listed, bucket: str, name: str) -> bool:
+def _is_within(one: Row, bucket: str, name: str) -> bool:
     folder = name and name.removesuffix("/") + "/"
     return bool(one["bucket"] == bucket and (one["key"] == name or one["key"].startswith(folder)))
 
 
-def _mend(source: Source, client: Client, one: Listed, progress: Transfers, dry_run: bool) -> str:
+def _mend(source: Source, client: Client, one: Row, progress: Transfers, dry_run: bool) -> str:
     """Return the cluster's outcome, which is a key of _SAID."""
     record, described = _copy_of(source, one)
     item, moved = progress.begin(damaged_name(one), one["size"]), 0
@@ -99,7 +99,7 @@ def _mend(source: Source, client: Client, one: Listed, progress: Transfers, dry_
     return outcome.outcome
 
 
-def _copy_of(source: Source, one: Listed) -> tuple[Record, Described]:
+def _copy_of(source: Source, one: Row) -> tuple[Record, Described]:
     """The newest record of exactly this version whose content the target holds, of whatever time."""
     folder = source.folder(folder_of(one["bucket"], one["key"].encode()))
     files = (file for slot in folder.slots.values() for file in slot)
