@@ -18,12 +18,11 @@ from typing import Final
 
 import msgspec
 
-from peer.offsite.marks import ROOT, TRIAL
+from peer.offsite.marks import CLAIMS, ROOT, TRIAL
 from peer.offsite.records import close
 from peer.offsite.store import Entry, Store, TargetError
 
 MARK: Final = f"{ROOT}names/escaped"
-_CLAIMS: Final = f"{ROOT}complete/"
 _FOR_OLDER: Final = (
     "that a newer Atoll reads: upgrade, as this one misses folders named .uploads or *.versions"
 )
@@ -42,7 +41,7 @@ class EscapingStore:
         self._deciding = asyncio.Lock()
 
     async def put(self, name: str, data: bytes) -> None:
-        if name.startswith(_CLAIMS) and await self._renew_mark():
+        if name.startswith(CLAIMS) and await self._renew_mark():
             claim = msgspec.json.decode(data)
             data = msgspec.json.encode(claim | {"buckets": [_FOR_OLDER], "covered": claim["buckets"]}) + b"\n"
         await self._store.put(await self._stored(name), data)
@@ -60,7 +59,7 @@ class EscapingStore:
 
     async def read(self, name: str, most: int) -> bytes:
         data = await self._store.read(await self._stored(name), most)
-        if name.startswith(_CLAIMS):
+        if name.startswith(CLAIMS):
             with suppress(ValueError, KeyError, TypeError):  # the caller finds what is damaged
                 claim = msgspec.json.decode(data)
                 return msgspec.json.encode(claim | {"buckets": claim["covered"]})

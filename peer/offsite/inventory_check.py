@@ -22,7 +22,7 @@ from peer.offsite import inventory
 from peer.offsite.folders import Folder, folders_of, read_folder
 from peer.offsite.inventory import REMOVED, Inventory, Line, lines_of, state_of
 from peer.offsite.marks import read_pruned_us
-from peer.offsite.names import is_folder
+from peer.offsite.names import is_area, is_folder
 from peer.offsite.store import Entry, Store, TargetError
 
 HASHES_MOST: Final = 4_000_000
@@ -130,7 +130,7 @@ class InventoryCheck:
 
     async def run(self) -> AsyncIterator[Listed | Loss]:
         """Each folder that is listed, and each loss. Raises `missing` if the inventory is thinned out meanwhile."""
-        areas = self._prefixes or [one for one in await self._store.folders("") if is_folder(f"{one}key@/")]
+        areas = self._prefixes or [one for one in await self._store.folders("") if is_area(one[:-1])]
         shares = 1 + self._count // HASHES_MOST
         for share in range(shares):
             expected = _Expected(self._count // shares)

@@ -37,7 +37,7 @@ REFUSALS_MOST: Final = 100
 """After so many refused deletes in a row, one pruning tries no more."""
 
 _WRITERS, _KEEP, _SALTS = f"{ROOT}writers/", f"{ROOT}keep/", f"{ROOT}salts/"
-_COMPLETE, _PRUNED = f"{ROOT}complete/", f"{ROOT}pruned/"
+CLAIMS, _PRUNED = f"{ROOT}complete/", f"{ROOT}pruned/"
 _HOUR_US: Final = 3600 * SECOND_US
 _NOT_FOREIGN: Final = (ROOT, "lost+found/")
 
@@ -332,7 +332,7 @@ async def claim(store: Store, time_us: int, buckets: Iterable[str] = (), left_ou
 
 
 def _claim_name(time_us: int) -> str:
-    return f"{_COMPLETE}{time_text(time_us)}.json"
+    return f"{CLAIMS}{time_text(time_us)}.json"
 
 
 async def try_writing(store: Store) -> None:
@@ -345,7 +345,7 @@ async def read_claims(store: Store, at_us: int | None = None) -> Claims | None:
     """None if the first copy has never been complete."""
     for attempts_left in (2, 1, 0):
         first_us, last_us, best_us = -1, -1, -1
-        async for time_us, _, _ in _timed(store, _COMPLETE, r"\.json"):
+        async for time_us, _, _ in _timed(store, CLAIMS, r"\.json"):
             first_us, last_us = time_us if first_us < 0 else min(first_us, time_us), max(last_us, time_us)
             if at_us is None or time_us <= at_us:
                 best_us = max(best_us, time_us)
@@ -368,7 +368,7 @@ async def thin_claims(store: Store, pruned_us: int = 0, spared: Callable[[], Seq
     been pruned. One that covers other buckets than the one before stays like a day's, if its size shows that. One call
     deletes at most 10,000. `spared()`: names that stay in any case."""
     first_us, last_of_hour, times = -1, dict[int, int](), list[tuple[int, int]]()
-    async for time_us, _, entry in _timed(store, _COMPLETE, r"\.json"):
+    async for time_us, _, entry in _timed(store, CLAIMS, r"\.json"):
         first_us = time_us if first_us < 0 else min(first_us, time_us)
         last_of_hour[time_us // _HOUR_US] = max(time_us, last_of_hour.get(time_us // _HOUR_US, 0))
         if len(times) < 10_000:
@@ -389,7 +389,7 @@ async def _unwitnessed_us(store: Store, now_us: int, keep_us: int) -> int:
     only two days count, or a quarter of the keep. A running backup has a claim for each day."""
     most_us, skipped_us, later_us = max(2 * DAY_US, keep_us // 4), 0, now_us
     for time_us in sorted(
-        [time_us async for time_us, _, _ in _timed(store, _COMPLETE, r"\.json")], reverse=True
+        [time_us async for time_us, _, _ in _timed(store, CLAIMS, r"\.json")], reverse=True
     ):
         if time_us < later_us:
             counted_us = now_us - later_us - skipped_us

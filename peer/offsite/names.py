@@ -168,9 +168,13 @@ def key_of(folder: str) -> tuple[str, bytes, bool]:
     return area, b"/".join(parts), not shortened
 
 
+def is_area(name: str) -> bool:
+    return _AREA.fullmatch(name) is not None
+
+
 def is_folder(folder: str) -> bool:
     """Whether this is the folder of a key (FILENAME-3)."""
-    if not folder.endswith("@/") or folder.count("@/") > 1 or not _AREA.fullmatch(folder.partition("/")[0]):
+    if not folder.endswith("@/") or folder.count("@/") > 1 or not is_area(folder.partition("/")[0]):
         return False
     try:
         area, key, whole = key_of(folder)

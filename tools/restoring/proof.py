@@ -16,7 +16,7 @@ from peer.offsite.ciphers import Cipher
 from peer.offsite.folders import Folder
 from peer.offsite.inventory import REMOVED, lines_of, state_of
 from peer.offsite.inventory_check import Listed, Loss
-from peer.offsite.names import Content, Record, is_folder
+from peer.offsite.names import Content, Record, is_area
 from peer.offsite.records import Described
 from tools.cli.exits import DEGRADED, DONE, PARTLY
 from tools.cli.output import clean, count_text, emit_one, size_text
@@ -123,8 +123,8 @@ class Proof:
     def _drawn(self, count: int) -> Iterator[Folder]:
         """Look at all keys, and yield so many, each with the same chance; more if keys were added meanwhile."""
         left = self._keys
-        for area in self._source.areas():
-            for listed in self._source.folders(f"{area}/") if is_folder(f"{area}/key@/") else ():
+        for area in filter(is_area, self._source.areas()):
+            for listed in self._source.folders(f"{area}/"):
                 folder = self._look_at(listed)
                 if left <= 0 or random.random() * left < count:
                     count -= 1
