@@ -278,6 +278,24 @@ def test_addresses_are_fetched_with_the_second_request_and_again_after_30_s() ->
     assert core.should_learn(transfer=False)
 
 
+def test_a_trouble_is_told_again_only_if_it_is_of_another_kind_or_after_30_s() -> None:
+    clock, told = Clock(), list[str]()
+    core = Core(URLS[:1], None, None, pin=True, clock=clock)
+    core.on_trouble = told.append
+    _, attempts = attempts_at(clock, Repeat.FREELY, URLS[:1], patience_s=600)
+    for after_s, text, code in (
+        (3, "a", "SlowDown"),
+        (3, "b", "SlowDown"),
+        (3, "c", "Busy"),
+        (31, "d", "Busy"),
+    ):
+        clock.now += after_s
+        attempts.pick()
+        attempts.failed(AttemptError(Fate.ANSWERED, Unavailable(text, code=code)))
+        core.tell(Request("GET", "/x", "get b/x", Repeat.FREELY), attempts, pause_s=1.0)
+    assert told == [f"get b/x: {URLS[0]}: {text}; trying again" for text in "acd"]
+
+
 def test_endpoints_are_normalised_and_invalid_ones_refused() -> None:
     """Goal: addresses are normalised, and invalid ones are refused."""
     for text, url in {
