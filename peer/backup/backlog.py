@@ -224,6 +224,9 @@ class Backlog:
                     continue
                 silent = 0
                 self._outcomes(peer, tickets, reply[1])
+        except Exception as error:  # noqa: BLE001 - its jobs must go on, as after silence
+            self._env.failed("the handing out of a backup's keys", error)
+            await self._env.sleep(self._options.retry_s)
         finally:
             peer.task = None
         out, peer.out = peer.out, {}

@@ -11,6 +11,7 @@ from unittest.mock import patch
 
 import pytest
 
+from peer.backup.backlog import Backlog
 from peer.backup.objects import BucketArea
 from peer.backup.worker import Order
 from peer.errors import Corrupt
@@ -19,6 +20,7 @@ from peer.offsite.names import time_text
 from peer.offsite.store import Entry, TargetError
 from tests.support.backup_schedules import BUCKETS, ask, contents, put, report, run
 from tools.sim.backup_world import CLAIMS, NAME, BackupWorld
+from tools.sim.env import SimEnv
 from tools.sim.target import Change, File, MemoryStore
 
 full = pytest.mark.full
@@ -339,5 +341,26 @@ def test_an_upload_is_dead_unless_its_key_is_being_copied() -> None:
         with patch.object(MemoryStore, "abort_uploads", abort_uploads):
             await world.backups[world.leader().name].check(NAME, False)
             assert await dead == names[:1]
+
+    run(schedule)
+
+
+def test_keys_are_still_copied_after_an_exception_in_their_handing_out() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        await waited_for(world)
+        outcomes, reported = Backlog._outcomes, []
+
+        def stumble(*arguments: Any) -> None:
+            if not reported:
+                raise KeyError("stumbles")
+            outcomes(*arguments)
+
+        with (
+            patch.object(Backlog, "_outcomes", stumble),
+            patch.object(SimEnv, "failed", lambda _, what, error: reported.append(error)),
+        ):
+            await put(world, 0)
+            await waited_for(world)
+        assert len(reported) == 1 and contents(world, 0)
 
     run(schedule)

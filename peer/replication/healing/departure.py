@@ -48,7 +48,7 @@ class Departure:
     def ring_changed(self, epoch: Epoch) -> None:
         """Handle a new epoch: if it is final and this peer is not in it, begin to leave."""
         if epoch.kind == "final" and epoch.member(self._replica.me) is None:
-            self._replica.env.spawn(self._leave(), "leave")
+            self._replica.env.spawn_loop(self._leave, "leave")
         else:
             self._note(epoch)
 
