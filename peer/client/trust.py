@@ -143,7 +143,7 @@ def refusal(problem: BaseException, url: str, tls: ssl.SSLContext | None) -> Ato
         elif code == _EXPIRED:
             said = "it has expired; renew it there, or correct this machine's clock"
         elif code == _NOT_YET:
-            said = "it is not valid yet: is this machine's clock right?"
+            said = "it is not valid yet: check the clocks of that machine and of this one"
         else:
             said = problem.verify_message
         return Unavailable(f"the certificate of {url} is not trusted: {said}", code=UNTRUSTED)

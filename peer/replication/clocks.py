@@ -118,7 +118,7 @@ class Clocks:
         if not self.known or kept is None:
             return None
         by_s = (self._own_us() - kept.time_us) / 1e6
-        if self._cut_off and by_s > LEAP_S:
+        if (self._cut_off or self._others) and by_s > LEAP_S:
             return Leap(by_s, None)
         return Leap(by_s, DOUBT_S - kept.doubted_for_s) if kept.doubted_us else None
 

@@ -304,24 +304,41 @@ def moves(snapshot: Snapshot) -> list[Reason]:
 
 def _clocks(snapshot: Snapshot) -> list[Reason]:
     """Warnings about clocks that differ from the median by more than SKEW_S, or have leapt (CLOCK-3)."""
-    names = {member.id: member.name for member in snapshot.epoch.members}
-    found: list[Reason] = []
-    for member, skew_s in snapshot.skews.items():
-        if abs(skew_s) > SKEW_S and member in names:
-            message = f"{names[member]}: its clock is {skew_of(skew_s)}; synchronise it by NTP"
-            found.append({"code": "clock_skew", "node": names[member], "message": message})
+    found = _skews(snapshot)
+    alone = len({one.zone for one in snapshot.answering}) == 1
     for one in snapshot.answering:
         if leap := snapshot.info(one.id).get("leap"):
             by_s, left_s = leap
             when = "once another machine agrees"
             if left_s is not None:
                 when = f"after {max(left_s / 3600, 1):.0f} h more of running"
+            elif not alone:  # `_skews` tells more
+                continue
             message = (
                 f"{one.name}: its clock has leapt {duration_text(by_s)} ahead, or it was off for that long; lifecycle"
                 f" rules, locks and pruning follow it {when}"
             )
             remedy = f"Check the date on {one.zone}. If it is wrong, set it now; if it is right, just wait."
             found.append({"code": "clock_skew", "node": one.name, "message": message, "remedy": remedy})
+    return found
+
+
+def _skews(snapshot: Snapshot) -> list[Reason]:
+    """Unless most machines agree, any clock may be the wrong one, and the remedy names them all."""
+    read = [one for one in snapshot.epoch.members if one.id in snapshot.skews]
+    off = [one for one in read if abs(snapshot.skews[one.id]) > SKEW_S]
+    zones, agreeing = {one.zone for one in read}, {one.zone for one in read if one not in off}
+    found: list[Reason] = []
+    for one in off:
+        message = f"{one.name}: its clock is {skew_of(snapshot.skews[one.id])}"
+        reason: Reason = {"code": "clock_skew", "node": one.name, "message": message}
+        if 2 * len(agreeing) > len(zones):
+            reason["message"] += "; synchronise it by NTP"
+        else:
+            reason["message"] += ", or theirs are wrong"
+            everybody = snapshot.named({one.id for one in read})
+            reason["remedy"] = f"Check the clocks of {everybody}, and synchronise them by NTP."
+        found.append(reason)
     return found
 
 

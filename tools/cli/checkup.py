@@ -52,7 +52,9 @@ def of_cluster(
     yield from health(cluster)
     yield from _reach(client)
     yield from _from_here(info, connect_to)
-    yield clocks(cluster, datetime.now(UTC))
+    compared = clocks(cluster, datetime.now(UTC))
+    if compared.state != OK or all(one["code"] != "clock_skew" for one in cluster["warnings"]):
+        yield compared
     yield versions(cluster["nodes"])
     yield from space(cluster["nodes"])
     yield from coding(cluster)

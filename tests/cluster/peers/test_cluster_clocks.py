@@ -134,6 +134,19 @@ def test_of_two_machines_the_earlier_clock_decides_what_is_destroyed(tmp_path):
         world.wait_ready(1)
         assert_nothing_is_destroyed(world, 1, version)
 
+        clock.set(days=-400)  # so it is the right clock that is ahead
+        wait_until(lambda: [one["node"] for one in clock_warnings(world)] == ["peer-1"])
+        assert "clocks of peer-1 and peer-2" in clock_warnings(world)[0]["remedy"]
+        findings = world.atoll("doctor").stdout
+        assert "Check the clocks" in findings and "differ by" not in findings
+
+        clock.set(days=400)
+        wait_until(lambda: [one["node"] for one in clock_warnings(world)] == ["peer-2"])
+        world.kill(0)
+        wait_until(
+            lambda: any("another machine agrees" in one["message"] for one in clock_warnings(world, 1))
+        )
+
 
 def test_a_lone_machine_doubts_a_leap_and_says_so(tmp_path):
     clock = WrongClock(tmp_path)
