@@ -318,7 +318,7 @@ class Completion:
             await self._writes.chunks.refer_all(names, attempt, back)
         except Corrupt as error:
             raise Invalid(
-                "a part was sent again while the upload was being completed; list the parts again",
+                "a part is damaged, or was sent again while the upload was being completed; list the parts again",
                 code="InvalidPart",
             ) from error
         names.clear()

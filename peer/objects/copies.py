@@ -10,9 +10,9 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
-from peer.errors import Conflict, Invalid, NotFound
+from peer.errors import AtollError, Conflict, Invalid, Lost, NotFound
 from peer.objects import callers
 from peer.objects.bucketkeys import KeyId
 from peer.objects.commit import Done, Gains, HeadChange
@@ -38,6 +38,8 @@ from peer.objects.names import check_key
 from peer.objects.notifications import COPY
 from peer.objects.writes import Writes
 from peer.replication.registers.coordinator import Keep
+
+T = TypeVar("T")
 
 
 class Changes(NamedTuple):
@@ -68,8 +70,20 @@ class Moved(NamedTuple):
 class Copies:
     """Copies and moves objects; one for each peer."""
 
-    def __init__(self, writes: Writes) -> None:
+    def __init__(
+        self, writes: Writes, admitted: Callable[[Found, Lost], Awaitable[AtollError]] | None = None
+    ) -> None:
+        """`admitted` returns the error for a source that has lost a chunk."""
         self._writes = writes
+        self._admitted = admitted
+
+    async def _reading(self, source: Found, work: Awaitable[T]) -> T:
+        try:
+            return await work
+        except Lost as error:
+            if self._admitted is None:
+                raise
+            raise await self._admitted(source, error) from error
 
     async def copy(
         self, source: Found, bucket: str, key: bytes, changes: Changes = UNCHANGED, *,
@@ -108,12 +122,14 @@ class Copies:
                 side, salt = await writes.rekeying.inline(side or b"", new)
                 head = writes.allowed(head._replace(key_number=new.number, salt=salt))
             elif not old.is_as(new):
-                head, side = await writes.rekeying.head(head, None, old, new, attempt, back)
+                head, side = await self._reading(
+                    source, writes.rekeying.head(head, None, old, new, attempt, back)
+                )
                 writes.allowed(head)
             accepted: Head | None = None
             try:
                 if head.kind != INLINE and old.is_as(new):
-                    await writes.refer(head, attempt, back)
+                    await self._reading(source, writes.refer(head, attempt, back))
                 change = HeadChange(head, side, conditions, operation, how=COPY, gains=gains)
                 if last is not None:
                     change = await last(change)

@@ -8,6 +8,8 @@ DAMAGE-2  A chunk is lost only if every member answers and has indexed its disk,
     it nowhere (CHUNK-4, FRAG-6). Inline bytes are lost if every owner answers, and none can read them.
 DAMAGE-3  An entry is removed when its version is gone or has another holder, or when all its bytes are there again. It
     stays while that cannot be decided.
+DAMAGE-4  A part of an unfinished upload is removed if it has lost a chunk, under the conditions of DAMAGE-1 and DAMAGE-2.
+    No repair could end that damage, and its client sends a missing part again.
 """
 
 from __future__ import annotations
@@ -25,13 +27,15 @@ from peer.errors import AtollError, Corrupt, Lost, NotFound, Unavailable
 from peer.objects.bucketkeys import KeyId
 from peer.objects.heads import INLINE, Bucket, Head, decode_head, fields_in
 from peer.objects.history import Row
-from peer.objects.layout import PART_LISTS, runs_of
+from peer.objects.layout import PART_LISTS, names_in_head, runs_of
 from peer.objects.naming import first_row, rows_naming
+from peer.objects.parts import PartRecord
 from peer.objects.writes import Writes
 from peer.replication.chunks.rows import split_names
-from peer.replication.keys import HISTORY, OBJECT, SYSTEM, Space, escaped, key_in
+from peer.replication.keys import HISTORY, OBJECT, PART, SYSTEM, Space, escaped, key_in
 from peer.replication.messages import ABSTAIN, NO_GATE, READ
 from peer.replication.quorum import Poll
+from peer.replication.registers import judges
 from peer.replication.registers.coordinator import ROUND_S, Assign, Current, Keep
 from peer.replication.value import payload_of
 
@@ -117,10 +121,13 @@ class Damage:
 
     async def examine_row(self, back: bytes, holder: bytes = b"", chunk: bytes = b"") -> None:
         """As `examine`, for the version that a reference's back pointer and attempt stand for, if there is one. Without
-        `holder`, for the version in the row `back`."""
+        `holder`, for the version in the row `back`. For a part, DAMAGE-4."""
 
         async def examine(known: Bucket) -> None:
             if known.id != back[3:11]:  # another bucket has got the name
+                return
+            if back[0] == PART:
+                await self._examine_part(known, back, holder, chunk)
                 return
             for row in (first_row(back), *rows_naming(back, holder)) if holder else (back,):
                 payload = (await self._registers.read(row, gate=known.generation)).payload
@@ -129,9 +136,18 @@ class Damage:
                     await self.examine(known, key_in(back), head, chunk)
                     return
 
-        if back[0] in (OBJECT, HISTORY) and (bucket := await self._bucket_named_by(back[3:11])):
+        if back[0] in (OBJECT, HISTORY, PART) and (bucket := await self._bucket_named_by(back[3:11])):
             with suppress(NotFound):
                 await self._writes.in_bucket(bucket, examine)
+
+    async def _examine_part(self, known: Bucket, row: bytes, attempt: bytes, chunk: bytes) -> None:
+        payload = (await self._registers.read(row, gate=known.generation)).payload
+        if payload is None or PartRecord.decode(payload).attempt != attempt or not await self.is_lost(chunk):
+            return
+        if (await self._registers.change(row, judges.replace(payload, None), gate=known.generation)).done:
+            log.error("a part of an unfinished upload in %r has lost its bytes, and is removed", known.name)
+            if self._writes.garbage is not None:
+                self._writes.garbage.replaced(attempt, *names_in_head(PartRecord.decode(payload)))
 
     async def _bucket_named_by(self, id: bytes) -> str:
         name, after = self._buckets.get(id), ""

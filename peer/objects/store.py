@@ -112,7 +112,7 @@ class Objects:
         self._replica = replica
         rekeying = Rekeying(self.uploads, self.keys, garbage)
         self._writes = Writes(replica, chunks, self.buckets, rekeying, garbage)
-        self.copies = Copies(self._writes)
+        self.copies = Copies(self._writes, self._admitted)
         self.renames = Renames(self._writes, self.copies)
         self.rewinding = Rewinding(self._writes, self.copies)
         self.damage = Damage(self._writes)

@@ -60,12 +60,22 @@ def mend(source: Source, client: Client, named: tuple[str, str] | None, jobs: in
             progress.summary(tally.failed)
     if tally.failed:
         note(LEFT.format(count=count_text(tally.failed, "object")))
+    elif not tally.done and _in_doubt(client):
+        note("nothing is listed as damaged yet, but some data may be lost; `atoll status` says what to do")
+        return PARTLY
     elif not tally.done:
         note("nothing is listed as damaged; `atoll repair start scrub` looks for damage that no get has met")
     return PARTLY if tally.failed else DONE
 
 
 _SAID = {"restored": "mended", "missing": "would be mended", "there": "replaced or deleted meanwhile"}
+
+
+def _in_doubt(client: Client) -> bool:
+    """Whether the list may be empty only because the peers cannot decide yet."""
+    cluster = client.cluster().raw
+    missing = any(one["code"] == "chunks_missing" for one in cluster["reasons"])
+    return missing or bool(cluster.get("losses", {}).get("checking"))
 
 
 def _is_within(one: Row, bucket: str, name: str) -> bool:

@@ -11,6 +11,7 @@ import sqlite3
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -290,6 +291,8 @@ def test_three_copies_perhaps_while_a_peer_is_down_and_yes_when_it_is_back(tmp_p
         assert world.call("GET", "/v1/buckets/photos/objects/saved").status == Unavailable.status
         wait_until(lambda: lost(world)["answer"] == "Perhaps", "status doubts")
         assert not listed(world)
+        undecided = world.atoll(*target.restore, "--damaged")
+        assert undecided.returncode == 7 and "`atoll status`" in undecided.stderr
         world.restart(2)
         command(world, "scrub/start")
         admitted(world, 1)
@@ -425,12 +428,48 @@ def test_a_file_that_is_put_again_does_not_inherit_damage(tmp_path: Path) -> Non
         for key in versions:
             with pytest.raises(Corrupt, match="atoll repair damaged"):
                 client.get("photos", key).read()
+        assert "the object is damaged" in world.atoll("cp", "photos/a", "photos/c").stderr
         assert "--version VERSION" in succeed(world, "repair", "damaged")
         wait_until(lambda: not worker(world)["queue"], "all their chunks are read")
         client.put("photos", "a", body)
         assert client.get("photos", "a").read() == body
         succeed(world, "rm", "photos/b", "--version", str(versions["b"]), "--yes")
         healthy(world)  # the old version of "a" has its chunks again, too
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("peers", "code"), [(1, ""), (3, ""), (3, "2+1")])
+def test_a_lost_part_is_dropped_so_that_it_is_sent_again(tmp_path: Path, peers: int, code: str) -> None:
+    bodies = {1: content(1, 5 * MIB), 2: content(2, MIB)}
+    with cluster(tmp_path / "site", peers, MIB) as world:
+        if code:
+            wait_until(
+                lambda: not world.atoll("ring", "set-code", code, "--yes").returncode, "the code is set"
+            )
+        healthy(world)
+        s3 = s3_of(world)
+        s3.create_bucket(Bucket="photos")
+        upload = {"Bucket": "photos", "Key": "a"}
+        upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
+
+        def send(number: int) -> dict[str, Any]:
+            etag = s3.upload_part(**upload, PartNumber=number, Body=bodies[number])["ETag"]
+            return {"PartNumber": number, "ETag": etag}
+
+        def kept() -> list[int]:
+            return [one["PartNumber"] for one in s3.list_parts(**upload)["Parts"]]
+
+        first, _ = send(1), send(2)
+        if code:
+            for mark in (bodies[2][:32], bodies[2][-32:]):
+                wait_until(partial(rot, world, mark, range(peers)), "a peer has the fragment")
+        else:
+            rot_copies(world, bodies[2][:32], range(peers))
+        command(world, "scrub/start")
+        wait_until(lambda: kept() == [1], "the part is dropped")
+        healthy(world)
+        s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [first, send(2)]})
+        assert s3.get_object(Bucket="photos", Key="a")["Body"].read() == bodies[1] + bodies[2]
 
 
 def worker(world: ClusterWorld) -> Any:
