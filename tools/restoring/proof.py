@@ -71,7 +71,8 @@ class Proof:
             doubts.append(f"no record describes {count_text(self._unrecorded, 'content')}, named above")
         if self._unread:
             doubts.append(f"{count_text(self._unread, 'key')} could not be read, for the reasons above")
-        self._report(list(limits_of(check, None)), doubts, check.inventory and check.inventory.time_us)
+        limits = limits_of(check, max(self._claims.first_us, self._pruned_us) if self._claims else None)
+        self._report(list(limits), doubts, check.inventory and check.inventory.time_us)
         return DEGRADED if self._found else PARTLY if doubts else DONE
 
     def _look_at(self, folder: Folder) -> Folder:
@@ -173,13 +174,15 @@ class Proof:
             "read_bytes": self._read_bytes, "unread": self._unread, "found": self._found, "findings": self._findings,
             "doubts": doubts,
         }  # fmt: skip
-        read = f"{self._read_keys:,} read and verified ({size_text(self._read_bytes)})"
+        read = f"{self._read_keys:,} read{'' if self._found else ' and verified'} ({size_text(self._read_bytes)})"
         found = (
             f"{count_text(self._found, 'version')} lost or damaged, named above"
             if self._found
             else "nothing wrong"
         )
         lines = [("backup", address + (f", complete up to {when(claims.last_us)}" if claims else ""))]
+        if self._source.target_at_us is not None:
+            lines.append(("as it was", f"on {when(self._source.target_at_us)}"))
         lines += [("left out", what) for what in left_out] + [("limit", text) for text in limits]
         lines += [("checked", f"{count_text(self._keys, 'key')} listed, {read}"), ("found", found)]
         emit_one(row, address, lines + [("not proven", doubt) for doubt in doubts])

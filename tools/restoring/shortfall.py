@@ -74,6 +74,7 @@ class Shortfall:
         counted: Callable[[], None],
     ) -> None:
         self._at_us, self._claimed_us, self._counted = at_us, claimed_us, counted
+        self._from_versions = source.target_at_us is not None
         self._exact = {folder_of(BUCKETS, one.bucket.encode()) for one in scopes}
         self._exact |= {folder_of(one.bucket, one.name.encode()) for one in scopes if not one.folder}
         self._folders = [one for one in scopes if one.folder]
@@ -131,6 +132,8 @@ class Shortfall:
             yield f"the target has lost {lost} of its inventory: {listed(areas, NAMED_MOST)}{more}"
         if self._audit.inventory is None and self._audit.unreadable:
             yield "no inventory can be read, so the backup may lack anything"
+        elif self._audit.inventory is None and self._from_versions:
+            yield "the store has no inventory of that time, so any file that was changed or deleted since may be missing"
         if self._misdated:
             yield (
                 f"a wrong clock has dated changes of {count_text(self._misdated, 'key')} in the future, so --at gives "

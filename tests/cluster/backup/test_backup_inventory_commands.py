@@ -201,6 +201,13 @@ def test_all_losses_are_named(made: Made, atoll: Atoll) -> None:
     shutil.rmtree(made.path("photos/2026"))
     ran = atoll(*checking(made.target))
     assert ran.code == 10 and all(f"photos/{key}: " in ran.err for key in LOST)
+    assert "verified" not in ran.out
+
+
+def test_a_proof_says_if_the_inventories_begin_later_than_the_backup(made: Made, atoll: Atoll) -> None:
+    first = min(made.path(".atoll/complete").iterdir())
+    shutil.copy(first, first.with_name("2020" + first.name[4:]))
+    assert "the inventories begin on" in atoll(*checking(made.target)).out
 
 
 @pytest.mark.parametrize("folder", ["inventory", "complete"])

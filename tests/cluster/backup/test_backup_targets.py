@@ -121,7 +121,28 @@ def test_the_target_is_restored_as_it_was_before_its_key_was_stolen(
         assert_equal(before, survey(new, known))
         assert_people_get_in(new, known)
         proof = new.atoll("backup", "check", *target.restore[2:], *good, "--all")
-        assert proof.returncode == 0, proof
+        assert proof.returncode == 0 and "as it was" in proof.stdout, proof
+
+
+def test_a_store_without_versions_cannot_pass_for_its_past(tmp_path: Path) -> None:
+    """What was overwritten is too new for --target-at, so it looks as if it had never been there."""
+    (home := tmp_path / "target").mkdir()
+    with other_stores.minio(home) as key, site(tmp_path / "site") as world, world.client() as client:
+        target = Target.bucket(home, key)
+        client.create_bucket("photos", shards=1)
+        for name in ("stays", "overwritten"):
+            client.put("photos", name, b"ours")
+        succeed(world, *target.add)
+        backed_up(world)
+        client.remove_backup("offsite")
+        then = datetime.now(UTC).isoformat()
+        restore = (*target.restore, "photos", "--dry-run", "--target-at", then)
+        succeed(world, *restore)
+        for name in [one.text for one in key.do("GET", BUCKET).xml.iter("Key")]:
+            if "/overwritten@/" in name or ".atoll/inventory/" in name:
+                key.do("PUT", f"{BUCKET}/{name}", body=b"pay us")
+        ran = world.atoll(*restore)
+        assert ran.returncode == 7 and "no inventory of that time" in ran.stderr, ran
 
 
 @pytest.fixture
