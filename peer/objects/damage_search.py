@@ -3,7 +3,7 @@
 It has four passes. Each runs only when what it depends on has changed, so an undamaged peer reads nothing (WORK-5).
 
 search   While this peer has damaged chunks or fragments: whether the others have them, and if not, which versions need them.
-         Scrub and gets only quarantine. The last peer to do so sees that nothing is left.
+         Scrub and gets only quarantine. The last peer to do so sees that nothing is left, at the latest when its scrub ends.
 walk     After `atoll recover epoch`, and on request: whether the chunks of every head are somewhere. Only this finds a chunk
          that was lost together with all its references.
 reading  Of all chunks of a version that this peer has listed. A put takes an equal chunk for good until a read has shown
@@ -53,13 +53,16 @@ _WALKED = b"damage/walked"
 
 
 class _Pass:
-    """Runs jobs whenever `mark()` is not None and has changed, and again if one of them failed."""
+    """Runs jobs whenever `mark()` is not None and has changed, and again if one of them failed. A change of
+    `urgent()` since the last pass began ends the rest after it."""
 
     def __init__(
         self, env: Env, mark: Callable[[], object], jobs: Callable[[], AsyncIterator[Iterable[Job]]],
         each: Callable[[Iterable[Job], Callable[[Job], Awaitable[None]], int], Awaitable[None]],
+        urgent: Callable[[], object] = lambda: None,
     ) -> None:  # fmt: skip
         self._env, self._mark, self._jobs, self._each = env, mark, jobs, each
+        self._urgent, self._urged_by = urgent, urgent()
         self._running: AsyncIterator[Iterable[Job]] | None = None
         self._began_with: object = None
         self._began_s = self._not_before_s = 0.0
@@ -75,8 +78,10 @@ class _Pass:
             mark = self._mark()
             if mark is None:
                 self.done_with, self.error, self.unsure = None, "", 0
-            if mark in (None, self.done_with) or self._env.now() < self._not_before_s:
+            rests = self._env.now() < self._not_before_s and self._urgent() == self._urged_by
+            if mark in (None, self.done_with) or rests:
                 return False
+            self._urged_by = self._urgent()
             self._running, self._began_with, self._began_s = self._jobs(), mark, self._env.now()
             self._error, self._unsure = "", 0
         try:
@@ -165,7 +170,7 @@ class DamageSearch(Worker):
         self._walk_wanted = False
         self._listed = 0
         make = partial(_Pass, self.env, each=replica.throttle.each)
-        self._search = make(self._search_mark, self._search_jobs)
+        self._search = make(self._search_mark, self._search_jobs, urgent=lambda: self._scrub.detail["passes"])
         self._walk = make(self._walk_mark, self._walk_jobs)
         self._to_read: deque[Entry] = deque(maxlen=SUSPECTS_MOST)  # scrub reads the others
         reading = make(lambda: self._to_read[0] if self._to_read else None, self._reading_jobs)

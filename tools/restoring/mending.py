@@ -37,10 +37,9 @@ def mend(source: Source, client: Client, named: tuple[str, str] | None, jobs: in
         return _mend(source, client, one, progress, dry_run)
 
     def wanted() -> Iterator[Row]:
-        for one in each_damaged(client):
-            if named is None or _is_within(one, *named):
-                progress.expect(1, one["size"])
-                yield one
+        for one in _listed(client, named):
+            progress.expect(1, one["size"])
+            yield one
 
     if named is not None:
         client.bucket(named[0])  # a misspelt name must not pass for "nothing is damaged"
@@ -60,6 +59,9 @@ def mend(source: Source, client: Client, named: tuple[str, str] | None, jobs: in
             progress.summary(tally.failed)
     if tally.failed:
         note(LEFT.format(count=count_text(tally.failed, "object")))
+    elif tally.done and not dry_run and next(_listed(client, named), None):
+        note("more objects were listed as damaged meanwhile; run this command again")
+        return PARTLY
     elif not tally.done and _in_doubt(client):
         note("nothing is listed as damaged yet, but some data may be lost; `atoll status` says what to do")
         return PARTLY
@@ -69,6 +71,10 @@ def mend(source: Source, client: Client, named: tuple[str, str] | None, jobs: in
 
 
 _SAID = {"restored": "mended", "missing": "would be mended", "there": "replaced or deleted meanwhile"}
+
+
+def _listed(client: Client, named: tuple[str, str] | None) -> Iterator[Row]:
+    return (one for one in each_damaged(client) if named is None or _is_within(one, *named))
 
 
 def _in_doubt(client: Client) -> bool:

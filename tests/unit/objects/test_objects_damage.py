@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator, Iterable
+from typing import Any
+from unittest.mock import Mock
+
 import pytest
 
 from peer.objects.damage import Unsure
+from peer.objects.damage_search import _Pass
 from peer.objects.heads import Bucket, Head
 from peer.objects.store import Objects
+from peer.replication.workers import Job
 from tests.support.objects_world import objects_of, put
 from tests.support.replication_chunks import Store, simulate_stores
 from tests.support.replication_world import World
 from tests.support.waiting import until
+from tools.restoring import mending
 
 CONTENT = b"some bytes " * 3000
 
@@ -73,3 +80,33 @@ def test_an_entry_stays_while_a_peer_is_silent_and_goes_when_the_bytes_are_back(
         assert await keys(objects) == []
 
     simulate_stores(scenario)
+
+
+def test_a_search_that_rests_begins_again_when_scrub_ends() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        replica, found, scrubs = stores[0].peer.replica, [1], [0]
+
+        async def jobs() -> AsyncIterator[Iterable[Job]]:
+            yield [lambda: replica.env.sleep(10)]
+
+        search = _Pass(replica.env, lambda: found[0], jobs, replica.throttle.each, lambda: scrubs[0])
+        assert await search.step() and not await search.step()
+        found[0] += 1
+        assert not await search.step()
+        scrubs[0] += 1
+        assert await search.step()
+
+    simulate_stores(scenario)
+
+
+def test_a_restore_says_if_more_was_listed_while_it_ran(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def page(key: str) -> tuple[list[dict[str, Any]], None]:
+        return [{"bucket": "photos", "key": key, "version": "null", "size": 1}], None
+
+    monkeypatch.setattr(mending, "_mend", lambda *_: "restored")
+    monkeypatch.setattr(mending, "Records", Mock())
+    client = Mock(damaged=Mock(side_effect=[page("b"), page("a")]))
+    assert mending.mend(Mock(), client, None, 1, False) == 7
+    assert "run this command again" in capsys.readouterr().err
