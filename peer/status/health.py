@@ -156,6 +156,12 @@ def verdict(
         for one in (*reasons, *warnings):
             if one["code"] in OF_GROWTH:
                 one["remedy"] = wait
+    absent = machines.absent(snapshot)
+    admitted = snapshot.epoch.joining if snapshot.epoch.kind == "joint" else frozenset()
+    if absent and absent <= admitted and all(snapshot.state(one) == "unknown" for one in absent):
+        for one in reasons:
+            if one["code"] in ("peer_down", "no_quorum"):
+                one["remedy"] = f"Wait for {snapshot.named(absent)} to join. If this lasts, start it again."
     told: Health = {
         "verdict": word,
         "reasons": reasons,

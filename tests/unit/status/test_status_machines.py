@@ -16,7 +16,7 @@ from peer.errors import NotFound
 from peer.state.records import Cluster
 from peer.status.health_journal import HealthJournal
 from peer.status.members import TLS
-from ring.changes import drained, joint_of, removed
+from ring.changes import drained, joined, joint_of, removed
 from tests.support.effort import examples
 from tests.support.status_machines import Machines, ring_of
 from tools.cli import cluster_text
@@ -367,3 +367,17 @@ def test_the_journal_tells_once_of_a_failed_disk_and_of_its_return() -> None:
         ("disk_failed", f"{path} on {other.zone}: it is failed. Mend {other.name}."),
         ("disk_in_use", f"{path} on {other.zone} is in use again"),
     ]
+
+
+@pytest.mark.parametrize("counts", [(1,), (1, 1, 1)])
+def test_a_joining_machine_that_gossip_does_not_know_yet_is_waited_for(counts: tuple[int, ...]) -> None:
+    """Goal: the advice is neither to remove it, nor that for a lost majority."""
+    world = Machines(*counts)
+    new = replace(ring_of((1, 1, 1), 3).members[0], id="f" * 16, name="m9-1", zone="m9")
+    world.epoch = joint_of(world.epoch, joined(world.epoch, new))
+    known = world.get
+    world.get = lambda member: None if member == new.id else known(member)
+    world.members = lambda: [known(one.id) for one in world.epoch.previous_members]
+    advice = world.told()["summary"]["advice"]
+    assert advice[0] == "Wait for m9 to join. If this lasts, start it again."
+    assert not any("remove" in one or "lost" in one for one in advice)
