@@ -88,7 +88,7 @@ class Command:
                 except NotFound as error:
                     if not self._lost:
                         raise
-                    self._doubts.append(str(error))
+                    self._doubts.append(f"by what is left at the target, {error}")
         if self._claims is not None:
             self._doubts += not_copied(self._claims.at, (part.scope.bucket for part in self._plan.parts))
         for line in self._amounts():
@@ -251,6 +251,9 @@ class Command:
             )
             yield f"{count_text(work.unfit, 'version')} cannot go there as things are, for the reasons above{rest}"
         elif work.damaged and self._plan.everything:
+            for part in self._plan.parts:
+                if isinstance(part.bucket, AtollError):
+                    yield f"the objects of {part.scope.bucket} are not restored; restore them --into a new bucket"
             yield "all else is restored, but this cluster cannot take a damaged backup over; back up to a new place"
         elif self._plan.everything:
             yield "the restore is finished; the root key is this cluster's own, and users must sign in again"

@@ -175,11 +175,9 @@ class Proof:
             "doubts": doubts,
         }  # fmt: skip
         read = f"{self._read_keys:,} read{'' if self._found else ' and verified'} ({size_text(self._read_bytes)})"
-        found = (
-            f"{count_text(self._found, 'version')} lost or damaged, named above"
-            if self._found
-            else "nothing wrong"
-        )
+        found = "no damaged version, but not all is proven" if doubts else "nothing wrong"
+        if self._found:
+            found = f"{count_text(self._found, 'version')} lost or damaged, named above"
         lines = [("backup", address + (f", complete up to {when(claims.last_us)}" if claims else ""))]
         if self._source.target_at_us is not None:
             lines.append(("as it was", f"on {when(self._source.target_at_us)}"))

@@ -128,6 +128,25 @@ def test_a_restore_of_everything_says_what_is_missing(made: Made, atoll: Atoll, 
         assert atoll(*made.target.add, "--confirm").code == 6
 
 
+@pytest.mark.full
+def test_a_bucket_without_its_record_is_not_called_restored(made: Made, atoll: Atoll, tmp_path: Path) -> None:
+    shutil.rmtree(made.path(".buckets"))
+    with site(tmp_path / "new") as new, new.client() as client:
+        atoll.use_real(new, 0)
+        ran = atoll(*made.target.restore)
+        assert ran.code == 7 and "the objects of photos are not restored" in ran.err, ran.err
+        client.create_bucket("other")
+        atoll(*made.target.restore, "photos", "--into", "other")
+        assert len(list(client.list("other"))) == len(LOST) + 2
+
+
+def test_a_check_with_unreadable_inventories_does_not_say_nothing_wrong(made: Made, atoll: Atoll) -> None:
+    for file in made.path(".atoll/inventory").iterdir():
+        file.write_bytes(b"rot")
+    ran = atoll(*checking(made.target))
+    assert ran.code == 7 and "nothing wrong" not in ran.out
+
+
 def test_a_part_is_judged_by_its_own_keys(made: Made, restore: Callable[..., Ran]) -> None:
     shutil.rmtree(made.path("photos/2026"))
     codes = {
