@@ -65,7 +65,7 @@ NEWEST = 3  # segments that are searched for records without a row after a start
 CHUNKS_A_STEP = 16
 ROWS_A_STEP = 256
 SETTLED_A_STEP = 16
-AGAIN_S = 5.0
+AGAIN_S, AGAIN_MOST_S = 5.0, 3600.0
 REST_LEAST_S = 0.001  # a shorter timer may fire before the clock has advanced
 BAD_MOST = 10_000  # damaged rows that are noted
 LOOKED_AT_ONCE = 100  # noted rows checked again when they are counted
@@ -117,6 +117,8 @@ class Scrub(Worker):
         self._started = False
         self._bad_registers = replica.acceptor.bad
         self._settle_not_before_s = 0.0
+        self._retries: dict[bytes, tuple[float, float]] = {}
+        """By register that stayed damaged: when it is tried again, and after how long."""
         self._bad_others: dict[tuple[str, bytes], None] = {}
         """(table, key) of damaged chunk rows and references."""
         stored = meta.load(rows, _KEY)
@@ -176,6 +178,7 @@ class Scrub(Worker):
     def start(self) -> None:
         """Begin the next pass now. A pass in progress is continued, and the next one follows at once."""
         self._requested = True
+        self._retries.clear()
         self.wake()
 
     async def step(self) -> bool:
@@ -364,9 +367,13 @@ class Scrub(Worker):
 
     async def _repair_registers(self) -> None:
         """Have up to SETTLED_A_STEP of the damaged registers accepted anew, unless they are intact by now. Those that
-        stay damaged are noted again, and `step` retries them after AGAIN_S."""
-        for key in list(islice(self._bad_registers, SETTLED_A_STEP)):
-            del self._bad_registers[key]
+        stay damaged are noted again, and retried after AGAIN_S; ever later while all owners are alive, as they then
+        have no good copy either, and each try writes."""
+        self._retries = {key: retry for key, retry in self._retries.items() if key in self._bad_registers}
+        due = (key for key in self._bad_registers if self._retries.get(key, (0.0,))[0] <= self.env.now())
+        for key in list(islice(due, SETTLED_A_STEP)):
+            self._bad_registers.pop(key, None)
+            _, paused_s = self._retries.pop(key, (0.0, 0.0))
             if self._is_good(key):
                 continue
             self.detail["bad_rows"] += 1
@@ -380,6 +387,9 @@ class Scrub(Worker):
                 self._replica.acceptor.found_bad(key)
                 self.on_unrepaired(key)
                 self._settle_not_before_s = self.env.now() + AGAIN_S
+                all_live = all(map(self._replica.may_be_alive, self._replica.owners_of_row(key).everyone))
+                pause_s = min(max(AGAIN_S, 2 * paused_s * all_live), AGAIN_MOST_S)
+                self._retries[key] = self.env.now() + pause_s, pause_s
 
     def _is_good(self, key: bytes) -> bool:
         """Whether a register's row and its inline bytes match their checksums, or the register is gone."""

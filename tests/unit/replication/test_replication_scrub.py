@@ -189,6 +189,26 @@ def test_a_damaged_row_that_a_request_finds_is_counted_and_repaired_before_the_n
     simulate_stores(scenario)
 
 
+def test_a_row_that_is_damaged_on_all_owners_is_tried_ever_more_seldom_and_delays_no_other() -> None:
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        other = SPACE.row_key(b"other")
+        await a.peer.put(b"value")
+        await a.peer.put(b"value", other)
+        await until(lambda: world.holding(b"value") == world.holding(b"value", other) == 3)
+        scrub, acceptor = scrubbing(Collected(a, walks=False), 1e6), a.peer.replica.acceptor
+        for one in (a, b, c):
+            one.peer.replica.acceptor.promises._entries.clear()
+            rot(one.peer.disk, "rows", KEY)
+        acceptor.found_bad(KEY)
+        await asyncio.sleep(700)
+        assert scrub.damaged_rows == 1 and 5 <= scrub.detail["bad_rows"] <= 10
+        rot(a.peer.disk, "rows", other)
+        acceptor.found_bad(other)
+        await until(lambda: a.peer.holds(other) == b"value", 15)
+
+    simulate_stores(scenario)
+
+
 def test_a_damaged_chunk_row_is_counted_until_it_is_repaired() -> None:
     """Goal: damaged rows of chunks are counted until another owner can be reached and they are repaired."""
 
