@@ -112,8 +112,10 @@ class Corrupt(AtollError):
 class Lost(Corrupt):
     """`chunk`: the name of the chunk that is lost; b"" for inline bytes."""
 
-    def __init__(self, message: str, chunk: bytes = b"") -> None:
-        super().__init__(message)
+    def __init__(
+        self, message: str, chunk: bytes = b"", *, code: str | None = None, status: int | None = None
+    ) -> None:
+        super().__init__(message, code=code, status=status)
         self.chunk = chunk
 
 

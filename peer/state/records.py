@@ -122,7 +122,7 @@ class NodeFacts(Member, Addresses):
     capacity_bytes: Count
     used_bytes: int | None
     """Null while it does not answer."""
-    free_bytes: int | None
+    free_bytes: NotRequired[int | None]
     """About how much more it can take, by its file system and its capacity. Peers on one file system share what is
     free there. Null while it does not answer."""
     clock_skew_s: float | None
@@ -447,7 +447,7 @@ class BackupCheck(TypedDict):
     """Those of them that were copied again."""
     uncopied: Count
     """Keys that the target does not have as they are now, because their copy keeps failing."""
-    unread: Count
+    unread: NotRequired[Count]
     """Keys that could not be read back, as the target keeps a file of them in an archive class."""
     findings: list[str]
     """The first of the lost or damaged ones, in words."""
@@ -536,7 +536,7 @@ class ClusterFacts(Health):
     peer: AnsweringPeer
     """Who answers."""
     redundancy: Redundancy
-    losses: Losses
+    losses: NotRequired[Losses]
     epoch: Epoch
     replicas: Count
     partition_power: Count

@@ -30,6 +30,7 @@ LEFT_OUT: Final = {
     18: "notes of applied files: HMACs under the cluster key",
     19: "intents of renames",
     20: "the backups' own rows",
+    25: "the list of damaged objects",
 }
 """The system spaces that no backup carries. A test fails for a space that is neither here nor in `areas.CARRIED`."""
 
