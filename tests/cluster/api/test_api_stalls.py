@@ -19,6 +19,7 @@ from peer.errors import AtollError, Corrupt, Unavailable
 from peer.http.bodies import Transfers
 from peer.http.limits import HttpLimits
 from peer.objects.heads import CHUNKS, Found, Head
+from peer.runtime.realenv import LoopEnv
 from peer.status.events import STATES, Events
 from tests.support.api_listening import FakeCluster
 from tests.support.api_steps import context_of
@@ -129,7 +130,10 @@ def serve(store: Store, act: Callable[[int, ApiContext], Any]) -> None:
 
     async def run() -> None:
         epoch = SimpleNamespace(root_access_key="AK", root_secret_key="SK")
-        replica: Any = SimpleNamespace(me="ab" * 8, epoch=epoch, epochs=SimpleNamespace(current=None))
+        env = LoopEnv(asyncio.get_running_loop())
+        replica: Any = SimpleNamespace(
+            me="ab" * 8, epoch=epoch, epochs=SimpleNamespace(current=None), env=env
+        )
         context = context_of(replica, store, HttpLimits(idle_body_s=60.0))
         server = ApiServer(context)
         port = await server.start("127.0.0.1", 0)

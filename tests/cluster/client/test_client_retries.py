@@ -28,7 +28,7 @@ from tests.support.webhook_world import Hook
 
 READS = """access_keys audit backups bucket bucket_setting buckets cluster epochs events faults get health history lifecycle
 list list_page log lookup members node nodes notifications ready ring same_bytes shares stat tags targets
-check_access_key groups policies providers sign_in_providers
+check_access_key damaged groups policies providers sign_in_providers
 tenant tenants uploads usage user users versions views workers"""
 NO_REQUESTS = "close from_profile on_trouble send"
 UNKNOWN = object()

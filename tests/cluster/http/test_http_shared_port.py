@@ -23,6 +23,7 @@ from peer.http.accounting import OTHER, Requests
 from peer.http.limits import HttpLimits
 from peer.http.server import Server
 from peer.http.sharing import Seat, SharedPort
+from peer.runtime.realenv import LoopEnv
 from tests.support.waiting import until
 
 
@@ -36,6 +37,7 @@ class Sibling(Server[Any]):
         context = SimpleNamespace(
             requests=Requests("api", {OTHER: ""}), limits=HttpLimits(), transfers=SimpleNamespace(cut_idle=lambda: None),
             cluster=cluster, shared=SharedPort(self.seat, API),
+            replica=SimpleNamespace(env=LoopEnv(asyncio.get_running_loop())),
         )  # fmt: skip
         super().__init__(context, "s")
 
