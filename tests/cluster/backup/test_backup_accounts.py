@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import json
 import time
 from pathlib import Path
@@ -117,7 +118,10 @@ def test_a_plain_backup_has_no_secret_and_the_restore_says_what_users_need(tmp_p
         client.encrypt_bucket("sealed")
         succeed(old, "backup", "add", "offsite", "--to", target.address, "--plain")
         claimed_at_target(old, target)
-    stored = "".join(path.read_text() for path in Path(target.address).rglob("*") if path.is_file())
+    files = {path: path.read_bytes() for path in Path(target.address).rglob("*") if path.is_file()}
+    stored = b"".join(
+        gzip.decompress(data) if path.suffix == ".gz" else data for path, data in files.items()
+    ).decode()
     assert '"ann"' in stored and not any(one in stored for one in ("argon2", secret, secret.encode().hex()))
 
     with site(tmp_path / "new") as new:
