@@ -97,7 +97,7 @@ class ObjectWorld:
         self.seed = seed
         if not options.day_s and options.schedule is None and _drawn(f"expiry {seed}") < options.expiring:
             options = replace(options, day_s=DAY_S)
-        if options.schedule is None and _drawn(f"clocks {seed}") < options.wrong_clocks:
+        if options.expiring and options.schedule is None and _drawn(f"clocks {seed}") < options.wrong_clocks:
             climate = replace(options.climate, weights=options.climate.weights | CLOCK_FAULTS)
             options = replace(
                 options, compares_clocks=True, climate=climate, day_s=options.day_s or 4 * DAY_S
