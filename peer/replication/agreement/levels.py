@@ -13,6 +13,8 @@ stored or sent that needs a higher level than the epoch's.
 | 5 | a code, and fragments: earlier software takes their records for free space |
 | 6 | policies of users, groups and keys, temporary keys, providers, another root key or none: earlier software passes
       over the limits |
+| 7 | records with sums of their blocks, and messages for ranges and for the index of keys: earlier software takes such
+      records for damage, and does not keep the index |
 """
 
 from __future__ import annotations
@@ -36,7 +38,10 @@ NEEDS: Final = {
     4: Needs(database=6, wire=5),
     5: Needs(database=7, wire=6),
     6: Needs(database=8, wire=7),
+    7: Needs(database=9, wire=8),
 }
+SEEKS_LEVEL: Final = 7
+"""The level of the formats and messages that spare a hard disk its seeks."""
 READS: Final = max(NEEDS)
 """The highest level that this software reads. New clusters have it."""
 

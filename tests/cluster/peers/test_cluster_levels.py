@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.accounts.tables import IDENTITY_LEVEL
 from peer.replication.agreement.levels import READS, needs
 from ring.code import CODES_LEVEL
 from tests.support.cluster_steps import is_refused
@@ -16,6 +17,8 @@ from tests.support.cluster_world import ClusterWorld
 from tests.support.earlier import (
     BEFORE_CODES,
     BEFORE_IDENTITY,
+    BEFORE_INVENTORIES,
+    BEFORE_SEEKS,
     BEFORE_SERVE,
     RELEASED,
     earlier_code,
@@ -38,8 +41,10 @@ def database_format(world: ClusterWorld, peer: int) -> int:
         pytest.param(BEFORE_SERVE, 3, marks=pytest.mark.full),
         pytest.param(BEFORE_CODES, 4, marks=pytest.mark.full),
         pytest.param(BEFORE_IDENTITY, 5, marks=pytest.mark.full),
+        pytest.param(BEFORE_INVENTORIES, 6, marks=pytest.mark.full),
+        pytest.param(BEFORE_SEEKS, 6, marks=pytest.mark.full),
     ],
-    ids=["0.2.0", "0.8.0", "0.9.0", "0.11.0"],
+    ids=["0.2.0", "0.8.0", "0.9.0", "0.11.0", "0.12.0", "0.13.0"],
 )
 def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(
     tmp_path: Path, commit: str, level: int
@@ -77,8 +82,9 @@ def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(
         if level < CODES_LEVEL:
             uncoded = world.atoll("ring", "set-code", "2+1", "--yes")
             assert uncoded.returncode == 6 and "run `atoll ring upgrade` first" in uncoded.stderr
-        early = world.atoll("key", "root", "--replace", "--yes")
-        assert early.returncode != 0 and "`atoll ring upgrade`" in early.stderr and not early.stdout
+        if level < IDENTITY_LEVEL:
+            early = world.atoll("key", "root", "--replace", "--yes")
+            assert early.returncode != 0 and "`atoll ring upgrade`" in early.stderr and not early.stdout
         assert world.atoll("ring", "upgrade", "--yes").returncode == 0
         for peer in range(3):
             wait_until(lambda peer=peer: database_format(world, peer) == newest, "its database is upgraded")  # type: ignore[misc]
