@@ -6,20 +6,30 @@ body. Each thread holds the interpreter lock for only microseconds per megabyte.
 
 from __future__ import annotations
 
+import base64
+import hashlib
+import http.client
+import re
 import socket
 import struct
 import threading
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
+from urllib.parse import quote
 
 from tools.bench.bodies import Bodies
-from tools.bench.sources import Heads
+from tools.bench.sources import Heads, S3Heads
 from tools.bench.stats import Round
-from tools.bench.wire import MAX_HEAD_BYTES, Endpoint, length_in
+from tools.bench.wire import MAX_HEAD_BYTES, Endpoint, Part, length_in
 
 RECEIVE_BYTES = 1 << 20
 CONNECT_S = 5.0
+UPLOAD = re.compile(rb"<UploadId>([^<]+)<")
+
+
+class _RefusedError(Exception):
+    """One request of an operation failed. The message is what `LargeLoad` counts."""
 
 
 class LargeClient:
@@ -68,6 +78,56 @@ class LargeClient:
         if status != 200:
             return f"status {status}"
         return "" if length == size else "wrong length"
+
+    def put_in_parts(self, name: str, size: int, parts: int) -> str:
+        """Store one object by a multipart upload through the S3 port. `size` must divide into `parts` of whole pieces."""
+        begun = UPLOAD.search(self._s3("POST", f"/{name}", "uploads=", [])[1])
+        if begun is None:
+            return "no upload"
+        upload, listed = f"uploadId={quote(begun[1], safe='')}", ""
+        body = [half for piece in self._bodies.pieces(name, size) for half in piece]
+        each = len(body) // parts
+        for number in range(1, parts + 1):
+            part = body[(number - 1) * each : number * each]
+            etag, _ = self._s3("PUT", f"/{name}", f"partNumber={number}&{upload}", part)
+            listed += f"<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>"
+        self._s3(
+            "POST",
+            f"/{name}",
+            upload,
+            [f"<CompleteMultipartUpload>{listed}</CompleteMultipartUpload>".encode()],
+        )
+        return ""
+
+    def delete(self, names: Sequence[str]) -> str:
+        """Delete up to 1,000 objects with one request to the S3 port."""
+        body = f"<Delete>{''.join(f'<Object><Key>{name}</Key></Object>' for name in names)}</Delete>".encode()
+        md5 = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
+        _, answer = self._s3("POST", "", "delete=", [body], f"Content-MD5: {md5}\r\n")
+        return "" if answer.count(b"<Deleted>") == len(names) else "wrong number of keys"
+
+    def _s3(
+        self, method: str, path: str, query: str, body: Sequence[Part], more: str = ""
+    ) -> tuple[str, bytes]:
+        """Send a request for `path` below the bucket. Returns the ETag and the body of the answer, which may be
+        chunked. Raises _RefusedError, or OSError as `put`."""
+        heads, link = self._heads, self._link()
+        assert isinstance(heads, S3Heads)
+        head = heads.signed(
+            method, f"/{heads.bucket}{path}", query, self._endpoint, sum(map(len, body)), more
+        )
+        try:
+            for part in (head, *body):
+                link.sendall(part)
+            with http.client.HTTPResponse(link) as answer:
+                answer.begin()
+                text = answer.read() or b""
+        except (OSError, http.client.HTTPException) as error:
+            self.close()
+            raise ConnectionError(type(error).__name__) from None
+        if answer.status != 200 or b"<Error>" in text:
+            raise _RefusedError(f"status {answer.status}" if answer.status != 200 else "error in the answer")
+        return answer.getheader("ETag", ""), text
 
     def close(self) -> None:
         """Close the connection; a request in progress fails. Safe to call from any thread."""
@@ -192,6 +252,8 @@ class LargeLoad:
             began = time.perf_counter()
             try:
                 wrong = act(client, name)
+            except _RefusedError as error:
+                wrong = str(error)
             except OSError as error:
                 wrong = f"connection: {'deadline' if isinstance(error, (BlockingIOError, TimeoutError)) else error}"
             if wrong:

@@ -40,6 +40,12 @@ class Bodies:
             length = min(self.piece, size - start)
             yield self.stamp(name, number)[:length], self._block[min(STAMP, length) : length]
 
+    def span(self, name: str, start: int, length: int) -> bytes:
+        """`length` bytes of the object `name` from `start` on, which must lie within the object."""
+        first, skip = divmod(start, self.piece)
+        numbers = range(first, (start + length - 1) // self.piece + 1)
+        return b"".join(self.stamp(name, one) + self._block[STAMP:] for one in numbers)[skip : skip + length]
+
     def matches(self, name: str, size: int, body: bytes | memoryview) -> bool:
         """Whether `body` is the body of this object, byte for byte."""
         if len(body) != size:

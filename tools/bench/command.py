@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     type=click.FloatRange(0.05, 3600),
     default=3.0,
     show_default=True,
-    help="Length of a round. A round of get-64m-cold instead reads each object once.",
+    help="Length of a round. One of get-64m-cold reads each object once; one of s3-delete-1000 is one request.",
 )
 @click.option(
     "--warm-up",
@@ -71,7 +71,7 @@ if TYPE_CHECKING:
     type=click.FloatRange(0.1, 3600),
     default=30.0,
     show_default=True,
-    help="Seconds a request may take; for 64m workloads, each wait of its socket.",
+    help="Seconds a request may take; for 64m, parts and deletions, each wait of its socket.",
 )
 @click.option(
     "--verify", is_flag=True, help="Compare every byte read and every page listed (costs the generator CPU)."
@@ -115,6 +115,9 @@ def bench(
     WORKLOADs: put-4k get-4k head put-inline put-above get-inline get-above put-128k get-128k put-64m get-64m
     get-64m-cold list put-one, or all. The puts and gets of 4k, 128k and 64m, head and list also exist for the S3 port,
     as in s3-put-4k. The default is put-4k get-4k head put-128k get-128k put-one; --figures and --beside have their own.
+
+    What mounts, sync tools and readers of tables send, by one client: s3-list-folder s3-probe s3-list-top
+    s3-list-folders s3-list-deleted s3-range-4k s3-range-128k s3-put-parts s3-delete-1000.
 
     Clients are spread over the living peers; with --endpoint, they use only that address. CPU seconds are those of all
     living peers together, without the load generator. The bench deletes what it has stored, unless --keep is given."""

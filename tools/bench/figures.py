@@ -58,6 +58,11 @@ def times_slower(faster: str, slower: str) -> Callable[[Results], float | None]:
     return measure
 
 
+def cpu_ms(label: str, workload: str, aim: float | None) -> Figure:
+    """The figure of the CPU time that one operation costs."""
+    return Figure(f"{label} by S3", "CPU ms", None, aim, of(workload, "cpu_ms"), higher=False)
+
+
 FIGURES: tuple[Figure, ...] = (
     Figure("put 4 KiB", "ops/CPU-s", 1700, 2600, of("put-4k", "ops_per_cpu_s"), floor=HTTP_PUT),
     Figure("get 4 KiB", "ops/CPU-s", 4500, 8000, of("get-4k", "ops_per_cpu_s"), floor=HTTP_GET),
@@ -95,6 +100,18 @@ FIGURES: tuple[Figure, ...] = (
         times_slower("get-inline", "get-above"),
         higher=False,
     ),
+    cpu_ms("list a folder of 3 keys", "s3-list-folder", 1.2),
+    cpu_ms("probe a folder", "s3-probe", 1.2),
+    cpu_ms("list the top, 3 folders", "s3-list-top", 2),
+    cpu_ms("list 1,000 folders", "s3-list-folders", 25),
+    cpu_ms("list 3,000 deleted keys", "s3-list-deleted", 10),
+    cpu_ms("range of 4 KiB", "s3-range-4k", 1.2),
+    Figure(
+        "range of 4 KiB by S3", "bytes read", None, 128 << 10, of("s3-range-4k", "read_bytes"), higher=False
+    ),
+    cpu_ms("range of 128 KiB", "s3-range-128k", 1.7),
+    cpu_ms("put 32 MiB in 4 parts", "s3-put-parts", 350),
+    cpu_ms("delete 1,000 keys", "s3-delete-1000", None),
 )
 
 

@@ -21,6 +21,8 @@ REDIAL_S = 0.2
 AFTER_ERROR_S = 0.01
 SWEEP_S = 0.5
 DIAL_S = 5.0
+MORE = "more"
+"""What `Source.judge` returns if the operation goes on with another request. All of them share one deadline."""
 
 
 class Source(Protocol):
@@ -121,6 +123,9 @@ class Client:
         took = self._answered_at - self._asked_at
         self._waiting = None
         wrong = self._source.judge(status, length, body)
+        if wrong == MORE:
+            self._go_on()
+            return
         self._turn = (self._turn + 1) % len(self._endpoints)
         if wrong:
             self.round.errors[wrong] += 1
@@ -131,6 +136,13 @@ class Client:
         self.round.moved_bytes += moved
         self.round.units += units
         self._send()
+
+    def _go_on(self) -> None:
+        """Send the next request of the same operation, even if the round's time is up."""
+        connection, parts = self._connections[self._turn], self._source.next(self._endpoints[self._turn])
+        assert connection is not None and parts is not None
+        self._waiting = connection
+        connection.request(parts, keep=self._source.keep, head_only=self._source.head_only)
 
     def _lost(self, reason: str) -> None:
         """Forget a closed connection. If a request was waiting on it, count an error and continue with the next

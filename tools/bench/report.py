@@ -70,6 +70,7 @@ class Report:
         """Print the tables, then the notes."""
         if self.results:
             console.print(_results_table(self.results))
+            console.print(_costs_table(self.results))
         if self.beside:
             console.print(_beside_table(self.beside))
         if self.floor:
@@ -161,6 +162,16 @@ def _results_table(results: Sequence[Result]) -> Table:
             *([errors] if errors else []),
             style="red" if errors else "",
         )
+    return table
+
+
+def _costs_table(results: Sequence[Result]) -> Table:
+    """The table of the CPU time and the reads of one operation."""
+    headings = ("CPU ms", "KiB read, files and sockets", "KiB from disks")
+    table = _table("What one operation costs all peers", "workload", headings)
+    for result in results:
+        reads = (None if one is None else one / 1024 for one in (result.read_bytes, result.disk_bytes))
+        table.add_row(result.name, number(result.cpu_ms), *map(number, reads))
     return table
 
 

@@ -90,6 +90,8 @@ async def _measure(options: Options, access: Access, progress: Progress, *, leav
     report = Report(_cluster(target), asdict(options.plan), figures=options.figures)
     if await target.cpu_s() is None:
         report.notes.append("a peer does not report its CPU time, so there are no figures per CPU-second")
+    if target.reads() is None and not options.beside:
+        report.notes.append("the bytes read are known only if all peers run on this machine as this user")
     await target.make_bucket()
     try:
         if options.beside:

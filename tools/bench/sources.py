@@ -1,4 +1,4 @@
-"""The requests that clients send: put, get, head, delete, list. Each is assembled from prepared bytes.
+"""The requests that clients send: put, get, range, head, delete, list. Each is assembled from prepared bytes.
 
 Each class is a `load.Source` for one client. Keys consist of letters, digits, dashes and slashes, so they need no escaping.
 """
@@ -8,20 +8,23 @@ from __future__ import annotations
 import hashlib
 import hmac
 import json
+import random
 import re
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import cycle, pairwise
 from urllib.parse import quote
 
 from tools.bench.bodies import Bodies
+from tools.bench.load import MORE
 from tools.bench.wire import Endpoint, Part
 
 NEXT = re.compile(rb'"next"\s*:\s*("(?:[^"\\]|\\.)*"|null)\s*\}\s*$')
 REPEATED_S = 300.0
 KEY = re.compile(rb"<Key>([^<]*)<")
+ENTRY = re.compile(rb"(?:<Key>|<CommonPrefixes>\s*<Prefix>)([^<]*)<")
 TOKEN = re.compile(rb"<NextContinuationToken>([^<]+)<")
 
 
@@ -78,10 +81,16 @@ class S3Heads(Heads):
         return _read_head(self, method, f"/{self.bucket}/{name}", endpoint, time.monotonic() // REPEATED_S)
 
     def signed(
-        self, method: str, path: str, query: str, endpoint: Endpoint, length: int | None = None
+        self,
+        method: str,
+        path: str,
+        query: str,
+        endpoint: Endpoint,
+        length: int | None = None,
+        more: str = "",
     ) -> bytes:
         """The signed head of any request. `query`: parameters in alphabetical order, each with a value. `path` and
-        `query` must be URL-escaped already."""
+        `query` must be URL-escaped already. `more`: further header lines, each with its line end; they are not signed."""
         date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
         signed = "host;x-amz-content-sha256;x-amz-date"
         canonical = (
@@ -96,7 +105,7 @@ class S3Heads(Heads):
             f"{method} {path}{'?' * bool(query)}{query} HTTP/1.1\r\nHost: {endpoint.header}\r\n"
             "x-amz-content-sha256: UNSIGNED-PAYLOAD\r\n"
             f"x-amz-date: {date}\r\nAuthorization: AWS4-HMAC-SHA256 Credential={self.access_key}/{scope}, "
-            f"SignedHeaders={signed}, Signature={signature}\r\n{body}\r\n"
+            f"SignedHeaders={signed}, Signature={signature}\r\n{body}{more}\r\n"
         ).encode()
 
 
@@ -208,6 +217,41 @@ class Head(Get):
     def weigh(self, length: int) -> tuple[int, int]:
         """(0, 0): a HEAD counts neither bytes nor keys."""
         return 0, 0
+
+
+class S3Range(_Source):
+    """Reads ranges at random, unaligned offsets of one object through the S3 port. `verify`: compare every byte."""
+
+    want = (206,)
+
+    def __init__(
+        self, heads: S3Heads, bodies: Bodies, name: str, size: int, length: int, *, verify: bool
+    ) -> None:
+        """`size`: the bytes of the object. `length`: those of each range."""
+        super().__init__(heads)
+        self.keep = verify
+        self._signed = heads.signed
+        self._bodies = bodies
+        self._name = name
+        self._size = size
+        self._length = length
+        self._start = 0
+
+    def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        """The request for another range; never None."""
+        self._start = random.randint(0, self._size - self._length)
+        asked = f"Range: bytes={self._start}-{self._start + self._length - 1}\r\n"
+        return [self._signed("GET", f"/{self.heads.bucket}/{self._name}", "", endpoint, more=asked)]
+
+    def judge(self, status: int, length: int, body: bytes) -> str:
+        """What is wrong with the answer's status, length or (only with `verify`) bytes; "" if nothing is."""
+        if wrong := super().judge(status, length, body):
+            return wrong
+        if length != self._length:
+            return "wrong length"
+        return (
+            "wrong bytes" if self.keep and body != self._bodies.span(self._name, self._start, length) else ""
+        )
 
 
 class Delete(_Source):
@@ -345,3 +389,42 @@ class S3List(_Source):
     def weigh(self, length: int) -> tuple[int, int]:
         """(bytes, keys) of the page that was judged last."""
         return length, self._keys
+
+
+class S3Folders(_Source):
+    """Lists folders through the S3 port, one after the other and again and again. A listing is one operation, however
+    many pages it takes, and its keys and folders are always compared."""
+
+    keep = True
+
+    def __init__(
+        self, heads: S3Heads, folders: Mapping[str, Sequence[str]], *, flat: bool = False, most: int = 1000
+    ) -> None:
+        """`folders`: the entries that each prefix must have. `flat`: list without a delimiter. `most`: ask
+        for no more entries."""
+        super().__init__(heads)
+        self._signed = heads.signed
+        self._query = f"{'' if flat else 'delimiter=%2F&'}list-type=2&max-keys={most}"
+        self._most = most
+        self._folders = cycle(folders.items())
+        self._prefix = self._token = ""
+        self._wanted: Sequence[str] = ()
+        self._entries: list[str] = []
+
+    def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        """The request for the next page of this folder, or for the first of the next; never None."""
+        if not self._token:
+            (self._prefix, self._wanted), self._entries = next(self._folders), []
+        query = f"{self._token}{self._query}&prefix={quote(self._prefix, safe='')}"
+        return [self._signed("GET", f"/{self.heads.bucket}", query, endpoint)]
+
+    def judge(self, status: int, length: int, body: bytes) -> str:
+        """Return what is wrong with the listing, MORE if it has another page, else ""."""
+        self._entries += (one.decode(errors="replace") for one in ENTRY.findall(body))
+        token = None if status != 200 or len(self._entries) >= self._most else TOKEN.search(body)
+        self._token = "" if token is None else f"continuation-token={quote(token[1], safe='')}&"
+        if status != 200:
+            return f"status {status}"
+        if self._token:
+            return MORE
+        return "" if self._entries == list(self._wanted[: self._most]) else "wrong entries"

@@ -15,7 +15,8 @@ from statistics import median
 @dataclass(slots=True)
 class Round:
     """One round of one workload. `latencies_s` has only requests that succeeded; `units` counts listed or deleted keys;
-    `cpu_s` is the peers' CPU time, None if unknown; `own_cpu_s` is the load generator's."""
+    `cpu_s` is the peers' CPU time, None if unknown; `own_cpu_s` is the load generator's. `read_bytes` and
+    `disk_bytes` are the peers', as `target.reads_of_pid` counts them; None if unknown."""
 
     latencies_s: array[float] = field(default_factory=lambda: array("d"))
     moved_bytes: int = 0
@@ -24,6 +25,8 @@ class Round:
     cpu_s: float | None = None
     own_cpu_s: float = 0.0
     errors: Counter[str] = field(default_factory=Counter)
+    read_bytes: int | None = None
+    disk_bytes: int | None = None
 
     @property
     def ops(self) -> int:
@@ -52,7 +55,7 @@ def percentile(values: Sequence[float], part: float) -> float | None:
 @dataclass(frozen=True, slots=True)
 class Result:
     """Medians over the rounds of one workload; None if not measured. `ops` and `errors` are totals. `ops_s`, `mb_s` and
-    `units_s` are rates per second."""
+    `units_s` are rates per second. The last three fields are what one operation costs all peers together."""
 
     name: str
     clients: int
@@ -70,6 +73,9 @@ class Result:
     spread: float | None
     generator_cores: float | None
     errors: dict[str, int]
+    cpu_ms: float | None = None
+    read_bytes: float | None = None
+    disk_bytes: float | None = None
 
 
 def summarise(name: str, clients: int, size_bytes: int, rounds: Sequence[Round]) -> Result:
@@ -97,6 +103,9 @@ def summarise(name: str, clients: int, size_bytes: int, rounds: Sequence[Round])
         spread=(max(rates) - min(rates)) / middle if middle else None,
         generator_cores=_median(rounds, lambda one: _rate(one.own_cpu_s, one.elapsed_s)),
         errors=dict(errors),
+        cpu_ms=_median(rounds, lambda one: _rate(_ms(one.cpu_s), one.ops)),
+        read_bytes=_median(rounds, lambda one: _rate(one.read_bytes, one.ops)),
+        disk_bytes=_median(rounds, lambda one: _rate(one.disk_bytes, one.ops)),
     )
 
 
@@ -106,9 +115,9 @@ def _median(rounds: Sequence[Round], figure: Callable[[Round], float | None]) ->
     return median(known) if known else None
 
 
-def _rate(amount: float, seconds: float | None) -> float | None:
-    """`amount` per second; None if `seconds` is 0 or None."""
-    return amount / seconds if seconds else None
+def _rate(amount: float | None, per: float | None) -> float | None:
+    """`amount` divided by `per`; None if either is None, or `per` is 0."""
+    return amount / per if per and amount is not None else None
 
 
 def _ms(seconds: float | None) -> float | None:

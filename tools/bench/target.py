@@ -6,7 +6,7 @@ import asyncio
 import json
 import os
 import ssl
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -14,9 +14,11 @@ from typing import Any
 
 from tools.bench.load import Load
 from tools.bench.sources import Delete, Heads, S3Heads
+from tools.bench.stats import Round
 from tools.bench.wire import Endpoint, ask
 
 ASK_S = 10.0
+SAME_CPU_S = 1.0  # what a peer may use between its answer and a look into /proc
 
 
 class BenchError(Exception):
@@ -109,6 +111,24 @@ class Target:
             return [list(self.under_load)]
         return [[self.under_load[i % len(self.under_load)]] for i in range(clients)]
 
+    async def measure(self, load: Callable[[], Awaitable[Round]]) -> Round:
+        """Run one round, and add the CPU time and the reads of all peers, each if it is known for all."""
+        before_s, before = await self.cpu_s(), self.reads()
+        one = await load()
+        after, after_s = self.reads(), await self.cpu_s()
+        if before_s is not None and after_s is not None:
+            one.cpu_s = after_s - before_s
+        if before is not None and after is not None:
+            one.read_bytes, one.disk_bytes = after[0] - before[0], after[1] - before[1]
+        return one
+
+    def reads(self) -> tuple[int, int] | None:
+        """The sums of `reads_of_pid` over all peers; None unless all are processes that this user may inspect."""
+        known = [one for peer in self.peers if peer.pid is not None and (one := reads_of_pid(peer.pid))]
+        if len(known) < len(self.peers):
+            return None
+        return sum(read for read, _ in known), sum(from_disk for _, from_disk in known)
+
     async def cpu_s(self) -> float | None:
         """The CPU seconds that all peers have used so far; None if that of any peer is unknown."""
         used = await asyncio.gather(*(self._cpu_of(peer) for peer in self.peers))
@@ -135,6 +155,17 @@ def cpu_of_pid(pid: int) -> float | None:
     except OSError:
         return None
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def reads_of_pid(pid: int) -> tuple[int, int] | None:
+    """The bytes that a process on this machine has read, and those that the kernel fetched from disks for it; None if
+    it cannot be inspected. The first number does not depend on the page cache, but includes what `read` got from
+    sockets. The second includes read-ahead."""
+    try:
+        counts = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
+    except OSError:
+        return None
+    return int(counts["rchar"]), int(counts["read_bytes"])
 
 
 async def find_target(
@@ -232,12 +263,14 @@ def _endpoint(url: str, tls: ssl.SSLContext | None) -> Endpoint:
 
 def _pid(node: Any, endpoint: Endpoint) -> int | None:
     """The pid in a peer's JSON `node` if `endpoint` is 127.0.0.1, ::1 or localhost; otherwise None. The pid of a peer
-    elsewhere would be that of some other process here."""
+    elsewhere would be that of some other process here. So would that of one in a container, which its CPU time shows."""
     process = node.get("process") if isinstance(node, dict) else None
     if endpoint.host not in ("127.0.0.1", "::1", "localhost") or not isinstance(process, dict):
         return None
-    pid = process.get("pid")
-    return pid if isinstance(pid, int) else None
+    pid, told_s = process.get("pid"), process.get("cpu_s")
+    if not isinstance(pid, int) or (used_s := cpu_of_pid(pid)) is None:
+        return None
+    return None if isinstance(told_s, (int, float)) and abs(used_s - told_s) > SAME_CPU_S else pid
 
 
 def _reason(status: int, answer: Any) -> str:

@@ -1,21 +1,22 @@
 """The workloads that can be measured, and how each is prepared and run.
 
 Each workload is first prepared, which stores the objects to read, then warmed up, then run in rounds. The peers' CPU time
-is read before and after each round, while no request is in progress.
+and reads are taken before and after each round, while no request is in progress.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import count
+from functools import partial
+from itertools import chain, count, islice
 
 from tools.bench.blocking import Act, LargeClient, LargeLoad
 from tools.bench.bodies import Bodies
 from tools.bench.load import Load, Source
-from tools.bench.sources import Get, Head, Heads, List, Put, S3Heads, S3List
+from tools.bench.sources import Get, Head, Heads, List, Put, S3Folders, S3Heads, S3List, S3Range
 from tools.bench.stats import Round
 from tools.bench.target import BenchError, Target
 
@@ -26,6 +27,11 @@ LARGE_CLIENTS = 4
 LIST_PAGE = 1000
 LIST_CLIENTS = 8
 MAX_PREPARED = 1 << 29  # bytes of objects stored for reading
+PARTS = 4
+BATCH = 1000  # the most keys in one DeleteObjects
+TINY = 200  # bytes of an object that is only listed or deleted
+FOLDERS = 1000
+RANGED = "ranged"  # the object of which ranges are read
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +39,9 @@ class Workload:
     """One row of the table of workloads. `clients` None: the number given by --clients."""
 
     name: str
-    kind: str  # put, get, head, list; "cold" is a get after the page cache has dropped the files
+    kind: str
+    """put, get, head or list; cold: a get after the page cache has dropped the files. Only for S3: range, parts, delete,
+    and those of `listings`."""
     size: int = 0
     clients: int | None = None
     s3: bool = False  # through the S3 port
@@ -72,11 +80,38 @@ WORKLOADS: tuple[Workload, ...] = (
     Workload("s3-get-128k", "get", 128 * KIB, s3=True),
     Workload("s3-put-64m", "put", LARGE, LARGE_CLIENTS, s3=True),
     Workload("s3-get-64m", "get", LARGE, LARGE_CLIENTS, s3=True),
+    Workload("s3-list-folder", "folder", 0, 1, s3=True),
+    Workload("s3-probe", "probe", 0, 1, s3=True),
+    Workload("s3-list-top", "top", 0, 1, s3=True),
+    Workload("s3-list-folders", "folders", 0, 1, s3=True),
+    Workload("s3-list-deleted", "deleted", 0, 1, s3=True),
+    Workload("s3-range-4k", "range", 4 * KIB, 1, s3=True),
+    Workload("s3-range-128k", "range", 128 * KIB, 1, s3=True),
+    Workload("s3-put-parts", "parts", 32 * MIB, 1, s3=True),
+    Workload("s3-delete-1000", "delete", 0, 1, s3=True),
 )
 BY_NAME = {workload.name: workload for workload in WORKLOADS}
 COMPARED = ("put-4k", "get-4k", "head", "list", "put-64m", "get-64m")
 """The workloads that `--beside` can compare. Each also exists for the S3 port."""
 USUAL = ("put-4k", "get-4k", "head", "put-128k", "get-128k", "put-one")
+
+
+def tree(top: str) -> dict[str, list[str]]:
+    """FOLDERS folders below `top`, each with its three keys."""
+    folders = (f"{top}{number:04d}/" for number in range(FOLDERS))
+    return {folder: [f"{folder}{key}" for key in "abc"] for folder in folders}
+
+
+def listings() -> dict[str, dict[str, list[str]]]:
+    """For each kind of workload that lists folders: its prefixes, and the entries of each."""
+    folders = tree("tree/a/")
+    return {
+        "folder": folders,
+        "probe": folders,
+        "top": {"tree/": ["tree/a/", "tree/b/", "tree/c/"]},
+        "folders": {"tree/a/": list(folders)},
+        "deleted": {"deleted/": []},
+    }
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +140,8 @@ class Runner:
         self.plan = plan
         self._progress = progress
         self._prepared: dict[int, list[str]] = {}
-        self._listed = False
+        self._stored: set[str] = set()  # the prefixes of other prepared objects
+        self._listings = listings()
         self._serial = count()
 
     async def run(self, workload: Workload) -> list[Round]:
@@ -146,14 +182,15 @@ class Runner:
         return rounds
 
     async def _round(self, workload: Workload, seconds: float) -> Round:
-        """Run one round for `seconds`. The result includes the CPU time that the peers used, if it is known."""
+        """Run one round for `seconds`. A round of deletions is one request, whose keys are stored before it."""
         clients, target = self.clients_of(workload), self._target(workload)
+        if workload.kind == "delete":
+            names = list(islice(self._fresh(workload.name), BATCH))
+            await self._store(names, TINY)
+            return await self._delete(names)
         sources = self._sources(workload, clients, target.heads)
-        before = await self.target.cpu_s()
-        one = await Load(self.plan.deadline_s).run(sources, target.spread(clients), seconds)
-        after = await self.target.cpu_s()
-        one.cpu_s = after - before if before is not None and after is not None else None
-        return one
+        load = Load(self.plan.deadline_s)
+        return await self.target.measure(partial(load.run, sources, target.spread(clients), seconds))
 
     def _target(self, workload: Workload) -> Target:
         """The S3 target for an S3 workload, else that of the HTTP API. Raises BenchError if the workload needs an S3
@@ -165,6 +202,15 @@ class Runner:
         bodies, size = self.bodies, workload.size
         if workload.kind == "put":
             return [Put(heads, bodies, self._fresh(workload.name), size) for _ in range(clients)]
+        if isinstance(heads, S3Heads) and workload.kind in self._listings:
+            flat, most = workload.kind in ("probe", "deleted"), 1 if workload.kind == "probe" else LIST_PAGE
+            return [
+                S3Folders(heads, self._listings[workload.kind], flat=flat, most=most) for _ in range(clients)
+            ]
+        if isinstance(heads, S3Heads) and workload.kind == "range":
+            return [
+                S3Range(heads, bodies, RANGED, LARGE, size, verify=self.plan.verify) for _ in range(clients)
+            ]
         if isinstance(heads, S3Heads) and workload.kind == "list":
             return [
                 S3List(heads, "list/", LIST_PAGE, self.plan.keys, verify=self.plan.verify)
@@ -212,9 +258,12 @@ class Runner:
         ignores `each`: it drops the peers' files from the page cache, then divides the stored objects among the
         clients."""
         size, verify, target = workload.size, self.plan.verify, self._target(workload)
-        if workload.kind == "put":
-            names = [[name for name, _ in zip(self._fresh(workload.name), range(each), strict=False)]
-                     for _ in range(clients)]  # fmt: skip
+        if workload.kind in ("put", "parts"):
+            names = [list(islice(self._fresh(workload.name), each)) for _ in range(clients)]
+            if workload.kind == "parts":
+                return await self._threads(
+                    lambda client, name: client.put_in_parts(name, size, PARTS), names, size, target
+                )
             return await self._threads(lambda client, name: client.put(name, size), names, size, target)
         stored = self._prepared[size]
         if workload.kind == "cold":
@@ -231,16 +280,23 @@ class Runner:
         bodies, deadline_s = self.bodies, self.plan.deadline_s
         ends = [spread[0] for spread in target.spread(max(len(names), 2))]
         load = LargeLoad([LargeClient(ends[i], target.heads, bodies, deadline_s) for i in range(len(names))])
-        before = await self.target.cpu_s()
-        work = asyncio.create_task(asyncio.to_thread(load.run, act, names, size))
-        try:
-            one = await asyncio.shield(work)
-        finally:
-            load.stop()
-            await asyncio.wait([work])
-        after = await self.target.cpu_s()
-        one.cpu_s = after - before if before is not None and after is not None else None
-        return one
+
+        async def run() -> Round:
+            work = asyncio.create_task(asyncio.to_thread(load.run, act, names, size))
+            try:
+                return await asyncio.shield(work)
+            finally:
+                load.stop()
+                await asyncio.wait([work])
+
+        return await self.target.measure(run)
+
+    async def _delete(self, names: Sequence[str]) -> Round:
+        """Delete the objects through the S3 port, BATCH with each request."""
+        batches = {names[at]: names[at : at + BATCH] for at in range(0, len(names), BATCH)}
+        return await self._threads(
+            lambda client, first: client.delete(batches[first]), [list(batches)], 0, self.target.s3
+        )
 
     # --- preparing objects to read
 
@@ -248,15 +304,32 @@ class Runner:
         """Store the objects that the workload reads or lists, unless this runner has stored them already. Raises
         BenchError if one could not be stored."""
         if workload.kind == "list":
-            if not self._listed:
-                self._progress(f"list: storing {self.plan.keys:,} keys")
-                await self._store([f"list/{number:09d}" for number in range(self.plan.keys)], 16)
-                self._listed = True
-        elif workload.kind != "put" and workload.size not in self._prepared:
+            await self._once("list/", (f"list/{number:09d}" for number in range(self.plan.keys)), 16)
+        elif workload.kind == "range":
+            await self._once(RANGED, [RANGED], LARGE)
+        elif workload.kind == "deleted":
+            names = list(chain(*tree("deleted/").values()))
+            if await self._once("deleted/", names, TINY) and (errors := (await self._delete(names)).errors):
+                raise BenchError(f"{workload.name}: the keys could not be deleted: {dict(errors)}")
+        elif workload.kind in self._listings:
+            await self._once(
+                "tree/", chain(*self._listings["folder"].values(), ["tree/b/a", "tree/c/a"]), TINY
+            )
+        elif workload.kind in ("get", "head", "cold") and workload.size not in self._prepared:
             self._progress(f"{workload.name}: storing {workload.objects} objects to read")
             names = [f"read/{workload.size}/{number}" for number in range(workload.objects)]
             await self._store(names, workload.size)
             self._prepared[workload.size] = names
+
+    async def _once(self, prefix: str, names: Iterable[str], size: int) -> bool:
+        """Store the objects unless this runner has stored those of `prefix`. Returns whether it did so now."""
+        if prefix in self._stored:
+            return False
+        listed = list(names)
+        self._progress(f"{prefix}: storing {len(listed):,} objects")
+        await self._store(listed, size)
+        self._stored.add(prefix)
+        return True
 
     async def _store(self, names: list[str], size: int) -> None:
         """Store objects under all names. Raises BenchError if one could not be stored."""

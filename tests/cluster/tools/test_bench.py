@@ -13,7 +13,8 @@ import time
 from array import array
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
@@ -24,6 +25,7 @@ from hypothesis import strategies as st
 
 from peer.client.trust import trust
 from peer.s3.signature import authenticate
+from tests.support.cluster_world import ClusterWorld
 from tests.support.effort import examples
 from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
 from tests.support.s3_calls import call_of
@@ -32,12 +34,12 @@ from tools.bench.blocking import LargeClient, LargeLoad
 from tools.bench.bodies import STAMP, Bodies
 from tools.bench.figures import FIGURES, judge
 from tools.bench.floor import Floor, bare_server, group_commit, http_server, segment_append
-from tools.bench.load import Load
+from tools.bench.load import MORE, Load
 from tools.bench.report import Report, number
 from tools.bench.run import Access, Options, _clean_up, _disk_notes, run
-from tools.bench.sources import Delete, Get, Head, Heads, List, Put, S3Heads, S3List
+from tools.bench.sources import Delete, Get, Head, Heads, List, Put, S3Folders, S3Heads, S3List, S3Range
 from tools.bench.stats import Result, Round, percentile, summarise
-from tools.bench.target import BenchError, Target, cpu_of_pid, find_target
+from tools.bench.target import BenchError, Target, _pid, cpu_of_pid, find_target, reads_of_pid
 from tools.bench.wire import Connection, Endpoint, ask
 from tools.bench.workloads import BY_NAME, COMPARED, Plan, Runner, forget_files
 from tools.cli.root import run as atoll
@@ -152,6 +154,9 @@ def test_a_generated_body_is_verifiable_and_has_no_two_equal_chunks(size: int, c
         assert not bodies.matches("name", size, bytes(wrong))
     if size <= bodies.piece:
         assert bodies.small("name", size) == body
+    if size:
+        start, end = size // 3, size - size // 4
+        assert bodies.span("name", start, end - start) == body[start:end]
 
 
 # --- the wire
@@ -309,6 +314,57 @@ def test_verify_checks_the_order_and_number_of_keys_in_an_s3_listing() -> None:
         (b"<Key>c</Key>", ""),
     ):
         assert [source.judge(200, len(page), page) for page in (first, last)] == ["", wrong]
+
+
+def test_a_folder_must_have_exactly_its_entries_and_its_pages_are_one_operation() -> None:
+    """Goal: a listing that comes in pages counts once, with all its cost, and a missing entry is an error."""
+    first = b"<Prefix>a/</Prefix><CommonPrefixes><Prefix>a/b/</Prefix><NextContinuationToken>x</NextContinuationToken>"
+    signer, end = S3Heads("bench", ACCESS_KEY, SECRET_KEY), Endpoint("127.0.0.1", 1)
+    source = S3Folders(signer, {"a/": ["a/b/", "a/c"]})
+    for page, wrong in ((first, MORE), (b"", "wrong entries"), (first, MORE), (b"<Key>a/c</Key>", "")):
+        assert source.next(end) and source.judge(200, len(page), page) == wrong
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer):
+            for page in (first, b"<Key>a/c</Key>"):
+                assert (b"continuation-token=x&" in await reader.readuntil(b"\r\n\r\n")) == (page != first)
+                writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(page), page))
+
+    async def story() -> Round:
+        async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
+            return await Load(30).run([source], [[Endpoint(*server.sockets[0].getsockname())]], 0.0)
+
+    one = asyncio.run(story())
+    assert (one.ops, one.errors) == (1, {})
+
+
+def test_a_range_with_another_status_length_or_bytes_is_an_error() -> None:
+    bodies = Bodies("seed")
+    source = S3Range(S3Heads("bench", ACCESS_KEY, SECRET_KEY), bodies, "a", 100, 100, verify=True)
+    assert source.next(Endpoint("127.0.0.1", 1))
+    answers = ((206, bodies.small("a", 100)), (200, bytes(100)), (206, bytes(99)), (206, bytes(100)))
+    judged = [source.judge(status, len(body), body) for status, body in answers]
+    assert judged == ["", "status 200", "wrong length", "wrong bytes"]
+
+
+def test_folders_ranges_parts_and_deletions_run_on_a_real_peer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: each of these workloads succeeds and has a CPU time, and a range counts at least its own bytes as read,
+    although the cache is warm."""
+    for name, value in (("FOLDERS", 4), ("BATCH", 5), ("LARGE", 2 << 20)):
+        monkeypatch.setattr(f"tools.bench.workloads.{name}", value)
+    monkeypatch.setitem(BY_NAME, "s3-put-parts", replace(BY_NAME["s3-put-parts"], size=20 << 20))
+    names = [name for name, one in BY_NAME.items() if one.s3 and one.clients == 1]
+    with ClusterWorld(tmp_path, 1, replicas=1) as world:
+        access = Access([world.api_url()], *world.credentials)
+        plan = replace(QUICK, rounds=1, seconds=0.02, deadline_s=60)
+        report = asyncio.run(run(Options(names, plan, tmp_path), access, lambda _: None))
+        assert world.json_of("/v1/buckets")["buckets"] == []
+    results = {one["name"]: one for one in report.document()["workloads"]}
+    assert len(results) == 9 and not report.notes
+    assert all(one["ops"] and one["cpu_ms"] and not one["errors"] for one in results.values())
+    assert results["s3-range-128k"]["read_bytes"] >= 128 << 10
 
 
 def test_ratios_are_computed_within_each_turn() -> None:
@@ -634,6 +690,17 @@ def test_cpu_time_is_read_for_a_running_process_and_none_for_a_missing_one() -> 
     used = cpu_of_pid(os.getpid())
     assert used is not None and used > 0
     assert cpu_of_pid(1 << 22) is None
+
+
+def test_reads_are_counted_also_from_the_cache_and_only_of_the_peer_itself(tmp_path: Path) -> None:
+    """Goal: bytes from the page cache count as read. The pid of a peer in a container is not taken for one here."""
+    (tmp_path / "file").write_bytes(bytes(1 << 20))
+    before, _, after = reads_of_pid(os.getpid()), (tmp_path / "file").read_bytes(), reads_of_pid(os.getpid())
+    assert before and after and after[0] - before[0] >= 1 << 20
+    assert reads_of_pid(1 << 22) is None
+    here = Endpoint("127.0.0.1", 1)
+    for more_s, pid in ((0, os.getpid()), (100, None)):
+        assert _pid({"process": {"pid": os.getpid(), "cpu_s": time.process_time() + more_s}}, here) == pid
 
 
 def test_dropping_the_page_cache_finds_open_segments_and_fails_without_any(tmp_path: Path) -> None:
