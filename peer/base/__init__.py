@@ -3,6 +3,7 @@
 buffers              page-aligned buffers for chunks, lent as leases by pools with a bound
 erasure, isal        the Reed-Solomon code of fragments; the library that computes it fast
 failures, logs       unexpected errors; the format of the log
+lanes                the interface by which threads wait for rows that are not cached
 requestid            the client's request that a task works for
 system               the names of `os` and `socket` that differ between builds of Python
 accepting, addresses     listening sockets; hosts and networks

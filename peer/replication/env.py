@@ -8,8 +8,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Any, Protocol, TypeVar
 
+from peer.base.lanes import Cold, Lane, RowCache
 from peer.errors import AtollError
 from peer.replication.clocks import Clocks
 from ring.epoch import Epoch
@@ -188,6 +191,10 @@ class RowStore(Protocol):
     def saturated(self) -> bool:
         """True while the queue of commits is full: another batch would fail with Unavailable (ROW-8)."""
 
+    @property
+    def cache(self) -> RowCache:
+        """Keeps reads that wait for the disk off the event loop."""
+
     def get(self, table: str, key: Any) -> bytes | None:
         """The committed value of a row; None if there is none. Raises Corrupt or Unavailable."""
 
@@ -217,6 +224,25 @@ async def durable(env: Env, commit: Callable[[Callable[[AtollError | None], None
     commit(ended.set_result)
     if error := await ended:
         raise error
+
+
+async def read_rows(env: Env, rows: RowStore, read: Callable[[], T], lane: Lane = Lane.BACKGROUND) -> T:
+    """The result of `read`, which reads rows and changes nothing (COLD-2), without making the loop wait for the disk. The
+    result is of the turn in which this returns. Raises what `read` raises, or Unavailable."""
+    if not rows.cache.cold:
+        with suppress(Cold):
+            return rows.cache.impatiently(read)
+    await warm_rows(env, rows, read, lane)
+    return read()
+
+
+async def warm_rows(
+    env: Env, rows: RowStore, read: Callable[[], object], lane: Lane = Lane.BACKGROUND
+) -> None:
+    """If the rows are cold, fetch those that `read` reads (COLD-2). For code that reads a few rows while it changes
+    something. Raises Unavailable."""
+    if rows.cache.cold:
+        await durable(env, partial(rows.cache.fetch, read, lane))
 
 
 def once(reply: Reply) -> Reply:

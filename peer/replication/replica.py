@@ -23,6 +23,7 @@ from functools import partial
 from itertools import islice
 from typing import Any, TypeVar
 
+from peer.base.lanes import Cold, Lane
 from peer.errors import AtollError, Unavailable
 from peer.replication import messages, meta
 from peer.replication.agreement.epochs import Epochs
@@ -39,7 +40,7 @@ from peer.replication.messages import ABSTAIN, FAILED, FENCED, NOT_OWNER, REGIST
 from peer.replication.quorum import Owners
 from peer.replication.registers.acceptor import Acceptor
 from peer.replication.registers.coordinator import Registers
-from peer.replication.registers.scan import Scans, answer_scan
+from peer.replication.registers.scan import Scans, answer_scan, read_shards
 from peer.replication.selection import Preference
 from peer.replication.throttle import Activity, Throttle
 from ring.changes import ChangeRefused
@@ -55,6 +56,8 @@ _NOT_YET = (ABSTAIN, "it has not yet deleted the old rows that it held of this p
 WAITING_MOST = 10_000
 """Most messages that wait while this peer fetches a newer epoch. Further ones are refused as if their epoch were old."""
 PARTITIONS_MOST = 1 << 16
+FETCHES_MOST = 4
+"""For one message. Another is needed only if its rows have changed, or left the cache again."""
 
 M = TypeVar("M", bound=Message)
 Handler = Callable[[M, Reply], None]
@@ -131,7 +134,12 @@ class Replica:
         }
         self._handlers: dict[type[Message], Handler[Any]] = {}
         self._open_handlers: dict[type[Message], Handler[Any]] = {}
+        self._cache = rows.cache
+        self._reads: dict[type[Message], tuple[Callable[[Any], object], Lane]] = dict.fromkeys(
+            self._row_handlers, (self._touch_row, Lane.KEY)
+        )
         self.serve(messages.Scan, self._on_scan)
+        self.reads(messages.Scan, self._touch_scan, Lane.LISTING)
         self.serve(messages.EpochPrepare, self.epochs.on_prepare)
         self.serve(messages.EpochAccept, self.epochs.on_accept)
         self.serve(messages.EpochRelease, self.epochs.on_release)
@@ -168,6 +176,11 @@ class Replica:
         when it is created, before the first message can arrive.
         """
         (self._handlers if votes else self._open_handlers)[kind] = handler
+
+    def reads(self, kind: type[M], read: Callable[[M], object], lane: Lane) -> None:
+        """Say which rows the handler of this kind reads. While the rows are cold, and after the handler has raised Cold,
+        `read(message)` runs in a thread first (COLD-2). The message then passes all checks, as if it had arrived late."""
+        self._reads[kind] = read, lane
 
     # --- the ring in force (registers.coordinator.Ring)
 
@@ -322,7 +335,7 @@ class Replica:
         else:
             self._net.call(member, message, deadline_s, done)
 
-    def handle(self, sender: str, message: Message, reply: Reply) -> None:
+    def handle(self, sender: str, message: Message, reply: Reply, fetches: int = 0) -> None:
         """Answer one message from the member `sender` ("" for a peer that has yet to join). `reply` is called at once
         or later; a second time only if a handler raises after it has answered. Never raises.
 
@@ -330,7 +343,12 @@ class Replica:
         logged, and the answer says that this peer failed.
         """
         try:
-            self._handle(sender, message, reply)
+            if self._cache.cold and not fetches and type(message) in self._reads:
+                self._fetch(sender, message, reply, fetches)
+            else:
+                self._handle(sender, message, reply)
+        except Cold:
+            self._fetch(sender, message, reply, fetches)
         except AtollError as error:
             reply(error)
         except Exception as error:  # noqa: BLE001 - the caller waits for an answer whatever happens
@@ -339,6 +357,24 @@ class Replica:
                     f"the answer to {type(message).__name__} from {sender or 'a stranger'}", error
                 )
             )
+
+    def _fetch(self, sender: str, message: Message, reply: Reply, fetches: int) -> None:
+        """Handle a message after a thread has read its rows (COLD-1), or refuse it. `fetches`: how often one has."""
+        if fetches >= FETCHES_MOST:
+            return reply(Unavailable("this peer has too little memory to cache the rows that it reads"))
+
+        def fetched(error: AtollError | None) -> None:
+            self.handle(sender, message, reply, fetches + 1) if error is None else reply(error)
+
+        read, lane = self._reads[type(message)]
+        return self._cache.fetch(partial(read, message), lane, fetched)
+
+    def _touch_row(self, message: Any) -> None:
+        self.acceptor.touch(message.key, getattr(message, "want_side", type(message) is messages.Accept))
+
+    def _touch_scan(self, message: messages.Scan) -> None:
+        self.acceptor.gates.touch(message.prefixes)
+        read_shards(self._rows, message)
 
     def _handle(self, sender: str, message: Any, reply: Reply) -> None:
         """Pass a message to its handler, after these checks: the sender's epoch, this peer's confirmed identity, and
@@ -378,7 +414,8 @@ class Replica:
             return reply((FENCED,))
         if not all(self._owned[partition_in(prefix)] == _ANSWERS for prefix in message.prefixes):
             return reply((NOT_OWNER,))
-        answer_scan(self._rows, self.acceptor.gates, self.acceptor.waits_for, message, reply)
+        again = partial(self.handle, self.me, message, reply)
+        answer_scan(self._rows, self.acceptor.gates, self.acceptor.waits_for, message, reply, again)
         return None
 
     def _on_get(self, message: Message, reply: Reply) -> None:

@@ -27,6 +27,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
+from peer.base.lanes import RowCache
 from peer.errors import AtollError
 
 Key = bytes | int
@@ -87,6 +88,11 @@ class Rows(Protocol):
     @property
     def read_only(self) -> bool:
         """True while the disk refuses writes: what is committed can be read, and commits fail with `ReadOnly`."""
+        ...
+
+    @property
+    def cache(self) -> RowCache:
+        """Keeps reads that wait for the disk off the event loop."""
         ...
 
     def get(self, table: str, key: Key) -> bytes | None:

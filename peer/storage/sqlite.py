@@ -32,6 +32,7 @@ from peer.storage import sqlite_connections as connections
 from peer.storage.ballast import Space, Unlimited
 from peer.storage.durable import end_process
 from peer.storage.monitor import DiskMonitor
+from peer.storage.rowcache import PageCache
 from peer.storage.rows import Done, Write
 from peer.storage.sqlite_connections import SqliteOptions
 from peer.storage.sqlite_readers import DAMAGE, KEY_TYPE, Readers, code_of
@@ -107,7 +108,8 @@ class SqliteRows:
         self._completed: deque[tuple[list[_Batch], int, AtollError | None]] = deque()
         self._counts = dict.fromkeys(COUNTED, 0)
         self._writer = _open_writer(path, self._options, self._space, self._monitor)
-        self._readers = Readers(path, self._options, damaged)
+        self.cache = PageCache(loop)
+        self._readers = Readers(path, self._options, damaged, self.cache)
         self._readers.absent = connections.absent_tables(self.format)
         self.get, self.scan = self._readers.get, self._readers.scan
         self.heads, self.last = self._readers.heads, self._readers.last
@@ -216,6 +218,7 @@ class SqliteRows:
             self._deliver()  # before the readers close, because callbacks may read
         self._checkpointer.close()
         self._readers.close()
+        self.cache.close()  # after the readers, so that fetches end at their next query
         self._writer.close()
 
     def _enqueue(self, batch: _Batch, size: int) -> None:

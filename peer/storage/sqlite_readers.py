@@ -14,12 +14,15 @@ import sqlite3
 import threading
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
+from dataclasses import replace
 from pathlib import Path
+from time import monotonic
 from typing import Any
 
 from peer.errors import Corrupt, Unavailable
 from peer.storage import sqlite_connections as connections
+from peer.storage.rowcache import WAITED_S, PageCache
 from peer.storage.rows import BYTES_TABLES, INT_TABLES, UNREADABLE, Key
 from peer.storage.sqlite_connections import SqliteOptions
 
@@ -28,6 +31,8 @@ log = logging.getLogger(__name__)
 KEY_TYPE: dict[str, type] = {**dict.fromkeys(BYTES_TABLES, bytes), **dict.fromkeys(INT_TABLES, int)}
 DAMAGE = (sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CORRUPT)
 """SQLite's codes for a file whose structure is damaged: any of its rows may be lost."""
+ROWS_A_CHECK = 16
+"""An impatient read looks at the time after so many rows, which fill about two pages."""
 
 
 def code_of(error: sqlite3.Error) -> int:
@@ -38,11 +43,15 @@ def code_of(error: sqlite3.Error) -> int:
 class Readers:
     """The reading half of `Rows`. Raises Corrupt for damaged rows, Unavailable when no connection can read now."""
 
-    def __init__(self, path: Path, options: SqliteOptions, damaged: Callable[[str], object]) -> None:
+    def __init__(
+        self, path: Path, options: SqliteOptions, damaged: Callable[[str], object], cache: PageCache
+    ) -> None:
         """Call on the event loop's thread, with an open database. `damaged(reason)` is called in the reading thread
         when a query finds the file's structure damaged."""
         self._path = path
-        self._options = options
+        # A page that a thread's connection kept might be missing in the kernel's cache, where the loop looks for it.
+        self._options = replace(options, reader_cache_bytes=0)
+        self._cache = cache
         self._damaged = damaged
         self._spare: deque[sqlite3.Connection] = deque()
         self._closed = False
@@ -137,9 +146,15 @@ class Readers:
             if threading.get_ident() == self._loop_thread:
                 with self._turn:
                     if self._shown is not None:
-                        return self._shown.execute(sql, parameters).fetchall()
+                        if self._cache.impatient:
+                            return self._in_parts(self._shown, sql, parameters)
+                        begun_s = monotonic()
+                        rows = self._shown.execute(sql, parameters).fetchall()
+                        if monotonic() - begun_s >= WAITED_S:
+                            self._cache.took_long()
+                        return rows
             try:
-                reader = self._spare.pop()  # the connection used last has its statements and pages cached
+                reader = self._spare.pop()  # the connection used last has its statements cached
             except IndexError:
                 reader = connections.reader(self._path, self._options)
             try:
@@ -161,6 +176,18 @@ class Readers:
             raise Unavailable(
                 f"this peer cannot read its metadata in {self._path} now: {error}; try another peer"
             ) from error
+
+    def _in_parts(
+        self, snapshot: connections.Snapshot, sql: str, parameters: tuple[Key, ...]
+    ) -> list[tuple[Any, ...]]:
+        """Run a query, but raise Cold once it has waited for the disk."""
+        rows: list[tuple[Any, ...]] = []
+        with closing(snapshot.execute(sql, parameters)) as cursor:
+            while True:
+                rows += (some := cursor.fetchmany(ROWS_A_CHECK))
+                self._cache.check()
+                if len(some) < ROWS_A_CHECK:
+                    return rows
 
     def close(self) -> None:
         """Close all connections; later queries raise Unavailable. Call it after the writer thread has ended. A thread

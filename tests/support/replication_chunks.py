@@ -158,6 +158,7 @@ class WatchedRows:
         self._rows = rows
         self._files = files
         self.get, self.scan, self.heads, self.last = rows.get, rows.scan, rows.heads, rows.last
+        self.cache = rows.cache
 
     @property
     def format(self) -> int:

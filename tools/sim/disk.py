@@ -11,10 +11,12 @@ from __future__ import annotations
 
 import random
 from bisect import bisect_left, insort
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, TypeVar
 
+from peer.base.lanes import Cold, Lane
 from peer.errors import AtollError, Full, ReadOnly, Unavailable
 from peer.replication import meta
 from peer.replication.fragments.names import fragment_name
@@ -24,6 +26,7 @@ from peer.storage.sqlite_connections import FORMATS
 from tools.sim.env import SimEnv
 from tools.sim.story import Story
 
+T = TypeVar("T")
 Undo = list[tuple[str, Key, bytes | None]]
 Group = list[tuple[tuple[Write, ...], Done, int]]
 """Batches: (writes, done, least format of the database)."""
@@ -38,6 +41,7 @@ class DiskTraits:
     stall_s: float = 0.2
     wake_s: float = 0.00005  # from queueing to the writer's start: batches queued meanwhile join the group
     notice_s: float = 0.0003  # at most, from visible to `done`
+    cold: float = 0.0  # the share of reads that find the rows cold
     queue_soft: int = 4096  # batches
     queue_hard: int = 65536
 
@@ -184,6 +188,29 @@ class SimDisk:
         return key  # type: ignore[no-any-return]
 
 
+class SimCache:
+    """The `RowCache` of a simulated disk. With the trait `cold`, rows are cold at times, and a fetch takes as long as a seek
+    or many."""
+
+    def __init__(self, env: SimEnv, rng: random.Random, share: float) -> None:
+        self._env, self._rng, self._share = env, rng, share
+
+    @property
+    def cold(self) -> bool:
+        return self._share > 0 and self._rng.random() < self._share
+
+    def impatiently(self, read: Callable[[], T]) -> T:
+        result = read()
+        if self.cold and self._rng.random() < 0.1:
+            raise Cold
+        return result
+
+    def fetch(self, read: Callable[[], object], lane: Lane, done: Done) -> None:
+        with suppress(AtollError):
+            read()
+        self._env.call_later(self._rng.choice((0.0001, 0.008, 0.05)), lambda: done(None))
+
+
 class SimRows:
     """One process's open database (the Rows interface). It ends with its process; `crash` then decides about the running
     commit."""
@@ -197,6 +224,7 @@ class SimRows:
         self.rng = rng
         self.story = story
         self.traits = traits or DiskTraits()
+        self.cache = SimCache(env, rng, self.traits.cold)
         self.sequence = disk.sequence
         self.commits = 0
         self._queue: Group = []

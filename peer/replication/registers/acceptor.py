@@ -362,6 +362,14 @@ class Acceptor:
             return self._abstain(key, error, reply)
         reply((OK, accepted.ballot))
 
+    def touch(self, key: bytes, side: bool = True) -> None:
+        """Read what a message about this row may read, and the pages that its accept will change (COLD-2)."""
+        self.gates.touch((key,))
+        with contextlib.suppress(Corrupt):
+            side_id = decode_row(key, self._rows.get("rows", key)).side_id
+            if side and side_id:
+                self._rows.get("side", side_id)
+
     def _accepted(self, key: bytes, want_side: bool) -> tuple[Accepted, bytes | None]:
         """The durable accepted state, with its inline bytes if wanted. They are read separately: if a commit replaces
         them in between, both are read again. Raises Corrupt."""

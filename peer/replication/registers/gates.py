@@ -8,7 +8,8 @@ majority of the owners has closed the gate, no later write to the shard can succ
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Any
 
 import msgpack
@@ -116,6 +117,13 @@ class Gates:
             return NO_GATE
         state, generation = gate
         return generation if state == OPEN else BEHIND - generation
+
+    def touch(self, row_keys: Iterable[bytes]) -> None:
+        """Read the gates of these rows or shards, unless they are known (COLD-2)."""
+        for row_key in row_keys:
+            if row_key[0] >= OBJECT and (gate_key := gate_key_of(row_key)) not in self._known:
+                with suppress(Corrupt):
+                    self._rows.get("rows", gate_key)
 
     def queued(self, gate_key: bytes, value: bytes) -> None:
         """Note that a gate's new value is queued for commit. It applies to all writes queued after it."""

@@ -27,8 +27,9 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_right
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import accumulate
 from operator import itemgetter
 from typing import Any, NamedTuple
@@ -92,29 +93,48 @@ class Stale(Refused):
 
 def answer_scan(
     rows: RowStore, gates: Gates, waits_for: Callable[[bytes, Callable[[], None]], bool], message: messages.Scan,
-    reply: Reply,
+    reply: Reply, again: Callable[[], None] | None = None,
 ) -> None:  # fmt: skip
     """Answer with a page of rows, or its digest, for each of the first SHARDS_MOST shards. If the gate of one shard
     refuses, that refusal is the whole answer (SCAN-3). `waits_for(gate key, resume)` says whether a commit of that gate
-    is pending, and if so calls `resume` after it; the scan then begins anew (SCAN-4)."""
+    is pending, and if so calls `resume` after it; the scan then begins anew, by `again` if given (SCAN-4). Raises Cold."""
+    prefixes = message.prefixes[:SHARDS_MOST]
+    again = again or partial(answer_scan, rows, gates, waits_for, message, reply)
+    if shards_admit(rows, gates, waits_for, prefixes, message.gate, reply, again):
+        reply((OK, rows.cache.impatiently(partial(read_shards, rows, message))))
+
+
+def shards_admit(
+    rows: RowStore, gates: Gates, waits_for: Callable[[bytes, Callable[[], None]], bool],
+    prefixes: Sequence[bytes], generation: int, reply: Reply, again: Callable[[], None],
+) -> bool:  # fmt: skip
+    """Whether the gates of all these shards admit a listing now. If not, the refusal was sent (SCAN-3), or `again` is
+    called after the pending commit of a gate (SCAN-4). Raises Cold."""
+    rows.cache.impatiently(partial(gates.touch, prefixes))
+    for prefix in prefixes:
+        if prefix[0] >= OBJECT:
+            gate_key = gate_key_of(prefix)
+            if waits_for(gate_key, again):
+                return False
+            refusal = gates.shard_refusal(gate_key, generation)
+            if refusal is not None:
+                reply(refusal)
+                return False
+    return True
+
+
+def read_shards(rows: RowStore, message: messages.Scan) -> list[tuple[Any, ...]]:
+    """The answer for each shard (COLD-2)."""
     start, end, limit = message.start, message.end, min(message.limit, ROWS_MOST + 1)
     walk = min(message.walk, WALK_ROWS)
     answers: list[tuple[Any, ...]] = []
     for prefix in message.prefixes[:SHARDS_MOST]:
-        if prefix[0] >= OBJECT:
-            gate_key = gate_key_of(prefix)
-            if waits_for(gate_key, lambda: answer_scan(rows, gates, waits_for, message, reply)):
-                return None
-            refusal = gates.shard_refusal(gate_key, message.gate)
-            if refusal is not None:
-                return reply(refusal)
         stop = prefix + end if end else prefix_end(prefix)
         if walk:
             answers.append(_walk_shard(rows, prefix + start, stop, limit, walk, message.mode))
         else:
             answers.append(_answer_shard(rows, prefix + start, stop, limit, message.mode))
-    reply((OK, answers))
-    return None
+    return answers
 
 
 def _answer_shard(
