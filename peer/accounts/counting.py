@@ -6,10 +6,12 @@ accounts.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from peer.accounts.tables import LEVEL
 from peer.objects.weights import weigh
+from peer.replication.env import read_rows
 from peer.replication.registers.sums import Sums
 from peer.replication.replica import Replica
 from peer.replication.workers import Worker
@@ -67,8 +69,17 @@ class Counting(Worker):
         rows = done = 0
         for partition in [p for p in sums.todo if not self._replica.unclean(p)][:PARTITIONS_A_STEP]:
             while partition in sums.todo and rows < ROWS_A_STEP:
-                rows += sums.build(partition)
+                touch = partial(sums.touch, partition, partial(self._replica.rows.scan, "rows"))
+                rows += await read_rows(
+                    self.env, self._replica.rows, partial(self._count, partition), touch=touch
+                )
             done += partition not in sums.todo
         self.did(done)
         await self.env.sleep(0)
         return bool(done or rows)
+
+    def _count(self, partition: int) -> int:
+        """Count the next rows of a partition, unless the ring has changed so that they must not be counted."""
+        sums = self.sums
+        wanted = sums is not None and partition in sums.todo and not self._replica.unclean(partition)
+        return sums.build(partition) if sums is not None and wanted else ROWS_A_STEP

@@ -30,7 +30,7 @@ from peer.base.times import SECOND_US
 from peer.errors import Corrupt
 from peer.objects.buckets import Buckets
 from peer.objects.callers import OPERATORS
-from peer.replication.env import RowStore
+from peer.replication.env import RowStore, warm_rows
 from peer.replication.keys import PREFIX_BYTES
 from peer.replication.ownrows import ROWS_A_PAGE, OwnRows
 from peer.replication.replica import Replica
@@ -143,8 +143,15 @@ class Sweep(PassWorker):
         if self._rule == len(self._rules):
             self._end()
             return False
-        await self._replica.throttle.each(self._examine(self._rules[self._rule]), self._do, AT_ONCE)
+        rule = self._rules[self._rule]
+        await warm_rows(self.env, self._replica.rows, partial(self._touch, rule, self._shard, self._row))
+        await self._replica.throttle.each(self._examine(rule), self._do, AT_ONCE)
         return True
+
+    def _touch(self, rule: Rule[Any], first: int, row: bytes) -> None:
+        """Read the first page of each shard that `_examine` looks at next (COLD-2)."""
+        for shard in range(first, min(SHARDS, first + SHARDS_A_STEP)):
+            next(self._own.live(rule.table.space.prefix(shard), row if shard == first else b""), None)
 
     def _end(self) -> None:
         """End the pass. The next one looks for records of deleted users in other shards (`_turn`)."""

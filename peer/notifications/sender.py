@@ -20,6 +20,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from math import inf
 from typing import Final, NamedTuple
 
@@ -31,7 +32,7 @@ from peer.objects.events import ANNOUNCED, DONE, LANES, Event, column_of, events
 from peer.objects.notifications import LEVEL
 from peer.objects.store import Objects
 from peer.replication.ballot import BALLOT_BYTES, counter_of
-from peer.replication.env import RowStore
+from peer.replication.env import RowStore, read_rows
 from peer.replication.keys import PREFIX_BYTES, prefix_end
 from peer.replication.messages import NO_GATE
 from peer.replication.ownrows import OwnRows
@@ -290,7 +291,7 @@ class Sender(Worker):
         prefix = events_space(self._replica.epoch.partition_power).prefix(lane)
         found = []
         if self._own.is_mine(prefix):
-            names = self._targets_in(prefix)
+            names = await read_rows(self.env, self._rows, lambda: list(self._targets_in(prefix)))
             found = [name for name in names if await self._has_rows(prefix + column_of(name))]
         for name, line in self._lines.items():
             if name not in found:
@@ -325,7 +326,7 @@ class Sender(Worker):
         or more."""
         end, count = prefix_end(prefix), 0
         while start and count < most:
-            page = self._rows.scan("rows", start, end, PAGE)
+            page = await read_rows(self.env, self._rows, partial(self._rows.scan, "rows", start, end, PAGE))
             count += sum(row[KIND_SLICE] < TOMBSTONES for _, row in page)
             start = page[-1][0] + b"\0" if len(page) == PAGE else b""
             if start:  # let other tasks run: a busy bucket leaves a million tombstones an hour

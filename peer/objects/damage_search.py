@@ -32,7 +32,7 @@ from peer.replication import meta
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import KEYS_END, LIVE, ROWS_A_PAGE, decode_chunk_row, decode_reference
 from peer.replication.chunks.store import ChunkStore
-from peer.replication.env import Env, RowStore
+from peer.replication.env import Env, RowStore, read_rows
 from peer.replication.healing.antientropy import AntiEntropy
 from peer.replication.healing.service import Healing
 from peer.replication.keys import HISTORY, OBJECT, SYSTEM, prefix_end
@@ -279,7 +279,9 @@ class DamageSearch(Worker):
     async def _pages(
         self, table: str, start: bytes, end: bytes, limit: int
     ) -> AsyncIterator[list[tuple[bytes, bytes]]]:
-        while page := self._rows.scan(table, start, end, limit):
+        while page := await read_rows(
+            self.env, self._rows, partial(self._rows.scan, table, start, end, limit)
+        ):
             yield page
             start = page[-1][0] + b"\0"
             await self.env.sleep(0)

@@ -226,13 +226,18 @@ async def durable(env: Env, commit: Callable[[Callable[[AtollError | None], None
         raise error
 
 
-async def read_rows(env: Env, rows: RowStore, read: Callable[[], T], lane: Lane = Lane.BACKGROUND) -> T:
+async def read_rows(
+    env: Env, rows: RowStore, read: Callable[[], T], lane: Lane = Lane.BACKGROUND, *,
+    touch: Callable[[], object] | None = None,
+) -> T:  # fmt: skip
     """The result of `read`, which reads rows and changes nothing (COLD-2), without making the loop wait for the disk. The
-    result is of the turn in which this returns. Raises what `read` raises, or Unavailable."""
+    result is of the turn in which this returns. Raises what `read` raises, or Unavailable.
+
+    With `touch`, the thread runs that instead. `read` may then change things after its last read."""
     if not rows.cache.cold:
         with suppress(Cold):
             return rows.cache.impatiently(read)
-    await warm_rows(env, rows, read, lane)
+    await durable(env, partial(rows.cache.fetch, touch or read, lane))
     return read()
 
 

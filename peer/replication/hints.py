@@ -22,13 +22,14 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
+from peer.base.lanes import Lane
 from peer.errors import AtollError, Corrupt, ReadOnly, Unavailable
 from peer.replication import messages
-from peer.replication.env import Env, Reply, RowStore, Write, answer_later, durable
+from peer.replication.env import Env, Reply, RowStore, Write, answer_later, durable, read_rows
 from peer.replication.messages import FAILED, OK
 
 REGISTER, CHUNK, FRAGMENT = 1, 2, 3
@@ -158,11 +159,20 @@ class Hints:
         self.dropped_at_s = self._env.now()
 
     def _write(self) -> None:
-        """Commit the queued hints, up to A_COMMIT at once. Only one such commit runs at a time. New hints beyond
-        KEYS_MOST for a target are dropped, and an existing hint for a chunk is not overwritten."""
+        """Commit the queued hints, up to A_COMMIT at once. Only one such commit runs at a time."""
+        keys = list(self._new)[:A_COMMIT]
+        if self._rows.cache.cold:
+            self._rows.cache.fetch(
+                partial(self.touch, keys), Lane.BACKGROUND, lambda _: self._write_these(keys)
+            )
+        else:
+            self._write_these(keys)
+
+    def _write_these(self, keys: list[bytes]) -> None:
+        """New hints beyond KEYS_MOST for a target are dropped, and an existing hint for a chunk is not overwritten."""
         writes: list[Write] = []
         wanted: dict[bytes, int] = {}
-        for key in list(self._new)[:A_COMMIT]:
+        for key in keys:
             value = self._new.pop(key)
             target, there = key[:TARGET_BYTES], self._size_of(key) is not None
             if there and key[TARGET_BYTES] != REGISTER:
@@ -215,11 +225,28 @@ class Hints:
         """Count the next page of the hints on disk, after a start. Return False once all are counted."""
         if self._counted is None:
             return False
-        page = self._rows.scan("hints", self._counted, b"\xff" * 80, 2000)
+        page = self._uncounted()
         for key, value in page:
             self._add(key, 1, size_in(key[TARGET_BYTES:], value))
         self._counted = page[-1][0] + b"\0" if len(page) == 2000 else None
         return self._counted is not None
+
+    async def count_next(self) -> bool:
+        """`count_some`, without making the loop wait for the disk."""
+        if self._counted is None:
+            return False
+        return await read_rows(self._env, self._rows, self.count_some, touch=self._uncounted)
+
+    def _uncounted(self) -> list[Item]:
+        return self._rows.scan("hints", self._counted, b"\xff" * 80, 2000)
+
+    def touch(self, keys: Iterable[bytes]) -> None:
+        """Read these hints (COLD-2)."""
+        for key in keys:
+            self._rows.get("hints", key)
+
+    def touch_items(self, message: messages.Hinted | messages.HintKeep) -> None:
+        self.touch(bytes.fromhex(message.target) + item for item, _ in message.items)
 
     def _size_of(self, key: bytes) -> int | None:
         """The number of bytes kept with this hint once all queued commits are durable; None if there will be no hint or

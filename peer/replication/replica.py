@@ -33,7 +33,7 @@ from peer.replication.agreement.proposals import Proposals, RingRefused
 from peer.replication.agreement.sizes import copy_size
 from peer.replication.copying.registersync import RegisterDataset
 from peer.replication.copying.sync import Copies
-from peer.replication.env import Done, Env, Network, Reply, RowStore, answer_later, durable, once
+from peer.replication.env import Done, Env, Network, Reply, RowStore, answer_later, durable, once, warm_rows
 from peer.replication.garbage.attempts import Attempts
 from peer.replication.keys import partition_in
 from peer.replication.messages import ABSTAIN, FAILED, FENCED, NOT_OWNER, REGISTERS, STALE, Message, own
@@ -94,7 +94,7 @@ class Replica:
         self.unsafe = unsafe
         """Names of safeguards that a simulation switches off, to test that it notices the damage."""
         self._net = net
-        self._rows = rows
+        self.rows = self._rows = rows
         self.preference = Preference(env, me, net.may_be_alive)
         self.prefer = self.preference.order
         self._old_only = "joint_old_only" in unsafe
@@ -118,7 +118,7 @@ class Replica:
         self.registers = Registers(env, me, boot, self, self.send, listeners.missed, unsafe)
         self.scans = Scans(env, self, self.registers, self.send, unsafe)
         self.throttle = Throttle(env, busy=Activity(env, lambda: self.asked))
-        self.copies = Copies(env, self, self.send, self.throttle)
+        self.copies = Copies(env, self, self.send, self.throttle, rows)
         self.register_dataset = RegisterDataset(env, rows, self.acceptor, self.settle, self.plain)
         self.copies.add(REGISTERS, self.register_dataset)
         merged = meta.load(rows, _MERGED)
@@ -149,8 +149,8 @@ class Replica:
         self.serve(messages.Boots, self.identity.on_boots, votes=False)
         self.serve(messages.CopyDigests, self.copies.on_digests)
         self.serve(messages.CopyLeaves, self.copies.on_leaves)
-        self.serve(messages.CopyList, self.copies.on_list)
-        self.serve(messages.CopyFetch, self.copies.on_fetch)
+        self.serve_reading(messages.CopyList, self.copies.on_list)
+        self.serve_reading(messages.CopyFetch, self.copies.on_fetch)
         self.serve(messages.Attempts, self.attempts.on_ask)
         if self.epochs.current is not None:
             self._use(self.epochs.current)
@@ -181,6 +181,21 @@ class Replica:
         """Say which rows the handler of this kind reads. While the rows are cold, and after the handler has raised Cold,
         `read(message)` runs in a thread first (COLD-2). The message then passes all checks, as if it had arrived late."""
         self._reads[kind] = read, lane
+
+    def serve_reading(
+        self, kind: type[M], handler: Handler[M], lane: Lane = Lane.BACKGROUND, *, votes: bool = True
+    ) -> None:
+        """`serve` and `reads`, for a handler that only reads rows (COLD-2) and answers before it returns."""
+
+        def read(message: M) -> tuple[Any, ...] | AtollError:
+            answers: list[tuple[Any, ...] | AtollError] = []
+            handler(message, answers.append)
+            return answers[0]
+
+        self.serve(
+            kind, lambda asked, reply: reply(self._cache.impatiently(partial(read, asked))), votes=votes
+        )
+        self.reads(kind, read, lane)
 
     # --- the ring in force (registers.coordinator.Ring)
 
@@ -302,6 +317,7 @@ class Replica:
     async def settle(self, row_key: bytes) -> None:
         """Have a register's value accepted again by a majority, under a ballot above what this peer has promised. A
         register without a row gets a tombstone. Raises as `Registers.change`."""
+        await warm_rows(self.env, self._rows, partial(self.acceptor.touch, row_key))
         gate = self.acceptor.gates.generation_for(row_key)
         await self.registers.settle(row_key, gate=gate, above=self.acceptor.promised(row_key))
 

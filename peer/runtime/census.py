@@ -22,7 +22,7 @@ from peer.errors import AtollError, Corrupt
 from peer.replication import meta
 from peer.replication.chunks.rows import KEYS_END, LIVE, decode_chunk_row
 from peer.replication.chunks.store import ChunkStore
-from peer.replication.env import Env, RowStore, Write, durable
+from peer.replication.env import Env, RowStore, Write, durable, read_rows
 from peer.replication.throttle import Throttle
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.records import Extent, described
@@ -97,12 +97,18 @@ class Census:
         while self._cursors:
             began_s = self._env.now()
             try:
-                self.step()
+                await self._next()
             except AtollError as error:
                 log.warning("cannot count the chunks now: %s", error)
                 await self._env.sleep(AGAIN_S)
             await throttle.give_way(self._env.now() - began_s)
             await self._env.sleep(0)
+
+    async def _next(self) -> None:
+        pages = [(store.tables.chunks, at, KEYS_END, ROWS_A_STEP) for store, at in self._cursors.items()]
+        await read_rows(
+            self._env, self._rows, self.step, touch=lambda: [self._rows.scan(*one) for one in pages]
+        )
 
     def step(self) -> None:
         """Count the next rows."""

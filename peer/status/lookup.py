@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 from peer.base import remedies
+from peer.base.lanes import Lane
 from peer.errors import Invalid, NotFound
 from peer.objects.heads import Head
 from peer.objects.layout import Piece, Pieces
@@ -43,7 +44,7 @@ class Lookup:
         self._replica = replica
         self._objects = objects
         self._snapshot = snapshot
-        replica.serve(messages.Holds, self._on_holds, votes=False)
+        replica.serve_reading(messages.Holds, self._on_holds, Lane.LISTING, votes=False)
 
     async def find(self, bucket: str, key: bytes | None, chunks_from: int | None = None) -> records.Lookup:
         """The answer of /v1/cluster/ring/lookup: the members that own a key's head; without a key, the owners of the

@@ -173,12 +173,26 @@ class Digests:
         Several callers may build the same digest at the same time; each then builds the next slice. Does nothing if the
         digest is ready.
         """
-        if partition not in self._known:
-            first = self._ranges(partition)[0][0]
-            self._known[partition] = _Partition(first)
+        self._begin(partition)
         while (known := self._known.get(partition)) is not None and known.cursor is not None:
             self._slice(partition, known)
             yield
+
+    def advance(self, partition: int) -> None:
+        """Build the next slice, unless the digest is ready."""
+        if (known := self._begin(partition)).cursor is not None:
+            self._slice(partition, known)
+
+    def touch(self, partition: int) -> None:
+        """Read the rows of the next slice (COLD-2)."""
+        known, ranges = self._known.get(partition), self._ranges(partition)
+        if (cursor := ranges[0][0] if known is None else known.cursor) is not None:
+            scan_ranges(self._scan, ranges, cursor, SLICE_ROWS)
+
+    def _begin(self, partition: int) -> _Partition:
+        if partition not in self._known:
+            self._known[partition] = _Partition(self._ranges(partition)[0][0])
+        return self._known[partition]
 
     def _slice(self, partition: int, known: _Partition) -> None:
         """Add up to SLICE_ROWS further rows to the digest, and move the cursor. With fewer, the digest is ready."""

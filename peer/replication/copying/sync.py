@@ -23,7 +23,7 @@ from typing import Any, Protocol
 from peer.errors import ProtocolError, Unavailable
 from peer.replication import messages
 from peer.replication.copying.digests import LEAVES, Digests, leaf_of
-from peer.replication.env import Env, Reply, Ring, answer_later
+from peer.replication.env import Env, Reply, Ring, RowStore, answer_later, read_rows
 from peer.replication.keys import scan_ranges
 from peer.replication.messages import COPY_DIGESTS, COPY_FETCH, COPY_LEAVES, COPY_LIST, OK, STALE
 from peer.replication.quorum import Send, ask
@@ -57,7 +57,8 @@ class Pulled:
 
 
 class Dataset(Protocol):
-    """One kind of rows that owners copy from each other. Each row has a key and a version."""
+    """One kind of rows that owners copy from each other. Each row has a key and a version. `listed`, `lacks`
+    and `fetch` change nothing (COLD-2)."""
 
     @property
     def digests(self) -> Digests: ...
@@ -89,12 +90,17 @@ def differing_leaves(mine: bytes, theirs: bytes) -> list[int]:
     return [at for at in range(LEAVES) if theirs[8 * at : 8 * at + 8] != mine[8 * at : 8 * at + 8]]
 
 
+def _lacking(dataset: Dataset, listed: Sequence[Any]) -> list[bytes]:
+    return [key for key, version in listed if version is not None and dataset.lacks(key, version)]
+
+
 class Copies:
     """Copying on one peer: answers the comparisons of other peers, and pulls from them. In its methods, `number`
     identifies a dataset, and `tag` is that of the epoch in which a pull began."""
 
-    def __init__(self, env: Env, ring: Ring, send: Send, throttle: Throttle) -> None:
+    def __init__(self, env: Env, ring: Ring, send: Send, throttle: Throttle, rows: RowStore) -> None:
         self._env = env
+        self._rows = rows
         self._ring = ring
         self._send = send
         self._datasets: dict[int, Dataset] = {}
@@ -220,8 +226,11 @@ class Copies:
         """Build the partition's digest, unless it is ready. Call this after each `await`, as the digest may be dropped
         meanwhile."""
         while not dataset.digests.ready(partition):  # it may be dropped while it is built
-            for _ in dataset.digests.build(partition):
-                await self._env.sleep(0)
+            await read_rows(
+                self._env, self._rows, lambda: dataset.digests.advance(partition),
+                touch=partial(dataset.digests.touch, partition),
+            )  # fmt: skip
+            await self._env.sleep(0)
 
     async def _pull_partition(
         self, number: int, member: str, tag: int, partition: int, pulled: Pulled
@@ -241,7 +250,7 @@ class Copies:
             listed, after = await self.listed(number, member, tag, partition, differ, after)
             pulled.bytes += sum(len(key) + len(version or b"") for key, version in listed)
             damaged = [key for key, version in listed if version is None]
-            wanted = [key for key, version in listed if version is not None and dataset.lacks(key, version)]
+            wanted = await read_rows(self._env, self._rows, partial(_lacking, dataset, listed))
             behind = behind or bool(damaged or wanted)
             await self.fetch(number, member, tag, wanted, pulled)
             for key in damaged:

@@ -20,7 +20,7 @@ from peer.errors import AtollError
 from peer.replication import messages
 from peer.replication.chunks.rows import COPIES, chunk_partition, copy_key
 from peer.replication.chunks.store import ChunkStore
-from peer.replication.env import Cluster, Env, Reply, RowStore, durable
+from peer.replication.env import Cluster, Env, Reply, RowStore, durable, read_rows
 from peer.replication.garbage.attempt_state import AttemptStates, ask_for_each
 from peer.replication.messages import HELD, OK, REFERENCES
 from ring.epoch import Epoch
@@ -128,8 +128,8 @@ class Orphans:
                 heapq.heappush(self._due, (due_s, chunk))
                 continue
             del self._queued[chunk]
-            if self._rows.get(self._store.tables.chunks, chunk) is not None:
-                chunks.append(chunk)
+            chunks.append(chunk)
+        chunks = await read_rows(self._env, self._rows, partial(self._with_rows, chunks))
         mine = [chunk for chunk in chunks if self.owns(chunk)]
         size, tag = 0, self._cluster.tag
         unreferenced = [chunk for chunk in mine if not self._store.referenced(chunk)]
@@ -140,6 +140,13 @@ class Orphans:
         for chunk, attempts in (await self._held_by_owners(foreign)).items():
             size += await self._remove(tag, chunk, attempts)
         return len(chunks), size
+
+    def _with_rows(self, chunks: list[bytes]) -> list[bytes]:
+        """Those that have a row. Their references are read, too, as the step needs them next."""
+        found = [chunk for chunk in chunks if self._rows.get(self._store.tables.chunks, chunk) is not None]
+        for chunk in found:
+            self._store.referenced(chunk)
+        return found
 
     def _is_useless(self, chunk: bytes) -> bool:
         """Whether a row without references has no good bytes, and may be misplaced. Then it can take no reference that

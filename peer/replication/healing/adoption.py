@@ -21,7 +21,7 @@ from peer.errors import AtollError
 from peer.replication import meta
 from peer.replication.chunks.rows import BOTH
 from peer.replication.chunks.store import ChunkStore
-from peer.replication.env import Env, RowStore, durable
+from peer.replication.env import Env, RowStore, durable, warm_rows
 from peer.replication.healing.storage import Records, Storage
 from peer.replication.workers import Worker
 from peer.storage.records import Extent
@@ -102,6 +102,7 @@ class Adoption(Worker):
         """Make a row for one chunk, and wait until it is durable. A chunk that has a row, or is getting one, is only
         counted. But a row that is damaged or marks the bytes as lost is replaced. Raises the error of a failed
         commit."""
+        await warm_rows(self.env, self._rows, lambda: self._store.of(name).find(name))
         named = self.env.future()
 
         def committed(result: bool | AtollError) -> None:

@@ -64,8 +64,11 @@ class FragmentDataset(ChunkDataset):
         return self._digests
 
     def seat(self, partition: int) -> bytes | None:
+        return seat_in(self._replica.epochs.current, self._replica.me, partition)
+
+    def covers(self, row_key: bytes) -> bool:
         self._follow()
-        return seat_in(self._epoch, self._replica.me, partition)
+        return super().covers(row_key)
 
     def _follow(self) -> None:
         """Drop the digests of the partitions in which the epoch in force has changed this peer's seat (FRAG-9)."""

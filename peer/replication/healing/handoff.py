@@ -19,7 +19,7 @@ from peer.errors import AtollError, Corrupt, Full, Unavailable
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import FRAGMENTS, NAME_END, chunk_partition, copy_key
 from peer.replication.copying.sync import Pulled
-from peer.replication.env import durable
+from peer.replication.env import durable, read_rows
 from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.hints import CHUNK, FRAGMENT, PAGE, REGISTER, TARGET_BYTES, Item, chunk_value, size_in
 from peer.replication.keys import partition_in
@@ -126,7 +126,7 @@ class Handoff(Worker):
         epoch = self._replica.epochs.current
         if epoch is None:
             return False
-        if self._hints.count_some():
+        if await self._hints.count_next():
             return True
         if self._hints.kept and await self._redirect(epoch):
             return True
@@ -199,6 +199,9 @@ class Handoff(Worker):
         """Fetch the rows that this peer lacks, or holds at a lower ballot than the hint names. Settle those that are
         still lacking then. Return the hints that are done: all whose rows this peer owns."""
         replica, dataset = self._replica, self._replica.register_dataset
+        await read_rows(
+            self.env, replica.rows, lambda: [dataset.lacks(item[1:], ballot) for item, ballot in items]
+        )
         sources: dict[str, dict[bytes, bytes]] = {}
         for item, ballot in items:
             key = item[1:]
@@ -264,7 +267,10 @@ class Handoff(Worker):
         reference = item[1:] if item[0] == CHUNK else copy_key(item[1:], FRAGMENTS)
         try:
             wanted = await dataset.is_wanted(reference, value[4:])
-            if wanted and dataset.lacks(reference, b"") and await dataset.needed([(reference, value[4:])]):
+            lacks = wanted and await read_rows(
+                self.env, self._replica.rows, partial(dataset.lacks, reference, b"")
+            )
+            if lacks and await dataset.needed([(reference, value[4:])]):
                 await dataset.fetch_reference(reference, value[4:], pulled, (keeper,))
             return wanted is not None  # None: the put may be in progress; ask again later
         except Full:
@@ -294,7 +300,7 @@ class Handoff(Worker):
         if not self._passing:
             # Check again after PASS_AGAIN_S: late writes of the previous epoch may still add hints.
             self._pass_again_s = 0.0 if self._passed_tag == tag else self.env.now() + PASS_AGAIN_S
-        page = self._hints.page(self._passing)
+        page = await read_rows(self.env, self._replica.rows, partial(self._hints.page, self._passing))
         for key, value in page:
             target, item = key[:TARGET_BYTES].hex(), key[TARGET_BYTES:]
             owners = _targets(epoch, item)

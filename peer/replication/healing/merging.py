@@ -25,11 +25,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 from peer.errors import Unavailable
 from peer.replication.copying.sync import ASK_S, CopyFailed, Pulled, differing_leaves
-from peer.replication.env import Write
+from peer.replication.env import Write, read_rows
 from peer.replication.keys import OBJECT
 from peer.replication.messages import FLOORS, REGISTERS
 from peer.replication.quorum import Poll
@@ -103,16 +104,20 @@ class Merging:
             versions, after = await self._page(tag, sources, partition, leaves, after, pulled)
             agreed: dict[bytes, bytes] = {}
             doubtful: list[bytes] = []
+            mine = await read_rows(self._env, self._replica.rows, partial(self._ballots, list(versions)))
             for key in sorted(versions):
                 first = self._agreed(versions[key], len(sources))
                 if first is None:
                     doubtful.append(key)  # MERGE-2
-                elif self._acceptor.ballot_of(key) < first:  # else MERGE-4
+                elif mine[key] < first:  # else MERGE-4
                     agreed[key] = first
             doubtful += await self._take(tag, partition, sources, agreed, pulled)
             await self._settle(sorted(doubtful), pulled)
             await self._replica.throttle.spend(pulled.bytes - before_bytes)
         return pulled
+
+    def _ballots(self, keys: list[bytes]) -> dict[bytes, bytes]:
+        return {key: self._acceptor.ballot_of(key) for key in keys}
 
     def _agreed(self, found: list[bytes | None], sources: int) -> bytes | None:
         """The ballot under which all sources hold a row (MERGE-1). `found` has the ballots that they listed, and
@@ -157,7 +162,8 @@ class Merging:
         """A page of one source's rows in these leaves, with versions, and the key at which the next page begins
         (`Copies.page`)."""
         if source == self._me:
-            return self._copies.page(REGISTERS, partition, leaves, after)
+            page = partial(self._copies.page, REGISTERS, partition, leaves, after)
+            return await read_rows(self._env, self._replica.rows, page)
         return await self._copies.listed(REGISTERS, source, tag, partition, leaves, after)
 
     async def _take(

@@ -44,7 +44,7 @@ from peer.replication.chunks.rows import (
 )
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.copying.sync import Dataset
-from peer.replication.env import Done, durable
+from peer.replication.env import Done, durable, read_rows
 from peer.replication.garbage.orphans import holders_of, live_sets
 from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.healing.storage import Storage
@@ -210,7 +210,8 @@ class Scrub(Worker):
             await self.keep_position(self._rows, _ENDED, self.ended_us)
             page: list[tuple[Any, bytes]] = []
         else:
-            page = self._rows.scan(phase, self._cursor, KEYS_END, self._page_rows(phase))
+            read = partial(self._rows.scan, phase, self._cursor, KEYS_END, self._page_rows(phase))
+            page = await read_rows(self.env, self._rows, read)
             began_s, size = self.env.now(), await self._check_page(phase, page)
             self._not_before_s = began_s + size / self._limit
             self.did(len(page), size)
@@ -331,7 +332,8 @@ class Scrub(Worker):
     async def _rebuild(self, store: ChunkStore, key: bytes, *, bad_row: bool = False) -> None:
         """Fetch a chunk that has no good bytes here, if it has an intact reference; else report it to `unreferenced`.
         If the fetch fails, no error is raised, and anti-entropy tries again."""
-        references = [(a, back) for a, back in store.references_of(key, 1_000) if back is not None]
+        found = await read_rows(self.env, self._rows, partial(store.references_of, key, 1_000))
+        references = [(a, back) for a, back in found if back is not None]
         if not references:
             self._unreferenced(key)
         dataset = self._datasets.get(store.tables)
@@ -351,6 +353,15 @@ class Scrub(Worker):
     async def _check_registers(self, page: Sequence[tuple[bytes, bytes]]) -> int:
         """Check the rows and inline bytes of these registers, note the damaged ones, and try to repair up to
         SETTLED_A_STEP. Return how many bytes were read."""
+        size, damaged = await read_rows(self.env, self._rows, partial(self._checked, page))
+        self.detail["rows"] += len(page)
+        for key in damaged:
+            self._replica.acceptor.found_bad(key)
+        await self._repair_registers()
+        return size
+
+    def _checked(self, page: Sequence[tuple[bytes, bytes]]) -> tuple[int, list[bytes]]:
+        """The bytes of these registers, and the keys of the damaged ones."""
         size = 0
         damaged: list[bytes] = []
         for key, row in page:
@@ -359,11 +370,7 @@ class Scrub(Worker):
                 size += self._check_register(key, row)
             except Corrupt:
                 damaged.append(key)
-        self.detail["rows"] += len(page)
-        for key in damaged:
-            self._replica.acceptor.found_bad(key)
-        await self._repair_registers()
-        return size
+        return size, damaged
 
     async def _repair_registers(self) -> None:
         """Have up to SETTLED_A_STEP of the damaged registers accepted anew, unless they are intact by now. Those that

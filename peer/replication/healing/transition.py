@@ -30,7 +30,7 @@ from peer.replication.agreement.epochs import tag_of
 from peer.replication.agreement.progress import CLEAN
 from peer.replication.agreement.progress import MERGED as IS_MERGED
 from peer.replication.copying.sync import PARTITIONS_MOST, CopyFailed
-from peer.replication.env import Reply, RowStore, Write, durable
+from peer.replication.env import Reply, RowStore, Write, durable, read_rows
 from peer.replication.healing.merging import Merging
 from peer.replication.keys import partition_in, ranges_of
 from peer.replication.messages import MERGED, OK
@@ -193,9 +193,14 @@ class Transition(Worker):
         return True
 
     async def _discard(self, partition: int) -> bool:
-        """Delete up to SLICE_ROWS registers of a partition, and drop its digest. Return whether there were any."""
+        """Delete up to SLICE_ROWS registers of a partition, and drop its digest. Return whether any may be left."""
+        tag = self._replica.tag
         for start, end in ranges_of(partition):
-            rows = self._rows.scan("rows", start, end, SLICE_ROWS)
+            rows = await read_rows(
+                self.env, self._rows, partial(self._rows.scan, "rows", start, end, SLICE_ROWS)
+            )
+            if self._replica.tag != tag:  # this peer may own the partition again
+                return True
             if rows:
                 await durable(self.env, partial(self._replica.acceptor.discard, [key for key, _ in rows]))
                 self._replica.register_dataset.digests.drop(partition)
@@ -428,7 +433,9 @@ class Transition(Worker):
         epoch = self._replica.epoch
         first, end = self._left_over, 1 << epoch.partition_power
         some = range(first, min(end, first + 8 * BATCH))
-        held = self._held(some)
+        held = await read_rows(self.env, self._rows, partial(self._held, some))
+        if self._replica.epoch is not epoch:
+            return True
         for partition in some:
             if self._replica.me in epoch.table.owners(partition):
                 continue

@@ -120,6 +120,12 @@ class Sums:
             self.todo.pop(partition, None)
         return len(rows)
 
+    def touch(self, partition: int, scan: Callable[[bytes, bytes, int], list[tuple[bytes, bytes]]]) -> None:
+        """Read the rows that `build` counts next, by `scan` (COLD-2)."""
+        known, ranges = self._known.get(partition), ranges_of(partition)
+        if (cursor := ranges[0][0] if known is None else known.cursor) is not None:
+            scan_ranges(scan, ranges, cursor, SLICE_ROWS)
+
     def of(self, labels: Sequence[bytes], counts: Callable[[Owners], bool]) -> list[tuple[int, int]]:
         """(size, count) of each label, over the partitions for whose owners `counts` returns True. Partitions in `todo`
         add only what is counted so far."""

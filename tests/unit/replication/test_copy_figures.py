@@ -48,7 +48,7 @@ class Node:
         self.rows = SqliteRows(database, loop)
         self.acceptor = Acceptor(self.rows, loop.time)
         self.dataset = RegisterDataset(self.env, self.rows, self.acceptor, self._settle)
-        self.copies = Copies(self.env, self, self._send, Throttle(self.env))
+        self.copies = Copies(self.env, self, self._send, Throttle(self.env), self.rows)
         self.copies.add(REGISTERS, self.dataset)
         self.other: Node | None = None
         self.wire_bytes = 0

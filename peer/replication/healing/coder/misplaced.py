@@ -13,11 +13,12 @@ import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import islice
 
 from peer.errors import AtollError, Corrupt
 from peer.replication.chunks.rows import KEYS_END, chunk_partition, decode_chunk_row
 from peer.replication.chunks.store import ChunkStore
-from peer.replication.env import RowStore
+from peer.replication.env import RowStore, warm_rows
 from peer.replication.replica import Replica
 from peer.storage.records import NAME_BYTES
 from ring.seats import Seats
@@ -140,6 +141,12 @@ class Misplaced:
                 return
             start = page[-1][0] + b"\0"
 
+    async def warm(self, run: bytes, start: bytes = b"") -> None:
+        """Fetch the rows that `scan` needs for its next pages, if they are cold."""
+        await warm_rows(
+            self._replica.env, self._rows, lambda: list(islice(self.scan(run, start), 2 * ROWS_A_PAGE))
+        )
+
     def keys_of(self, name: bytes) -> list[bytes]:
         """The keys under which something of this chunk may be misplaced."""
         key = self._store.key_of(name)
@@ -232,6 +239,11 @@ class Misplaced:
 
     async def _search(self, store: ChunkStore) -> None:
         """Count the next run of a table."""
+        await warm_rows(
+            self._replica.env, self._rows, lambda: self._rows.scan(store.tables.chunks, self._searches[store], KEYS_END, 1)
+        )  # fmt: skip
+        if store not in self._searches:  # the seats have changed meanwhile
+            return
         first = self._rows.scan(store.tables.chunks, self._searches[store], KEYS_END, 1)
         if not first:
             del self._searches[store]
@@ -247,10 +259,14 @@ class Misplaced:
         """Read a run, and list it or take it off the list. False if the seats have changed meanwhile."""
         found, began = Amount(), self._round
         await self._pace(SEEK_ROWS)
+        if self._may_be(run):
+            await self.warm(run)
         self._tally = run, found
-        for _, length in self.scan(run) if self._may_be(run) else ():
+        for number, (key, length) in enumerate(self.scan(run) if self._may_be(run) else (), 1):
             if length is not None:
                 found.add(length)
+            if number % ROWS_A_PAGE == 0:
+                await self.warm(run, key)
             await self._pace(1)
         if began != self._round:
             return False

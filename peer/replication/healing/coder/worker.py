@@ -155,7 +155,7 @@ class Coder(Worker):
             self._since_s = self.env.now()
         form, busy = form_of(self._replica, self._chunks), bool(self._soon)
         self._turns.follow(form)
-        parcels, turns = self._take(form)
+        parcels, turns = await self._take(form)
         told = self._told({parcel.key for parcel in parcels})
         await self._confirm(form, told + parcels)
         await self._clear(form, told)  # first, as that makes room
@@ -175,7 +175,7 @@ class Coder(Worker):
 
     # --- choosing
 
-    def _take(self, form: Form) -> tuple[list[Parcel], list[Turn]]:
+    async def _take(self, form: Form) -> tuple[list[Parcel], list[Turn]]:
         """The parcels of one step, and the runs that they are from. A run's cursor is empty after its last row."""
         parcels: list[Parcel] = []
         turns: list[Turn] = []
@@ -190,6 +190,7 @@ class Coder(Worker):
             start, turn.cursor = turn.cursor, b""
             turn.missing = turn.missing if start else 0
             rows += 1
+            await self.misplaced.warm(turn.run, start)
             for key, length in self.misplaced.scan(turn.run, start):
                 if enough():
                     turn.cursor = key
