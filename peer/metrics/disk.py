@@ -74,6 +74,9 @@ def _rows(store: SqliteRows) -> Families:
         ("batches", "Batches committed; many share a commit.", "batches"),
         ("written", "Rows written.", "rows"),
         ("checkpoints", "Checkpoints of the database's log.", "checkpoints"),
+        ("fetches", "Reads of rows that a thread made first, because the rows were cold.", "fetches"),
+        ("fetches_missed", "Those of them that waited for the disk.", "missed"),
+        ("loop_misses", "Reads of rows for which the event loop waited for the disk.", "missed_on_loop"),
     ):
         yield counter(f"atoll_rows_{name}", text, rows[key])
     yield counters(

@@ -104,6 +104,7 @@ class Replica:
         self._fallbacks: dict[int, tuple[str, ...]] = {}
         self._everybody: frozenset[str] = frozenset()
         self._waiting = 0
+        self._listed = 0  # fetches for listings
         self.asked = 0
         """The number of messages about rows so far. Clients' requests cause them, so their rate shows how busy this
         peer is."""
@@ -117,7 +118,8 @@ class Replica:
         self.progress = Progress(rows)
         self.registers = Registers(env, me, boot, self, self.send, listeners.missed, unsafe)
         self.scans = Scans(env, self, self.registers, self.send, unsafe)
-        self.throttle = Throttle(env, busy=Activity(env, lambda: self.asked))
+        activity = Activity(env, lambda: self.asked + self._listed, lambda: self.throttle.disk_waits())
+        self.throttle: Throttle = Throttle(env, busy=activity)
         self.copies = Copies(env, self, self.send, self.throttle, rows)
         self.register_dataset = RegisterDataset(env, rows, self.acceptor, self.settle, self.plain)
         self.copies.add(REGISTERS, self.register_dataset)
@@ -383,6 +385,7 @@ class Replica:
             self.handle(sender, message, reply, fetches + 1) if error is None else reply(error)
 
         read, lane = self._reads[type(message)]
+        self._listed += lane is Lane.LISTING
         return self._cache.fetch(partial(read, message), lane, fetched)
 
     def _touch_row(self, message: Any) -> None:

@@ -3,6 +3,9 @@
 A fixed rate would be too high for one machine and too low for another. So while clients keep the peer busy, a worker
 pauses after each piece of work for as long as the piece took, and does half as many things at once. Under load each
 piece takes longer, and so does the pause. The work still makes progress all the time.
+
+A hard disk is exhausted by far fewer requests than a processor. So while reads wait for the disk, one request a second
+makes a peer busy, a worker does one thing at a time, and its pause matches even a piece that took seconds.
 """
 
 from __future__ import annotations
@@ -21,10 +24,14 @@ SHARE = 0.5
 """The part of the time in which a worker may work while clients keep the peer busy."""
 REST_MOST_S = 0.5
 """The longest pause. A piece of work that took longer was waiting for another peer, and did not load this one."""
+REST_FOR_DISK_S = 10.0
+"""The longest pause while reads wait for the disk."""
 WAIT_S = 0.05
 """Waits for the limit of bytes that are shorter than this are skipped, and added to the wait of a later piece."""
 BUSY_PER_S = 20.0
 """A peer counts as busy from this many requests about its rows a second, those that it sends to itself included."""
+ASKED_S = 1.0
+"""While reads wait for the disk, a peer counts as busy for so long after any request."""
 SAMPLE_S = 0.25
 
 
@@ -32,8 +39,12 @@ class Activity:
     """Tells whether clients keep a peer busy, from the number of requests that `count` returns. Calls are cheap: the
     count is read every SAMPLE_S."""
 
-    def __init__(self, env: Env, count: Callable[[], int]) -> None:
+    def __init__(
+        self, env: Env, count: Callable[[], int], disk_waits: Callable[[], bool] = lambda: False
+    ) -> None:
         """Take the first sample. `count()` returns the number of requests so far."""
+        self._disk_waits = disk_waits
+        self._asked_s = float("-inf")
         self._env = env
         self._count = count
         self._seen = count()
@@ -41,13 +52,15 @@ class Activity:
         self._busy = False
 
     def __call__(self) -> bool:
-        """Whether there were at least BUSY_PER_S requests a second between the last two samples. Takes a new sample if
-        the last is SAMPLE_S old."""
+        """Whether there were at least BUSY_PER_S requests a second between the last two samples, or any while reads
+        wait for the disk. Takes a new sample if the last is SAMPLE_S old."""
         now = self._env.now()
         since_s = now - self._seen_s
         if since_s >= SAMPLE_S:
             count = self._count()
-            self._busy = (count - self._seen) / since_s >= BUSY_PER_S
+            self._asked_s = now if count != self._seen else self._asked_s
+            crowded = now - self._asked_s <= ASKED_S and self._disk_waits()
+            self._busy = crowded or (count - self._seen) / since_s >= BUSY_PER_S
             self._seen, self._seen_s = count, now
         return self._busy
 
@@ -61,6 +74,8 @@ class Throttle:
         self._env = env
         self.bytes_per_s = bytes_per_s
         self.busy = busy
+        self.disk_waits: Callable[[], bool] = lambda: False
+        """Whether reads have lately waited as for a hard disk."""
         self._free_at_s = 0.0
 
     async def spend(self, size: int) -> None:
@@ -81,13 +96,17 @@ class Throttle:
 
     async def give_way(self, took_s: float) -> None:
         """Pause after a piece of work that took `took_s`, if clients keep the peer busy. The pause is as long as the
-        work took (SHARE), at most REST_MOST_S."""
+        work took (SHARE), at most REST_MOST_S or REST_FOR_DISK_S."""
         if took_s > 0.0 and self.busy():
-            await self._env.sleep(min(REST_MOST_S, took_s * (1.0 / SHARE - 1.0)))
+            most_s = REST_FOR_DISK_S if self.disk_waits() else REST_MOST_S
+            await self._env.sleep(min(most_s, took_s * (1.0 / SHARE - 1.0)))
 
     def lanes(self, most: int) -> int:
-        """How many things may run at once: `most`, or half as many (at least 1) while clients keep the peer busy."""
-        return max(1, most // 2) if self.busy() else most
+        """How many things may run at once: `most`, or half as many (at least 1) while clients keep the peer busy; 1 if
+        they also wait for the disk."""
+        if not self.busy():
+            return most
+        return 1 if self.disk_waits() else max(1, most // 2)
 
     async def each(
         self, items: Iterable[T], act: Callable[[T], Awaitable[None]], most: int, *, rests: bool = True

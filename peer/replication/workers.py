@@ -9,7 +9,8 @@ WORK-2  If a step fails, `last_error` says why, and the step is retried after pa
     workers go on.
 WORK-3  A paused worker takes no steps. The pause survives a restart, as does a limit set with `Workers.limit`.
 WORK-4  Clients have priority (`throttle`). Together the workers move at most `bytes_per_s`. While clients keep the peer
-    busy, each worker works half of the time and does half as many things at once.
+    busy, each worker works half of the time and does half as many things at once. On a disk for which reads
+    wait, any client is enough for that, and each worker does one thing at a time.
 WORK-5  While nothing changes and nothing is due, no worker but scrub writes, or reads rows of objects or chunks. So the
     disk can spin down.
 """

@@ -5,6 +5,9 @@ once slow operations, including those still running, cover RISE_S of the last WI
 counts as slow until the window holds no slow operation. A slow disk gets fewer writes, so a small file is written as a
 test now and then (`try_out`): only writes can show that the disk is fast again.
 
+**Busy** is not slow. A hard disk makes about 120 seeks a second, and an operation waits for all reads that were queued
+before it. So each read that the disk has served during an operation takes SEEK_S off that operation's time.
+
 **Read-only.** The kernel refused a write before it changed anything (EROFS, EACCES, and EPERM for files made
 immutable). The disk has not failed: what was synced is durable, and reads work. The state ends with the next write that
 succeeds. A failed *sync* is different: it ends the process (`durable`).
@@ -15,6 +18,7 @@ from __future__ import annotations
 import errno
 import logging
 import os
+import resource
 import threading
 import time
 from collections import deque
@@ -22,6 +26,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from statistics import median_low
+from typing import NamedTuple
 
 from peer.base.durations import DISK_S, Durations
 from peer.base.system import is_dir
@@ -35,8 +40,14 @@ WINDOW_S = 10.0
 RISE_S = 2.0
 SILENT_S = 5.0
 """If operations are running and none has ended for this long, the disk hangs or its file system is frozen."""
+SEEK_S = 0.02
+"""The most that a healthy hard disk takes for a read of up to 1 MiB."""
+WAITS_S, WAITS_FOR_S = 0.004, 2.0
+"""If a read takes WAITS_S for each seek, the disk is a hard disk or overloaded. It then counts as `waited_for` for
+WAITS_FOR_S."""
 RECENT = 64
 """`sync_s` is the median of this many syncs, the latest ones."""
+PAGE_BYTES = 4096
 KEPT = 256
 """Most slow operations that are kept. One thread has at most some 20 of them in WINDOW_S."""
 TRY_BYTES = 8192
@@ -47,6 +58,28 @@ OPERATIONS = ("commit", "fsync", "write")
 """What is timed: a commit of the database with its sync, a sync of a segment, a write of a chunk to a segment."""
 SYNCS = ("commit", "fsync")
 REFUSES_WRITES = (errno.EROFS, errno.EPERM, errno.EACCES)
+
+
+def bytes_read() -> int:
+    """How much this thread has read from disks; what the kernel had cached does not count."""
+    return resource.getrusage(resource.RUSAGE_THREAD).ru_inblock * 512
+
+
+def _bytes_read_by(thread: int) -> int:
+    """`bytes_read` of another thread; 0 if the kernel does not say."""
+    with suppress(OSError, IndexError):
+        return int(Path(f"/proc/self/task/{thread}/io").read_text().split("read_bytes:")[1].split()[0])
+    return 0
+
+
+class _Running(NamedTuple):
+    """An operation, with the counts of its disk and its thread when it began."""
+
+    what: str
+    begun_s: float
+    seeks: int
+    thread: int
+    bytes_read: int
 
 
 class DiskMonitor:
@@ -61,7 +94,9 @@ class DiskMonitor:
         self._now = now
         self.place = place
         self._lock = threading.Lock()
-        self._running: dict[object, tuple[str, float]] = {}  # operation, since when
+        self._running: dict[object, _Running] = {}
+        self._seeks = 0  # reads that the disk has served
+        self._waited_s = float("-inf")
         self._slow: deque[tuple[str, float, float]] = deque(maxlen=KEPT)  # operation, begun, ended
         self._counts_as_slow = False
         self._ended_s = now()  # when an operation ended last
@@ -80,19 +115,43 @@ class DiskMonitor:
         """Time the operation that runs in the context, even if it fails. `what` is one of OPERATIONS. `slow` also
         counts operations that still run."""
         token, begun_s = object(), self._now()
-        self._running[token] = what, begun_s
+        one = _Running(what, begun_s, self._seeks, threading.get_native_id(), bytes_read())
+        self._running[token] = one
         try:
             yield
         finally:
             del self._running[token]
-            ended_s = self._now()
+            ended_s, own = self._now(), (bytes_read() - one.bytes_read) // PAGE_BYTES
             with self._lock:
+                self._seeks += own  # a commit reads the pages that it changes
                 self._ended_s = ended_s
                 self.took[what].observe(ended_s - begun_s)
                 if what in SYNCS:
                     self._synced.append(ended_s - begun_s)
-                if ended_s - begun_s >= SLOW_S:
+                if self._is_slow(one, ended_s):
                     self._slow.append((what, begun_s, ended_s))
+
+    def _is_slow(self, one: _Running, now: float, more_seeks: int = 0) -> bool:
+        """Reads excuse at most WINDOW_S, as a frozen file system serves reads, too."""
+        return now - one.begun_s - min(WINDOW_S, SEEK_S * (self._seeks - one.seeks + more_seeks)) >= SLOW_S
+
+    @contextmanager
+    def reading(self, seek_bytes: int = PAGE_BYTES) -> Iterator[None]:
+        """Count what this thread reads from the disk in the context, as one seek for each `seek_bytes`."""
+        begun_s, before = self._now(), bytes_read()
+        try:
+            yield
+        finally:
+            if seeks := -((before - bytes_read()) // seek_bytes):
+                with self._lock:
+                    self._seeks += seeks
+                    if self._now() - begun_s >= seeks * WAITS_S:
+                        self._waited_s = self._now()
+
+    @property
+    def waited_for(self) -> bool:
+        """Whether reads have lately waited as for a hard disk."""
+        return self._now() - self._waited_s < WAITS_FOR_S
 
     def slow(self) -> tuple[str, float] | None:
         """Return the kind and the seconds of the slowest operation in the last WINDOW_S, if the disk counts as slow;
@@ -105,7 +164,10 @@ class DiskMonitor:
             while self._slow and self._slow[0][2] < now - WINDOW_S:
                 self._slow.popleft()
             found = list(self._slow)
-        found += [(what, since, now) for what, since in list(self._running.values()) if now - since >= SLOW_S]
+        for one in list(self._running.values()):
+            if self._is_slow(one, now):  # so far without its own reads, which take long to look up
+                own = max(0, _bytes_read_by(one.thread) - one.bytes_read) // PAGE_BYTES
+                found += [(one.what, one.begun_s, now)] if self._is_slow(one, now, own) else []
         if not found:
             self._counts_as_slow = False
         elif _covered(found, now - WINDOW_S) >= RISE_S:
@@ -122,7 +184,7 @@ class DiskMonitor:
 
     def silent(self) -> float:
         """For how many seconds operations have been running without any of them ending; 0.0 if it is less than SILENT_S."""
-        since_s = min((begun_s for _, begun_s in list(self._running.values())), default=self._now())
+        since_s = min((one.begun_s for one in list(self._running.values())), default=self._now())
         waited_s = self._now() - max(since_s, self._ended_s)
         return waited_s if waited_s >= SILENT_S else 0.0
 

@@ -9,7 +9,6 @@ the loop. Only the read that finds the rows cold waits on the loop.
 from __future__ import annotations
 
 import asyncio
-import resource
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -18,6 +17,7 @@ from typing import TypeVar
 
 from peer.base.lanes import Cold, Lane
 from peer.errors import AtollError, Unavailable
+from peer.storage.monitor import bytes_read
 
 T = TypeVar("T")
 
@@ -29,11 +29,6 @@ THREADS = {Lane.KEY: 64, Lane.LISTING: 8, Lane.BACKGROUND: 2}
 """A fetch that needs no disk waits only while all threads of its lane wait for the disk. The disk's time is shared among the
 threads that wait, so background work has few."""
 WAITING_MOST = 1024  # in each lane; a hard disk needs longer for them than any caller waits
-
-
-def _blocks_read() -> int:
-    """How much this thread has read from disks."""
-    return resource.getrusage(resource.RUSAGE_THREAD).ru_inblock
 
 
 class PageCache:
@@ -49,14 +44,14 @@ class PageCache:
             lane: ThreadPoolExecutor(most, thread_name_prefix="rows-fetch") for lane, most in THREADS.items()
         }
         self._waiting = dict.fromkeys(Lane, 0)
-        self._blocks = _blocks_read()
+        self._bytes = bytes_read()
         self._checked_s = self._missed_s = 0.0
         self._hits = 0
 
     def took_long(self) -> bool:
         """Report that reading on the loop has taken WAITED_S. Return whether the disk was the reason."""
-        before, self._blocks = self._blocks, _blocks_read()
-        if self._blocks == before:
+        before, self._bytes = self._bytes, bytes_read()
+        if self._bytes == before:
             return False
         self.counts["missed_on_loop"] += 1
         self._missed()
@@ -64,7 +59,7 @@ class PageCache:
 
     def impatiently(self, read: Callable[[], T]) -> T:
         outer, self.impatient = self.impatient, True
-        self._checked_s, self._blocks = monotonic(), _blocks_read()
+        self._checked_s, self._bytes = monotonic(), bytes_read()
         try:
             return read()
         finally:
@@ -91,10 +86,10 @@ class PageCache:
         return None
 
     def _read(self, read: Callable[[], object], lane: Lane, done: Callable[[None], None]) -> None:
-        begun_s, blocks = monotonic(), _blocks_read()
+        begun_s, before = monotonic(), bytes_read()
         with suppress(Exception):  # the read on the loop meets it again
             read()
-        missed = monotonic() - begun_s >= WAITED_S and _blocks_read() != blocks
+        missed = monotonic() - begun_s >= WAITED_S and bytes_read() != before
         with suppress(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(self._fetched, lane, missed, done)
 

@@ -109,7 +109,7 @@ class SqliteRows:
         self._counts = dict.fromkeys(COUNTED, 0)
         self._writer = _open_writer(path, self._options, self._space, self._monitor)
         self.cache = PageCache(loop)
-        self._readers = Readers(path, self._options, damaged, self.cache)
+        self._readers = Readers(path, self._options, damaged, self.cache, self._monitor)
         self._readers.absent = connections.absent_tables(self.format)
         self.get, self.scan = self._readers.get, self._readers.scan
         self.heads, self.last = self._readers.heads, self._readers.last
@@ -173,6 +173,7 @@ class SqliteRows:
         """The counters in COUNTED since the start, the batches and bytes queued now, and the log's estimated size."""
         return {
             **self._counts,
+            **self.cache.counts,
             "queued_batches": len(self._queue),
             "queued_bytes": self._queued_bytes,
             "wal_bytes": self._writer.wal_bytes,

@@ -22,6 +22,7 @@ from typing import Any
 
 from peer.errors import Corrupt, Unavailable
 from peer.storage import sqlite_connections as connections
+from peer.storage.monitor import DiskMonitor
 from peer.storage.rowcache import WAITED_S, PageCache
 from peer.storage.rows import BYTES_TABLES, INT_TABLES, UNREADABLE, Key
 from peer.storage.sqlite_connections import SqliteOptions
@@ -44,14 +45,16 @@ class Readers:
     """The reading half of `Rows`. Raises Corrupt for damaged rows, Unavailable when no connection can read now."""
 
     def __init__(
-        self, path: Path, options: SqliteOptions, damaged: Callable[[str], object], cache: PageCache
-    ) -> None:
+        self, path: Path, options: SqliteOptions, damaged: Callable[[str], object], cache: PageCache,
+        monitor: DiskMonitor,
+    ) -> None:  # fmt: skip
         """Call on the event loop's thread, with an open database. `damaged(reason)` is called in the reading thread
         when a query finds the file's structure damaged."""
         self._path = path
         # A page that a thread's connection kept might be missing in the kernel's cache, where the loop looks for it.
         self._options = replace(options, reader_cache_bytes=0)
         self._cache = cache
+        self._monitor = monitor
         self._damaged = damaged
         self._spare: deque[sqlite3.Connection] = deque()
         self._closed = False
@@ -158,7 +161,8 @@ class Readers:
             except IndexError:
                 reader = connections.reader(self._path, self._options)
             try:
-                return reader.execute(sql, parameters).fetchall()
+                with self._monitor.reading():
+                    return reader.execute(sql, parameters).fetchall()
             finally:
                 self._spare.append(reader)
                 if self._closed:

@@ -60,6 +60,7 @@ static struct disk *disk_of(int fd, struct stat *file) {
 
 static void queue(struct disk *disk, int64_t turns) {
     struct timespec at;
+    while (__atomic_load_n(&disk->turn_ns, __ATOMIC_SEQ_CST) < 0) usleep(10000);
     if (!disk->turn_ns) return;
     clock_gettime(CLOCK_MONOTONIC, &at);
     int64_t now = at.tv_sec * 1000000000LL + at.tv_nsec, seen = disk->free_at_ns, end;
@@ -149,6 +150,10 @@ class SlowDisk:
     def limit(self, reads_per_s: float | None, *, syncs: bool = False) -> None:
         """None is no limit. With `syncs`, each fsync takes a turn, too."""
         self._numbers[0], self._numbers[1] = round(1e9 / reads_per_s) if reads_per_s else 0, syncs
+
+    def hold(self) -> None:
+        """Reads that miss the cache wait until the next `limit`."""
+        self._numbers[0] = -1
 
     def chill(self, pattern: str = "*") -> None:
         """Drop these files from the kernel's cache, and count from zero. SQLite's own small caches stay warm."""

@@ -95,6 +95,24 @@ def test_a_peer_counts_as_busy_by_its_requests_per_second() -> None:
     simulate(scenario)
 
 
+def test_one_client_is_enough_to_hold_workers_back_while_reads_wait_for_the_disk() -> None:
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        asked = 0
+        throttle: Throttle = Throttle(
+            a.env, busy=Activity(a.env, lambda: asked, lambda: throttle.disk_waits())
+        )
+        for requests, waits, lanes, rest_s in ((1, False, 4, 0), (1, True, 1, 3), (0, True, 4, 0)):
+            throttle.disk_waits = lambda waits=waits: waits  # type: ignore[misc]
+            await a.env.sleep(2)
+            asked += requests
+            begun_s = a.env.now()
+            assert throttle.lanes(4) == lanes
+            await throttle.give_way(3.0)
+            assert round(a.env.now() - begun_s) == rest_s
+
+    simulate(scenario)
+
+
 def test_changes_count_as_activity_on_every_owner() -> None:
     """Goal: requests for rows count as activity on every owner, not only on the coordinator."""
 

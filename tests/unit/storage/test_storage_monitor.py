@@ -43,6 +43,37 @@ def test_one_slow_operation_does_not_make_a_disk_slow() -> None:
     assert monitor.slow() == ("fsync", pytest.approx(1.3))
 
 
+@pytest.mark.parametrize(("reads_per_s", "slow"), [(120, False), (60, False), (10, True), (0, True)])
+@pytest.mark.parametrize("own", [False, True])
+def test_a_disk_that_serves_reads_meanwhile_is_busy_and_not_slow(
+    monkeypatch: pytest.MonkeyPatch, reads_per_s: int, slow: bool, own: bool
+) -> None:
+    """`own`: the commit itself reads, and not other threads."""
+    clock, monitor = measured()
+    read = {"commit": 0, "other": 0}
+    thread = "commit"
+    monkeypatch.setattr(monitor_module, "bytes_read", lambda: read[thread])
+    monkeypatch.setattr(monitor_module, "_bytes_read_by", lambda _: read["commit"])
+    with monitor.timed("commit"):
+        thread = "other"
+        with monitor.reading():
+            clock.now_s += 4
+            read["commit" if own else "other"] += 4 * reads_per_s * 4096
+        thread = "commit"
+        assert (monitor.slow() is not None) is slow
+    assert (monitor.slow() is not None) is slow
+    assert monitor.waited_for is (reads_per_s > 0 and not own)
+
+
+def test_reads_do_not_excuse_a_write_that_never_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock, monitor = measured()
+    monkeypatch.setattr(monitor_module, "bytes_read", lambda: int(clock.now_s * 120) * 4096)
+    with monitor.timed("fsync"):
+        with monitor.reading():
+            clock.now_s += WINDOW_S + 1
+        assert monitor.slow() is not None
+
+
 def test_the_sync_time_is_the_median_of_the_latest_syncs() -> None:
     """Goal: `sync_s` is the median of the latest syncs and commits, so that one slow sync does not show."""
     clock, monitor = measured()

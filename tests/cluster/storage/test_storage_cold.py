@@ -1,0 +1,130 @@
+"""Real peers on cold hard disks: a read that waits for the disk stops nobody else, and a busy disk is not a faulty one."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.support.cluster_steps import command, metric, storage
+from tests.support.cluster_tools import content
+from tests.support.cluster_world import ClusterWorld
+from tests.support.large_disk import enlarge
+from tests.support.slow_disk import SlowDisk, SlowDisks
+from tests.support.waiting import wait_until
+
+OBJECT = "/v1/buckets/bucket/objects/"
+HOT = content(1, 30_000)
+FINDS_OUT = 12
+"""The most reads for which a loop waits until it knows that the rows are cold: those of one request for a key."""
+
+
+@contextmanager
+def filled(home: Path, peers: int, objects: int) -> Iterator[tuple[ClusterWorld, list[SlowDisk]]]:
+    """Peers with so many objects besides `hot`, and paused workers. Their disks are still fast."""
+    slow = SlowDisks(home)
+    with ClusterWorld(home, peers, replicas=peers, under=lambda _: slow.command) as world:
+        disks = [slow.add(world.place(index).directory) for index in range(peers)]
+        world.call("PUT", "/v1/buckets/bucket")
+        world.call("PUT", OBJECT + "hot", HOT)
+        for index in range(peers):
+            wait_until(lambda index=index: storage(world, index)["live_count"], "all have the chunk")
+        command(world, "all/pause")
+        for index in range(peers):
+            world.stop(index)
+            enlarge(world.place(index).directory, 0, objects, 64, 8)
+        world.start_again()
+        try:
+            yield world, disks
+        finally:
+            for disk in disks:
+                disk.limit(None)
+
+
+def listed(world: ClusterWorld, peer: int = 0) -> int:
+    with world.client(peer, pin=True) as client:
+        return sum(1 for _ in client.list("bucket"))
+
+
+def faults(world: ClusterWorld) -> list[str]:
+    """The metrics that show a flag, a standstill or a suspicion, now or since the start."""
+    names = ("atoll_peer_flag", "atoll_event_loop_standstills_total", 'atoll_gossip_members{state="suspect"')
+    found = []
+    for index in range(world.layout.peers):
+        lines = world.call("GET", "/metrics", peer=index).body.decode().splitlines()
+        assert all(any(line.startswith(name) for line in lines) for name in names)
+        found += [line for line in lines if line.startswith(names) and float(line.split()[-1])]
+    return found
+
+
+def test_cached_gets_are_answered_while_a_listing_and_other_gets_wait_for_the_disk(tmp_path: Path) -> None:
+    objects = 20_000
+    with filled(tmp_path, 1, objects) as (world, (disk,)), ThreadPoolExecutor(16) as clients:
+        assert world.call("GET", OBJECT + "hot").body == HOT
+        disk.limit(100)
+        disk.chill()
+        assert world.call("HEAD", OBJECT + "copy-000000000").status == 200  # finds the rows cold
+        assert world.call("GET", OBJECT + "hot").body == HOT
+        assert 0 < disk.counted.on_loop <= FINDS_OUT
+
+        disk.hold()
+        disk.reset()
+        waiting = [clients.submit(world.call, "HEAD", OBJECT + f"copy-{at * 997:09}") for at in range(1, 15)]
+        listing = clients.submit(listed, world)
+        wait_until(lambda: disk.counted.reads >= 10, "reads wait for the disk")
+        assert disk.counted.on_loop == 0
+        assert world.call("GET", "/health").status == 200
+        assert world.call("GET", OBJECT + "hot").body == HOT
+        assert not listing.done()
+
+        disk.limit(None)
+        assert listing.result() == objects + 1
+        assert {one.result().status for one in waiting} == {200}
+
+        def stays_on_the_loop() -> bool:
+            before = metric(world, 0, "rows_fetches_total")
+            assert all(world.call("HEAD", OBJECT + "hot").status == 200 for _ in range(50))
+            return metric(world, 0, "rows_fetches_total") == before
+
+        wait_until(stays_on_the_loop, "warm reads need no threads")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("workers", [False, True])
+def test_three_peers_stay_healthy_while_a_client_lists_a_cold_bucket(tmp_path: Path, workers: bool) -> None:
+    """With `workers`, scrub and the counts of digests and usage read the same cold disks. Prints how long the others
+    waited."""
+    objects = 60_000
+    with filled(tmp_path, 3, objects) as (world, disks), ThreadPoolExecutor(1) as clients:
+        for disk in disks:
+            disk.limit(120, syncs=True)
+            disk.chill()
+        if workers:
+            command(world, "all/resume")
+            command(world, "scrub/start")
+        listing = clients.submit(listed, world)
+        wait_until(lambda: all(disk.counted.reads > FINDS_OUT for disk in disks[:1]), "the listing has begun")
+        assert world.call("GET", OBJECT + "hot").body == HOT
+        took_s: dict[str, list[float]] = {"/health": [], OBJECT + "hot": []}
+        while not listing.done():
+            for path, times in took_s.items():
+                begun_s = time.monotonic()
+                assert world.call("GET", path).status == 200
+                times.append(time.monotonic() - begun_s)
+            if len(times) % 50 == 0:
+                assert world.call("PUT", OBJECT + "hot", HOT).status == 200
+                assert faults(world) == []
+        assert listing.result() == objects + 1
+        assert faults(world) == []
+        print([disk.counted for disk in disks])
+        for path, times in took_s.items():
+            times.sort()
+            print(
+                f"{path}: {len(times)} times, 99 % within {times[len(times) * 99 // 100]:.3f} s, {times[-1]:.3f} s"
+            )
+        assert disks[0].counted.reads > 100
+        assert all(disk.counted.on_loop <= 2 * FINDS_OUT for disk in disks)
