@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import assert_never
 
 from peer.errors import Corrupt
-from peer.objects.bucketkeys import KeyRecord
+from peer.objects.bucketkeys import KEYS_ID, KeyRecord
+from peer.objects.heads import INLINE
 from peer.objects.history import NULL_COLUMN, column_of
 from peer.objects.keyrows import (
     HeadRow,
@@ -17,10 +18,11 @@ from peer.objects.keyrows import (
     history_prefix,
     read_row,
 )
-from peer.objects.layout import names_in_manifest
+from peer.objects.layout import names_in_head, names_in_manifest
 from peer.replication.garbage.attempt_state import Naming
 from peer.replication.garbage.attempts import place_of
-from peer.replication.keys import HISTORY, OBJECT, SYSTEM
+from peer.replication.keys import HISTORY, OBJECT, PART, SYSTEM
+from peer.storage.records import NAME_BYTES
 
 
 def attempt_named(row: bytes, payload: bytes) -> bytes:
@@ -37,6 +39,21 @@ def attempt_named(row: bytes, payload: bytes) -> bytes:
             raise Corrupt("this row does not say which attempt holds the chunks")
         case _:
             assert_never(found)
+
+
+def first_chunk(row: bytes, payload: bytes) -> tuple[bytes, bytes] | None:
+    """Return the name of the first chunk that any row names, with the attempt; None if it names none. Raises Corrupt."""
+    if row[0] == SYSTEM and row[3:11] == KEYS_ID:
+        key = KeyRecord.decode(payload)
+        return key.name, key.attempt
+    match read_row(row, payload) if row[0] in (OBJECT, HISTORY, PART) else None:
+        case HeadRow(head=head) | HistoryRow(head=head) if head.kind != INLINE:
+            names, attempt = names_in_head(head)[0], head.holder
+        case PartRow() as part if (record := part.record()).kind != INLINE:
+            names, attempt = names_in_head(record)[0], record.attempt
+        case _:
+            return None
+    return (names[:NAME_BYTES], attempt) if names else None
 
 
 def rows_naming(back: bytes, attempt: bytes) -> list[bytes]:
@@ -56,4 +73,4 @@ def first_row(back: bytes) -> bytes:
     return head_row_of(back) if back[0] == HISTORY else back
 
 
-NAMING = Naming(attempt_named, rows_naming, names_in_manifest, first_row)
+NAMING = Naming(attempt_named, rows_naming, names_in_manifest, first_row, first_chunk)

@@ -11,8 +11,9 @@ UPKEEP-2  Old versions are judged by a listing of all versions of their key. Thi
     that were removed, which would count as newer ones.
 UPKEEP-3  Rows of deleted buckets are deleted. A bucket counts as deleted if its id is missing in a listing of all
     buckets that began after the rows were found. Rows are kept while any part of that listing fails.
-UPKEEP-4  A bucket's rows are not read again while all that the last visit depended on is the same (`Visited`), and
-    nothing in them can have expired since. The same holds for the gates of a partition behind which no row was left.
+UPKEEP-4  A bucket's rows are not read again while its settings and this peer's shards are the same (`Visited`), and nothing
+    in them can have expired. Only the keys whose rows have changed since are examined, unless they number more than
+    CHANGED_MOST. The gates of a partition behind which no row was left are not read again while its digest is the same.
 
 If two peers both consider themselves the first living owner, they do the same work twice, which changes nothing.
 """
@@ -69,17 +70,20 @@ from peer.replication.ballot import counter_of
 from peer.replication.env import RowStore
 from peer.replication.keys import (
     GATE,
+    OBJECT,
     PART,
     PREFIX_BYTES,
     UPLOAD,
     Space,
-    partition_in,
+    escaped,
+    key_in,
     prefix_end,
     shard_prefix,
 )
 from peer.replication.messages import NO_GATE
 from peer.replication.ownrows import OwnRows, intact_payload
 from peer.replication.registers import judges
+from peer.replication.registers.acceptor import Stored
 from peer.replication.registers.gates import gate_passed
 from peer.replication.replica import Replica
 from peer.replication.workers import Job, PassWorker
@@ -101,6 +105,8 @@ STRAYS_MOST: Final = 15_000
 """How many rows of possibly deleted buckets are examined in one pass. Settings, keys and rows behind closed gates
 each have room for at least a third of them."""
 RENAMES_MOST: Final = 5000
+CHANGED_MOST: Final = 50_000
+KEYS_A_STEP: Final = 100
 _WALK = b"upkeep/walk"
 
 
@@ -117,13 +123,27 @@ class ExaminedBucket(NamedTuple):
     bucket: Bucket
     rules: Lifecycle
 
+    @property
+    def tables(self) -> tuple[int, ...]:
+        """Without versions, rules and encryption, only uploads and parts need upkeep."""
+        few = self.bucket.versioning == NEVER and not self.rules.rules and not self.bucket.key_number
+        return (UPLOAD, PART) if few else KEY_TABLES
+
 
 class Visited(NamedTuple):
     """A visit of a bucket that has left nothing to do before `due_us`."""
 
     mark: bytes
-    """A hash of the bucket's settings, the shards for which this peer was responsible, and their partitions' digests."""
+    """A hash of the bucket's settings, and of the shards for which this peer was responsible."""
     due_us: float
+
+
+class Changed(NamedTuple):
+    """What has changed in these `tables` of a bucket since its last visit began."""
+
+    tables: tuple[int, ...]
+    heads: set[bytes]
+    """For each key, the row key of its head."""
 
 
 class Upkeep(PassWorker):
@@ -154,6 +174,12 @@ class Upkeep(PassWorker):
         self._kept_s, self._kept_rows = self.env.now(), 0
         self._digests = replica.register_dataset.digests
         self._visited: dict[bytes, Visited] = {}  # by the bucket's id (UPKEEP-4)
+        self._changed: dict[
+            bytes, Changed
+        ] = {}  # by the bucket's id; all rows count as changed without an entry
+        self._changed_keys = 0
+        self._heads: list[bytes] | None = None  # what is left of a visit that examines only changed keys
+        replica.acceptor.watchers.append(self._watch)
         self._patient_until_s: float | None = None
         self._listed: set[bytes] = set()  # the ids of the buckets that this pass has met
         self._mark: bytes | None = None  # of the present visit, unless it has begun in the middle
@@ -171,14 +197,35 @@ class Upkeep(PassWorker):
             ("passes", "rows", "expired", "tidied", "strays", "encrypted", "plain"), 0
         )
 
-    def summary(self) -> tuple[Any, Any]:
+    def summary(self) -> tuple[Any, Any, Any]:
         """What need not be read again (UPKEEP-4)."""
-        return self._visited, self._no_strays
+        changed = {id: (one.tables, list(one.heads)) for id, one in self._changed.items()}
+        return self._visited, self._no_strays, changed
 
-    def resume(self, summary: tuple[Any, Any]) -> None:
+    def resume(self, summary: tuple[Any, Any, Any]) -> None:
         """Go on from the `summary` of the last process."""
-        visited, self._no_strays = summary
+        visited, self._no_strays, changed = summary
         self._visited = {id: Visited(*one) for id, one in visited.items()}
+        self._changed = {id: Changed(tables, set(heads)) for id, (tables, heads) in changed.items()}
+        self._changed_keys = sum(len(one.heads) for one in self._changed.values())
+
+    def _watch(self, stored: Stored) -> None:
+        self._note_changed(stored.key)
+
+    def _note_changed(self, row: bytes) -> None:
+        """Have the next pass examine the key to which this row belongs."""
+        changed = self._changed.get(_bucket_of(row))
+        if changed is not None and row[0] in changed.tables:
+            self._changed_keys -= len(changed.heads)
+            changed.heads.add(bytes((OBJECT,)) + row[1:PREFIX_BYTES] + key_in(row))
+            self._changed_keys += len(changed.heads)
+            if self._changed_keys > CHANGED_MOST:
+                self._take_changed(max(self._changed, key=lambda id: len(self._changed[id].heads)))
+
+    def _take_changed(self, bucket: bytes) -> set[bytes] | None:
+        changed = self._changed.pop(bucket, None)
+        self._changed_keys -= len(changed.heads) if changed else 0
+        return changed.heads if changed else None
 
     def start(self) -> None:
         """Begin a pass that reads everything."""
@@ -211,12 +258,12 @@ class Upkeep(PassWorker):
             await self._end()
             return False
         mark, self._mark = self._mark, None  # it stays so if this step raises
-        jobs, row = self._examine(visit)
+        jobs, row = self._examine(visit) if self._heads is None else self._examine_keys(visit, self._heads)
         await self._replica.throttle.each(jobs, self._do, AT_ONCE)
         self._mark = mark
         if row:
             self._at = self._at._replace(row=row)
-        else:
+        elif not self._heads:
             self._at, self._visit = PassPosition(visit.bucket.name), None
             if mark is not None:
                 self._visited[visit.bucket.id] = Visited(mark, self._due_us)
@@ -237,6 +284,8 @@ class Upkeep(PassWorker):
         self._partition, self._list_after = 0, ""
         self._strays.clear()
         self._visited = {id: one for id, one in self._visited.items() if id in self._listed}
+        for id in self._changed.keys() - self._listed:
+            self._take_changed(id)
         self._listed.clear()
         self._at = PassPosition()
         await self._keep()
@@ -279,19 +328,26 @@ class Upkeep(PassWorker):
             return
         content = await self._objects.settings.of(bucket, SETTING)
         rules = Lifecycle(()) if content is None else Lifecycle.decode(content, self._day_s)
-        mark, last = self._mark_of(bucket, content), self._visited.get(bucket.id)
-        if last is None or last.mark != mark or last.due_us <= self.env.clocks.cautious_us():
-            self._visited.pop(bucket.id, None)
-            self._visit, self._due_us = ExaminedBucket(bucket, rules), inf
-            self._mark = None if _bucket_of(self._at.row) == bucket.id else mark
+        visit, mark = ExaminedBucket(bucket, rules), self._mark_of(bucket, content)
+        last, heads = self._visited.get(bucket.id), self._take_changed(bucket.id)
+        self._changed[bucket.id] = Changed(visit.tables, set())
+        if last is None or heads is None or last.mark != mark or last.due_us <= self.env.clocks.cautious_us():
+            self._heads, self._due_us = None, inf
+        elif mine := sorted(
+            (row for row in heads if row[PREFIX_BYTES - 2 : PREFIX_BYTES] in self._mine), reverse=True
+        ):
+            self._heads, self._due_us = mine, last.due_us
+        else:
+            return
+        self._visited.pop(bucket.id, None)
+        self._visit, self._mark = visit, None if _bucket_of(self._at.row) == bucket.id else mark
 
-    def _mark_of(self, bucket: Bucket, rules: bytes | None) -> bytes | None:
-        """`Visited.mark` as it is now; None while a digest is missing."""
-        mine = [row for row in self._shards(bucket) if self._own.is_mine(row)]
-        self._mine = {row[-2:] for row in mine}
-        rows = self._digests.mark(map(partition_in, mine))
-        settings = [self._replica.tag, bucket.versioning, bucket.key_number, rules, self._day_s]
-        return None if rows is None else blake3(rows + msgpack.packb(settings)).digest(8)
+    def _mark_of(self, bucket: Bucket, rules: bytes | None) -> bytes:
+        """`Visited.mark` as it is now."""
+        mine = [row[-2:] for row in self._shards(bucket) if self._own.is_mine(row)]
+        self._mine = set(mine)
+        settings = [mine, self._replica.tag, bucket.versioning, bucket.key_number, rules, self._day_s]
+        return blake3(msgpack.packb(settings)).digest(8)
 
     def _shards(self, bucket: Bucket) -> Iterator[bytes]:
         return (self._shard(bucket, GATE, shard) for shard in range(bucket.shards))
@@ -307,12 +363,9 @@ class Upkeep(PassWorker):
     # --- rows of a bucket
 
     def _examine(self, visit: ExaminedBucket) -> tuple[list[Job], bytes]:
-        """Examine this peer's next rows of a bucket, in the shards for which it is responsible. Of a bucket without
-        versions, rules and encryption, only uploads and parts are examined. Return the jobs that they may need, and the
-        row to go on with, b"" at the end."""
-        bucket = visit.bucket
-        few = bucket.versioning == NEVER and not visit.rules.rules and not bucket.key_number
-        tables = (UPLOAD, PART) if few else KEY_TABLES
+        """Examine this peer's next rows of a bucket, in the shards for which it is responsible. Return the jobs that they
+        may need, and the row to go on with, b"" at the end."""
+        bucket, tables = visit.bucket, visit.tables
         jobs: list[Job] = []
         row = self._at.row if _bucket_of(self._at.row) == bucket.id else self._shard(bucket, tables[0], 0)
         for _ in range(SHARDS_A_STEP):
@@ -330,6 +383,23 @@ class Upkeep(PassWorker):
             row = self._shard(bucket, after[0], shard) if after else self._shard(bucket, tables[0], shard + 1)
         return jobs, row
 
+    def _examine_keys(self, visit: ExaminedBucket, heads: list[bytes]) -> tuple[list[Job], bytes]:
+        """As `_examine`, for the next changed keys, which are taken out of `heads`."""
+        jobs: list[Job] = []
+        enough = self.detail["rows"] + ROWS_A_PAGE
+        for _ in range(min(KEYS_A_STEP, len(heads))):
+            head = heads.pop()
+            for table in visit.tables:
+                start = bytes((table,)) + head[1:PREFIX_BYTES] + escaped(head[PREFIX_BYTES:])
+                start, end = (head, head + b"\0") if table == OBJECT else (start, prefix_end(start))
+                while start:
+                    page = self._rows.scan("rows", start, end, ROWS_A_PAGE)
+                    passed = self._judge(visit, page, jobs)
+                    start = max(page[-1][0] + b"\0", passed) if len(page) == ROWS_A_PAGE else b""
+            if self.detail["rows"] >= enough:
+                break
+        return jobs, b""
+
     def _shard(self, bucket: Bucket, table: int, shard: int) -> bytes:
         """Return the prefix of the rows in a shard."""
         return shard_prefix(table, bucket.id, shard, self._power)
@@ -345,7 +415,10 @@ class Upkeep(PassWorker):
                 try:
                     found = read_row(row, payload)
                     passed, job = self._job_for(visit, found, now_us)
-                    self._again(self._due_of(visit.rules, found, job is not None, now_us))
+                    if due_us := self._due_of(visit.rules, found, job is not None, now_us):
+                        self._again(due_us)
+                    else:
+                        self._note_changed(row)
                 except Corrupt as error:  # most likely written by a newer version
                     self._failed(error)
                     continue
@@ -378,7 +451,8 @@ class Upkeep(PassWorker):
 
     @staticmethod
     def _due_of(rules: Lifecycle, found: KeyRow, has_job: bool, now_us: int) -> float:
-        """From when a row has to be judged again, even if it stays as it is. The job of an old version says that itself."""
+        """From when a row has to be judged again, even if it stays as it is; 0: in the next pass. The job of an old
+        version says that itself."""
         match found:
             case HistoryRow(head=head):
                 return rules.next_change_us(found.key, head, now_us)
@@ -491,7 +565,7 @@ class Upkeep(PassWorker):
         """Delete the version that `expired` has judged. Raises Conflict or NotFound if it has changed or was removed
         since."""
         assert expired.judged is not None
-        self._again()
+        self._note_changed(bucket.objects(self._power).row_key(key))
         await self._objects.delete(bucket.name, key, expired, version=expired.judged.version)
         self._did("expired")
 

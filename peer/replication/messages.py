@@ -29,7 +29,7 @@ CLOCK = 49
 COPY_DIGESTS, COPY_LEAVES, COPY_LIST, COPY_FETCH = 50, 51, 52, 53
 HINTS, HINTED, HINT_KEEP, REPAIR = 60, 61, 62, 63
 PURGE_PROMISE, PURGE, FLOORS = 75, 76, 77
-NAMED, ATTEMPTS, DROP, REFERENCES, HELD = 70, 71, 72, 73, 74
+NAMED, ATTEMPTS, DROP, REFERENCES, HELD, AUDIT = 70, 71, 72, 73, 74, 78
 USAGE = 80
 BACKUP_PULL, BACKUP_SYNC, BACKUP_WAKE, BACKUP_SET = 81, 82, 83, 93
 
@@ -401,6 +401,13 @@ class Held(NamedTuple):
     chunks: Annotated[tuple[tuple[bytes, tuple[bytes, ...]], ...], f.many(f.row(f.chunk_key, f.many(f.key)))]
 
 
+class Audit(NamedTuple):
+    """Reply: OK, the replier's token (audit.py), [back pointer | None for each of `references`, which are keys]"""
+
+    tag: f.Tag
+    references: Annotated[tuple[bytes, ...], f.many(f.reference)]
+
+
 class PurgePromise(NamedTuple):
     """Reply: OK, [purge floor of each partition]"""
 
@@ -544,7 +551,7 @@ RECORDS: Mapping[int, type[Message]] = {
     COPY_LEAVES: CopyLeaves, COPY_LIST: CopyList, COPY_FETCH: CopyFetch, HINTS: Hints, HINTED: Hinted,
     HINT_KEEP: HintKeep, REPAIR: Repair, PURGE_PROMISE: PurgePromise, PURGE: Purge, FLOORS: Floors,
     NAMED: Named, ATTEMPTS: Attempts, DROP: Drop, REFERENCES: References, HELD: Held, USAGE: Usage, HISTORY: History,
-    METRICS: Metrics, CLOCK: Clock,
+    METRICS: Metrics, CLOCK: Clock, AUDIT: Audit,
     BACKUP_PULL: BackupPull, BACKUP_SYNC: BackupSync, BACKUP_WAKE: BackupWake, BACKUP_SET: BackupSet,
     FOUNDING: Founding, ADD_FRAGMENT_REFS: AddFragmentRefs, LOCATE: Locate, CODED: Coded,
 }  # fmt: skip
@@ -552,7 +559,7 @@ RECORDS: Mapping[int, type[Message]] = {
 
 GROW = {
     EPOCH_RELEASE, EPOCH_DECIDED, EPOCH_GET, MERGED, INFO, HOLDS, COPY_FETCH, HINT_KEEP, PURGE, FLOORS, NAMED, ATTEMPTS,
-    DROP, REFERENCES, HELD, USAGE, HISTORY, FOUNDING, METRICS, LOCATE, CODED, CLOCK,
+    DROP, REFERENCES, HELD, USAGE, HISTORY, FOUNDING, METRICS, LOCATE, CODED, CLOCK, AUDIT,
     BACKUP_PULL, BACKUP_SYNC, BACKUP_WAKE,
 }  # fmt: skip
 """Operations to which a later version may add fields: unknown ones at the end are ignored. Other operations are refused

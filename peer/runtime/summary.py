@@ -35,7 +35,7 @@ class Summary(NamedTuple):
     segments: Any
     references: Any
     fragments: Any
-    walk: Any
+    garbage: Any
     registers: Any
     sums: Any
     purge: Any
@@ -94,7 +94,7 @@ def resume(parts: Assembly, summary: Summary, *, chunks: bool) -> None:
     if chunks:
         parts.healing.chunk_dataset.digests.resume(summary.references)
         parts.healing.fragment_dataset.digests.resume(summary.fragments)
-        parts.healing.garbage.resume(summary.walk)
+        parts.healing.garbage.resume(summary.garbage)
 
 
 def _stamp(database: Path, sequence: int) -> tuple[object, ...]:

@@ -163,6 +163,9 @@ class ChunkStore:
         self.on_change: Callable[[bytes], None] = lambda key: None
         """Called with a chunk's key when the chunk is stored again or quarantined, or when references to it are
         deleted and `before_drop` is not called. `lost` and `found_again` do not call it."""
+        self.on_write: Callable[[str, bytes], None] = lambda table, key: None
+        """Called after a commit with a row that may be garbage now, or no longer: a reference that was written, or a chunk
+        that lost a reference, was adopted or was deleted."""
         self.before_drop: Callable[[bytes], Callable[[], None]] = self._changer
         """Called with the key of a reference that counts (`references`) before its deletion is queued. The result is
         called once that is durable."""
@@ -432,6 +435,7 @@ class ChunkStore:
                         self.on_reference(key)
                 if error is None:
                     self.on_touch(chunk, new)
+                    self.on_write(self.tables.refs, key)
             done(error)
 
         rows: list[Write] = [(self.tables.refs, key, encode_reference(key, backs[key])) for key in references]
@@ -677,6 +681,7 @@ class ChunkStore:
                     dropped[key]()
                 for chunk in dict.fromkeys(key[: self.name_end] for key in there):
                     self.on_touch(chunk, False)
+                    self.on_write(self.tables.chunks, chunk)
             for resume in [resume for key in there for resume in self._dropping.pop(key, ())]:
                 resume()
             done(error)
@@ -753,6 +758,7 @@ class ChunkStore:
                 self.damaged -= state in (QUARANTINED, LOST)
                 self.counts["removed"] += 1
                 self.counts["removed_bytes"] += gone
+                self.on_write(self.tables.chunks, chunk)
                 if extent is not None and gone:
                     self._release(extent)
                 if len(writes) > 1:  # references go with it
@@ -810,6 +816,7 @@ class ChunkStore:
             """If a lost chunk is live again, update `damaged` and call `on_change`. Then call `done` and the waiting
             calls."""
             self.changes += 1
+            self.on_write(self.tables.chunks, key)
             self.held_bytes += extent.length if error is None else 0
             if error is None and state == LOST:
                 self.damaged -= 1

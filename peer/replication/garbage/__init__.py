@@ -3,7 +3,8 @@
 Start at `garbage`: its docstring says what may be deleted, and why no race deletes more.
 
 garbage         the worker: drops references, walks over all rows to find what was missed
-survey          tells whether any register in the cluster has changed, so that the walk can rest
+audit           tells whether garbage may have gone unreported, so that the walk can rest otherwise
+survey          the same for older rings: whether any register in the cluster has changed
 orphans         deletes the chunks that no reference names: the only place where a chunk's intact bytes are deleted
 attempts        issues an attempt for each put, and knows which of its own are still open
 attempt_state   decides whether an attempt is dead, so that its references may go

@@ -38,6 +38,7 @@ ASK_S = 3.0
 PAIRS_MOST = 512
 AT_ONCE = 16
 DEAD_KEPT = 16_384
+GUESSED_MOST = 10_000
 
 Pair = tuple[bytes, bytes]
 """(back pointer of a reference, which is the row key of a head; attempt)."""
@@ -57,6 +58,8 @@ class Naming:
     first_row: Callable[[bytes], bytes] = lambda back: back
     """Back pointer -> the row to ask first, in the same shard. If that is another row, `elsewhere` includes the back
     pointer itself."""
+    first_chunk: Callable[[bytes, bytes], tuple[bytes, bytes] | None] = lambda row, payload: None
+    """(key of any row, payload) -> the name of the first chunk that the record names, and its attempt. Raises Corrupt."""
 
 
 class AttemptStates:
@@ -77,6 +80,9 @@ class AttemptStates:
         self._elsewhere = naming.elsewhere if "heads_alone" not in unsafe else lambda back, attempt: ()
         self._first_row = naming.first_row
         self.names_in = naming.names_in
+        self.first_chunk = naming.first_chunk
+        self.guessed: set[bytes] = set()
+        """Rows that were assumed to name an attempt because they cannot be decoded, until they are replaced."""
         self._dead: OrderedDict[bytes, None] = OrderedDict()
         self.silent: tuple[str, ...] = ()
         """Names of the coordinators that did not answer during the last `are_dead`. The chunks that they stored are
@@ -95,13 +101,19 @@ class AttemptStates:
         """True if the attempt is known to be dead; False proves nothing."""
         return attempt in self._dead
 
+    def was_guessed(self, row: bytes) -> bool:
+        """Take a row that is replaced out of `guessed`, and return whether it may have been in it."""
+        found = row in self.guessed or len(self.guessed) >= GUESSED_MOST
+        self.guessed.discard(row)
+        return found
+
     # --- an owner of heads answers
 
     def on_named(self, message: messages.Named, reply: Reply) -> None:
-        """(NAMED, tag, [[head's row key, attempt]]) -> OK, [`_names` for each of the first PAIRS_MOST]."""
-        reply((OK, [self._names(back, attempt) for back, attempt in message.pairs[:PAIRS_MOST]]))
+        """(NAMED, tag, [[head's row key, attempt]]) -> OK, [`names` for each of the first PAIRS_MOST]."""
+        reply((OK, [self.names(back, attempt) for back, attempt in message.pairs[:PAIRS_MOST]]))
 
-    def _names(self, back: bytes, attempt: bytes) -> bool:
+    def names(self, back: bytes, attempt: bytes) -> bool:
         """Whether this peer's copy of the head, or of a row to which its record may have moved (`Naming.elsewhere`),
         names the attempt. A damaged row does not count; an intact one whose payload cannot be decoded does."""
         for row in (self._first_row(back), *self._elsewhere(back, attempt)):
@@ -117,13 +129,15 @@ class AttemptStates:
         try:
             return self._attempt_in(row, payload) == attempt
         except Corrupt:
+            if len(self.guessed) < GUESSED_MOST:
+                self.guessed.add(row)
             return True  # perhaps of a newer format, so assume that it does
 
     # --- an owner of chunks asks
 
     async def named(self, pairs: Sequence[Pair]) -> list[bool | None]:
         """For each pair (head's row key, attempt), ask one owner of the head whether its own rows name the attempt
-        (`_names`). None if that owner failed or refused."""
+        (`names`). None if that owner failed or refused."""
         found: dict[Pair, bool | None] = dict.fromkeys(pairs)
         batches: dict[str, list[Pair]] = {}
         for pair in found:

@@ -11,11 +11,12 @@ GARBAGE-2  A chunk's row is deleted only in a turn of the event loop in which no
 
 The coordinator that replaced a head tells the owners at once which references to delete. It keeps that list only in
 memory, so a crash, an owner out of reach or a full queue can lose entries. The **walk** finds what was missed: it reads
-all references and all chunks of this peer, again and again. Its position is durable.
+all references and all chunks of this peer. Its position is durable.
 
-GARBAGE-3  A pass of the walk is left out only if the last one doubted no reference and no chunk, and nothing on which it
-    depends has changed since it began: the epoch, this peer's references and chunks, and the registers of every living
-    owner (`survey`).
+GARBAGE-3  A pass of the walk reads all rows, unless the epoch is the same as when the last such pass began and no peer has
+    had a lapse since (`audit`). Otherwise it reads only the rows that were doubted when they were last checked.
+GARBAGE-4  Each reference that is written, and each chunk that loses one, is checked as in the walk a moment later, while
+    its pages are still in the cache. If too many rows are written or doubted, the next pass reads all.
 
 These races are safe:
 
@@ -42,9 +43,12 @@ These races are safe:
 from __future__ import annotations
 
 import math
-from collections import Counter, deque
+from collections import Counter, OrderedDict, deque
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
+from itertools import islice, takewhile
+from typing import Any
 
 import msgpack
 
@@ -53,10 +57,10 @@ from peer.replication import messages, meta
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import BOTH, KEYS_END, NAME_END, chunk_key, copy_key, split_names
 from peer.replication.chunks.store import ChunkStore, answer_to
-from peer.replication.env import Cluster, Env, Reply, RowStore
+from peer.replication.env import Cluster, Env, Reply, RowStore, read_rows
 from peer.replication.garbage.attempt_state import AttemptStates, Pair
+from peer.replication.garbage.audit import Audit
 from peer.replication.garbage.orphans import FragmentOrphans, Orphans, holders_of, live_sets
-from peer.replication.garbage.survey import survey
 from peer.replication.messages import DROP, OK
 from peer.replication.quorum import Round
 from peer.replication.workers import Worker
@@ -70,6 +74,10 @@ PAGE_EVERY_S = 0.5
 UNSURE_S = 60.0
 """The pause after a pass of the walk in which an owner of heads did not answer."""
 RESUME_S = 300.0
+SETTLED_S = 10.0
+"""By then most puts have committed their head, and most reports of garbage have arrived."""
+NOTED_MOST = 50_000
+NOTED_A_STEP = 256
 KEYS_A_STEP = 512
 KEYS_A_MESSAGE = 256
 CHECKED_A_STEP = 64
@@ -138,8 +146,14 @@ class Garbage(Worker):
         self._page_at_s = env.now()
         self._unsure = False
         self._requested = False  # by `start`: the next pass is not left out
-        self._began: tuple[bytes, int] | None = None
-        """The survey and `ChunkStore.changes` when the last pass began; None if that pass has doubted something."""
+        self._began: bytes | None = None
+        """The survey when the last pass over all rows began; None if the next pass must read them all."""
+        self._settled_s = min(SETTLED_S, pass_every_s / 2)
+        self.audit = Audit(env, cluster, chunks.store, states, self._settled_s)
+        self._noted: OrderedDict[tuple[str, bytes], float] = OrderedDict()  # (table, key) -> when to check it
+        self._again: dict[tuple[str, bytes], None] = {}  # doubted rows, for the next pass
+        self._dropping = 0  # calls of `_drop` that have not ended well
+        self._store.on_write = self._store.fragments.on_write = self._written
         self._stored = position != (0, b"")  # whether the stored position is within a pass
         self._forgotten = 0
         self._about_silent = ""
@@ -164,7 +178,7 @@ class Garbage(Worker):
         `kind` is 0, else those of the manifests of a head of that kind. If FAILED_MOST are queued, the references are
         left to the walk."""
         if len(self._failed) >= FAILED_MOST:
-            self._forgotten += 1  # the walk finds them
+            self._leave_to_walk()
             return
         self._failed.append(_Failed(attempt, back, names, kind, 0.0))
         self.wake()
@@ -173,7 +187,7 @@ class Garbage(Worker):
         """Queue references of a dead attempt to be deleted; `names` and `kind` are as in `replaced`. If the queue is
         full, the walk finds them later."""
         if len(self._replaced) >= REPLACED_MOST:
-            self._forgotten += 1
+            self._leave_to_walk()
             return
         self._replaced.append(_Replaced(attempt, names, kind, self.env.now()))
         self.wake()
@@ -185,7 +199,11 @@ class Garbage(Worker):
             self._doubted.setdefault(key, (back, 0.0))
             self.wake()
         else:
-            self._forgotten += 1
+            self._leave_to_walk()
+
+    def _leave_to_walk(self) -> None:
+        self._forgotten += 1
+        self.audit.lapse()
 
     def check(self, chunk: bytes) -> None:
         """Queue a chunk or a fragment, given its key, to be checked as an orphan (`Orphans.add`). The check comes after
@@ -267,22 +285,22 @@ class Garbage(Worker):
         self.wake()
 
     def forget(self) -> None:
-        """Do not leave out the next pass of the walk."""
+        """Have the next pass of the walk read all rows."""
         self._began = None
 
-    @property
-    def _changes(self) -> int:
-        return self._store.changes + self._store.fragments.changes
+    def summary(self) -> tuple[Any, ...]:
+        """What the next process needs to leave out the walk, and to let the other peers leave out theirs."""
+        if self._replaced or self._dropping:
+            self.audit.lapse()
+        began = self._began if (self._table, self._cursor) == (0, b"") else None
+        return began, [*self._noted, *self._again], self.audit.summary()
 
-    def summary(self) -> bytes | None:
-        """The survey with which the next pass of the walk could be left out, if any."""
-        whole = (self._table, self._cursor) == (0, b"")
-        return self._began[0] if whole and self._began and self._began[1] == self._changes else None
-
-    def resume(self, summary: bytes | None) -> None:
+    def resume(self, summary: Sequence[Any]) -> None:
         """Go on from the `summary` of the last process. The first pass then waits, as other members may be starting, too."""
-        if summary is not None:
-            self._began = summary, self._changes
+        self._began, rows, audit = summary
+        self.audit.resume(audit)
+        self._again = dict.fromkeys((table, key) for table, key in rows)
+        if self._began is not None:
             self._page_at_s = self.env.now() + min(self.pass_every_s, RESUME_S)
 
     def oldest_s(self) -> float | None:
@@ -294,7 +312,9 @@ class Garbage(Worker):
         """The time of the next scheduled work, on the clock of `env.now()`."""
         doubts = min((not_before_s for _, not_before_s in self._doubted.values()), default=math.inf)
         failed = min((one.not_before_s for one in self._failed), default=math.inf)
-        return min(self._page_at_s, self.orphans.due_s(), self.fragment_orphans.due_s(), doubts, failed)
+        orphans = min(self.orphans.due_s(), self.fragment_orphans.due_s())
+        noted = next(iter(self._noted.values()), math.inf)
+        return min(self._page_at_s, orphans, doubts, failed, noted, self.audit.due_s())
 
     async def step(self) -> bool:
         """Check some references and chunks, delete what is garbage, and continue the walk. Return whether there was
@@ -311,6 +331,8 @@ class Garbage(Worker):
             counts.update(orphans.counts)
             worked = bool(looked_at) or worked
         self.detail.update(counts)
+        worked = await self.audit.step() or worked
+        worked = await self._check_noted() or worked
         return await self._walk() or worked
 
     # --- checking and deleting references
@@ -342,6 +364,7 @@ class Garbage(Worker):
             return self._states.names_in(kind, await self._chunks.load(manifest))
         except AtollError as error:
             self.last_error = str(error)
+            self.audit.lapse()
             return b""
 
     async def _check_failed(self) -> bool:
@@ -387,6 +410,7 @@ class Garbage(Worker):
                     break
         if not some:
             return False
+        unreported = {key for key, _ in some if not self._states.known_dead(key[NAME_END:])}
         answers = await self._are_dead([(back, key[NAME_END:]) for key, back in some])
         unneeded = []
         for (key, back), dead in zip(some, answers, strict=True):
@@ -395,6 +419,8 @@ class Garbage(Worker):
                 unneeded.append(key)
             elif dead is None:
                 self._doubted[key] = back, self.env.now() + RETRY_S
+        if unreported.intersection(unneeded):
+            self.audit.lapse()  # other peers may have more references of these attempts
         await self._drop(unneeded)
         return True
 
@@ -402,6 +428,8 @@ class Garbage(Worker):
         """Delete these references on this peer and on all owners and holders of their chunks. Those that gossip believes
         dead are skipped. A failure sets `last_error`, and is neither raised nor retried: their walk finds them."""
         epoch, by_member = self._cluster.epoch, dict[str, list[bytes]]()
+        untold = self.detail["untold"]
+        self._dropping += 1
         for key in keys:
             owners = {owner for owners in live_sets(epoch, key) for owner in owners}
             for member in sorted(owners | holders_of(epoch, key) | {self._cluster.me}):
@@ -420,13 +448,43 @@ class Garbage(Worker):
             if not await one.future:
                 self.detail["untold"] += 1
                 self.last_error = one.summary()
+        self._dropping -= 1
+        if self.detail["untold"] != untold:
+            self.audit.lapse()
         self.did(len(keys))
+
+    # --- rows that have changed (GARBAGE-4)
+
+    def _written(self, table: str, key: bytes) -> None:
+        self._note(table, key, self._settled_s)
+        if table == self._store.tables.refs and not self.orphans.owns(key):
+            self._note(self._store.tables.chunks, key[:NAME_END], self._settled_s)
+
+    def _note(self, table: str, key: bytes, after_s: float) -> None:
+        if len(self._noted) < NOTED_MOST:
+            self._noted[table, key] = self.env.now() + after_s
+            self._noted.move_to_end((table, key), last=after_s > 0)
+        else:
+            self.forget()
+
+    async def _check_noted(self) -> bool:
+        """Check some noted rows that are due, and return whether there were any."""
+        now = self.env.now()
+        due = list(takewhile(lambda one: one[1] <= now, islice(self._noted.items(), NOTED_A_STEP)))
+        for row, _ in due:
+            del self._noted[row]
+            self._doubt(*row)  # until it is checked, which may fail
+        for table in _TABLES:
+            if keys := [key for (its_table, key), _ in due if its_table == table]:
+                await self._check_page(table, keys)
+        return bool(due)
 
     # --- the walk
 
     async def _walk(self) -> bool:
         """Check the next page of rows, if it is due, and store the position. A pass reads all references, then all
-        chunks, then the same for fragments. Always returns False, because the next page has its own time."""
+        chunks, then the same for fragments. The next page has its own time: True is returned only if a pass
+        leaves its work to `_check_noted`."""
         now = self.env.now()
         if now < self._page_at_s:
             return False
@@ -434,12 +492,14 @@ class Garbage(Worker):
         if (self._table, self._cursor) == (0, b"") and await self._is_needless():
             self.detail["passes"] += 1
             self._page_at_s = now + self.pass_every_s
-            return False
+            for table, key in reversed(self._again):
+                self._note(table, key, 0.0)
+            return bool(self._noted)
         self._stored = self._stored or bool(self._cursor)
-        began, self._began = self._began, None  # an error counts as a doubt
-        page = self._rows.scan(_TABLES[self._table], self._cursor, KEYS_END, PAGE_ROWS)
-        if not await self._check_page([(bytes(key), row) for key, row in page]):
-            self._began = began
+        scan = partial(self._rows.scan, _TABLES[self._table], self._cursor, KEYS_END, PAGE_ROWS)
+        page = await read_rows(self.env, self._rows, scan)
+        if not await self._check_page(_TABLES[self._table], [bytes(key) for key, _ in page]):
+            self._unsure = True
         self.detail["walked"] += len(page)
         if len(page) == PAGE_ROWS:
             self._cursor = page[-1][0] + b"\0"
@@ -461,32 +521,52 @@ class Garbage(Worker):
         return _TABLES if self._store.fragments.in_use else _TABLES[:2]
 
     async def _is_needless(self) -> bool:
-        """Whether the pass that is due can be left out (GARBAGE-3). If not, note on what it begins."""
+        """Whether the pass that is due need not read all rows (GARBAGE-3). If it must, note on what it begins."""
         requested, self._requested = self._requested, False
         if all(self._rows.last(table) is None for table in self._tables):
             return True
-        found = await survey(self.env, self._cluster)
-        before, self._began = self._began, None if found is None else (found, self._changes)
-        return before is not None and before == self._began and not requested
+        found = await self.audit.survey()
+        before, self._began = self._began, found
+        if before is not None and before == found and not requested:
+            return True
+        self._again.clear()
+        return False
 
-    async def _check_page(self, page: Sequence[tuple[bytes, bytes]]) -> bool:
-        """Queue what may be garbage in a page of the walk; it is checked again before it is deleted. A chunk is queued
-        if it has no reference or this peer does not own it. A reference is queued if one owner of its head says that
-        its attempt is not named. If that owner does not answer, the next pass comes within UNSURE_S of this one's end.
-        Scrub handles damaged references. Return whether anything was doubted."""
-        store = self._store if self._table < 2 else self._store.fragments
-        if _TABLES[self._table] == store.tables.chunks:
+    async def _check_page(self, table: str, keys: Sequence[bytes]) -> bool:
+        """Queue what may be garbage among these rows, and doubt it until the next pass; it is checked again before it is
+        deleted. A chunk is queued if it has no reference or this peer does not own it. A reference is queued if one
+        owner of its head says that its attempt is not named. Scrub handles damaged references. Return False if an owner
+        did not answer."""
+        store = self._store if table in _TABLES[:2] else self._store.fragments
+        if table == store.tables.chunks:
             queue = self._orphans_in(store)
-            orphans = [key for key, _ in page if not (queue.owns(key) and store.referenced(key))]
-            for chunk in orphans:
+
+            def is_needless(chunk: bytes) -> bool:
+                needed = queue.owns(chunk) and store.referenced(chunk)
+                return not needed and self._rows.get(table, chunk) is not None
+
+            needless = await read_rows(self.env, self._rows, lambda: list(filter(is_needless, keys)))
+            for chunk in keys:
+                self._again.pop((table, chunk), None)
+            for chunk in needless:
+                self._doubt(table, chunk)
                 if chunk not in queue:  # or a grace time longer than a pass would never end
                     self.check(chunk)
-            return bool(orphans)
-        found = [(copy_key(key, store.tables), store.back_of(key)) for key, _ in page]
-        known = [(key, back) for key, back in found if back is not None]  # scrub repairs damaged rows
-        named = await self._states.named([(back, key[NAME_END:]) for key, back in known])
+            return True
+        backs = await read_rows(self.env, self._rows, lambda: list(map(store.back_of, keys)))
+        known = [(key, back) for key, back in zip(keys, backs, strict=True) if back is not None]
+        named = await self._states.named([(back, key[store.name_end :]) for key, back in known])
+        for key in keys:
+            self._again.pop((table, key), None)
         for (key, back), answer in zip(known, named, strict=True):
+            if not answer:
+                self._doubt(table, key)
             if answer is False:
-                self.check_reference(key, back)
-            self._unsure = self._unsure or answer is None
-        return not all(named)
+                self.check_reference(copy_key(key, store.tables), back)
+        return None not in named
+
+    def _doubt(self, table: str, key: bytes) -> None:
+        if len(self._again) < NOTED_MOST:
+            self._again[table, key] = None
+        else:
+            self.forget()

@@ -10,7 +10,8 @@ Listings have to skip tombstones. So a partition with more than `CROWDED` of the
 PURGE-1  If one owner has a floor, all owners had agreed to it. So every owner may adopt it at any later time, also one
     that has joined since: it holds only what it merged from those owners. The floor is sent again until all owners have
     it.
-PURGE-2  A partition is not searched again while its digest is the same as at a search that found no tombstone.
+PURGE-2  A partition is searched once. From then on its tombstones are noted as they are stored, unless there are more than
+    NOTED_MOST in all partitions together.
 """
 
 from __future__ import annotations
@@ -27,11 +28,11 @@ from peer.replication import messages
 from peer.replication.ballot import NONE, ceiling
 from peer.replication.copying.digests import Digests
 from peer.replication.env import Cluster, Env, Reply, RowStore, answer_later
-from peer.replication.keys import ranges_of
+from peer.replication.keys import partition_in, ranges_of
 from peer.replication.messages import COPY_DIGESTS, FAILED, OK, PURGE, PURGE_PROMISE, REGISTERS, status_of
 from peer.replication.quorum import Poll
-from peer.replication.registers.acceptor import Acceptor
-from peer.replication.value import KIND_SLICE, TOMBSTONES, decode_row
+from peer.replication.registers.acceptor import Acceptor, Stored
+from peer.replication.value import KIND_SLICE, TOMBSTONES, decode_row, is_tombstone
 from peer.replication.workers import Worker
 from ring.epoch import Epoch
 
@@ -42,6 +43,7 @@ PARTITIONS_A_STEP = 32
 CROWDED_A_STEP = 4
 ROWS_A_SLICE = 500
 ROWS_A_COMMIT = 1_000
+NOTED_MOST = 50_000
 ASK_S = 5.0
 REMOVE_S = 60.0
 """How long an owner may take to delete its tombstones. A million take some 20 s. If it takes longer, it gets the
@@ -57,6 +59,14 @@ class _Wait:
     ends_s: float
     ahead: dict[int, bytes] = field(default_factory=dict)
     """By partition: the ballot of a tombstone that the last pass has found in the future."""
+
+
+@dataclass(slots=True)
+class _Noted:
+    """Keys of rows of one partition. Once a search has ended (`whole`), they include all its tombstones."""
+
+    keys: set[bytes] = field(default_factory=set)
+    whole: bool = False
 
 
 class Purge(Worker):
@@ -80,7 +90,9 @@ class Purge(Worker):
         self._cluster = cluster
         self._acceptor = acceptor
         self._digests = digests
-        self._clean: dict[int, bytes] = {}  # partition -> its mark when it had no tombstone (PURGE-2)
+        self._noted: dict[int, _Noted] = {}  # by partition (PURGE-2)
+        self._noted_keys = 0
+        acceptor.watchers.append(self._watch)
         self._most_will_do = "purge_by_most" in unsafe
         self._next = _Wait(age_s, env.now(), env.now() + age_s)
         self._next_early = _Wait(early_s, env.now(), env.now() + early_s)
@@ -93,12 +105,28 @@ class Purge(Worker):
         self.detail = dict.fromkeys(("purged", "partitions", "waiting", "passes"), 0)
 
     def summary(self) -> tuple[Any, Any]:
-        """Which partitions have no tombstones, and which floors all owners have."""
-        return self._clean, self._reported
+        """Which rows may be tombstones, and which floors all owners have."""
+        return {at: list(one.keys) for at, one in self._noted.items() if one.whole}, self._reported
 
     def resume(self, summary: tuple[Any, Any]) -> None:
         """Go on from the `summary` of the last process."""
-        self._clean, self._reported = summary
+        noted, self._reported = summary
+        self._noted = {at: _Noted(set(keys), whole=True) for at, keys in noted.items()}
+        self._noted_keys = sum(map(len, noted.values()))
+
+    def _watch(self, stored: Stored) -> None:
+        if is_tombstone(stored.value):
+            self._note(partition_in(stored.key), [stored.key])
+
+    def _note(self, partition: int, keys: list[bytes]) -> None:
+        noted = self._noted.get(partition)
+        if noted is not None:
+            self._noted_keys -= len(noted.keys)
+            noted.keys.update(keys)
+            if self._noted_keys + len(noted.keys) > NOTED_MOST:
+                del self._noted[partition]
+            else:
+                self._noted_keys += len(noted.keys)
 
     # --- the first owner coordinates
 
@@ -133,8 +161,7 @@ class Purge(Worker):
         agree: dict[tuple[tuple[str, ...], bytes], list[int]] = {}
         again: dict[tuple[str, ...], list[tuple[int, bytes]]] = {}
         for partition in some:
-            # PURGE-2 needs the digest; without other owners nothing else builds it.
-            for _ in self._digests.build(partition):
+            for _ in self._digests.build(partition):  # without other owners nothing else builds it
                 await self.env.sleep(0)
             if self._early and not await self._is_crowded(partition):
                 continue
@@ -255,22 +282,26 @@ class Purge(Worker):
     def _tombstones(self, partition: int) -> Iterator[list[tuple[bytes, bytes]]]:
         """Yield the tombstones of a partition as lists of (row key, ballot), one list, possibly empty, for each
         ROWS_A_SLICE rows. Damaged rows are left out. The caller must let other tasks run in between."""
-        mark, clean = self._digests.mark([partition]), True
-        if mark is not None and self._clean.get(partition) == mark:
+        noted = self._noted.setdefault(partition, _Noted())
+        if noted.whole:
+            keys = sorted(noted.keys)
+            for at in range(0, len(keys), ROWS_A_SLICE):
+                some = keys[at : at + ROWS_A_SLICE]
+                found = _tombstones_in([(key, row) for key in some if (row := self._rows.get("rows", key))])
+                if self._noted.get(partition) is noted:
+                    gone = noted.keys.intersection(some).difference(key for key, _ in found)
+                    noted.keys -= gone
+                    self._noted_keys -= len(gone)
+                yield found
             return
         for start, end in ranges_of(partition):
             while start:
                 page = self._rows.scan("rows", start, end, ROWS_A_SLICE)
-                found: list[tuple[bytes, bytes]] = []
-                for key, row in page:
-                    if row[KIND_SLICE] >= TOMBSTONES:
-                        with suppress(Corrupt):
-                            found.append((key, decode_row(key, row).ballot))
-                clean = clean and not found
+                found = _tombstones_in(page)
+                self._note(partition, [key for key, _ in found])
                 yield found
                 start = page[-1][0] + b"\0" if len(page) == ROWS_A_SLICE else b""
-        if clean and mark is not None:
-            self._clean[partition] = mark
+        noted.whole = True
 
     # --- answers of an owner
 
@@ -329,13 +360,31 @@ class Purge(Worker):
 
     async def _remove(self, partition: int, floor: bytes, keys: list[tuple[bytes, bytes]]) -> None:
         """Delete these tombstones, each (row key, ballot), and adopt the floor, in one commit. Tombstones that were
-        replaced meanwhile stay. Raises the error if the commit fails. If any was to go, the digest is dropped."""
+        replaced meanwhile stay. Raises the error if the commit fails."""
+        keys = [(key, ballot) for key, ballot in keys if self._acceptor.may_purge(key, ballot)]
+        folds = [self._digests.deleting(key, ballot) for key, ballot in keys]
         done = self.env.future()
-        removed = self._acceptor.purge(partition, floor, keys, done.set_result)
+
+        def committed(error: AtollError | None) -> None:
+            if error is not None:
+                self._digests.drop(partition)
+            for fold in folds:
+                fold()
+            done.set_result(error)
+
+        removed = self._acceptor.purge(partition, floor, keys, committed)
         error = await done
-        if removed:
-            self._digests.drop(partition)
         if error is not None:
             raise error
         self.detail["purged"] += removed
         self.did(removed)
+
+
+def _tombstones_in(rows: Sequence[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+    """(key, ballot) of the intact tombstones among these rows."""
+    found: list[tuple[bytes, bytes]] = []
+    for key, row in rows:
+        if row[KIND_SLICE] >= TOMBSTONES:
+            with suppress(Corrupt):
+                found.append((key, decode_row(key, row).ballot))
+    return found

@@ -79,6 +79,7 @@ class Healing:
             env, rows, replica, chunks, self.attempts,
             grace_s=options.garbage_after_s, pass_every_s=options.garbage_every_s,
         )  # fmt: skip
+        replica.acceptor.watchers.append(self.garbage.audit.watch)
         self.purge = Purge(
             env, rows, replica, replica.acceptor, replica.register_dataset.digests,
             age_s=options.tombstone_age_s, unsafe=unsafe,
@@ -122,6 +123,7 @@ class Healing:
         serve(messages.Repair, chunks.on_repair)
         serve(messages.Named, self.attempts.on_named)
         serve(messages.Drop, self.garbage.on_drop)
+        serve(messages.Audit, self.garbage.audit.on_audit)
         serve(messages.References, orphans.on_references)
         serve(messages.Held, orphans.on_held)
         serve(messages.PurgePromise, self.purge.on_promise)

@@ -23,6 +23,7 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from peer.errors import AtollError, Corrupt, Full, ProtocolError
 from peer.replication import messages
@@ -60,6 +61,17 @@ def needs_room(key: bytes, payload: bytes | None) -> bool:
     """Whether a nearly full disk refuses this value. Only what belongs to objects is refused. Tombstones, gates,
     records of buckets and marks of removals are needed to free space, and may use the reserve of the ballast file."""
     return key[0] >= OBJECT and payload is not None and not payload.startswith(REMOVING)
+
+
+class Stored(NamedTuple):
+    """A value whose commit has ended, perhaps with an error."""
+
+    key: bytes
+    value: bytes
+    replaced: bytes | None
+    """The value before; None if there was none, or if it had inline bytes and so named no chunks."""
+    copied: bool
+    """Whether it came from another owner, because this one had missed the accept."""
 
 
 @dataclass(slots=True)
@@ -101,6 +113,8 @@ class Acceptor:
         one."""
         self.on_row: Callable[[bytes, bytes], None] = lambda key, ballot: None
         """As `on_commit`, for the journal of backups. It is called before the accept is answered."""
+        self.watchers: list[Callable[[Stored], None]] = []
+        """Workers that note what has changed, so that they need not search for it. They must not read rows."""
         self.on_damage: Callable[[bytes], None] = lambda key: None
         """Called when a damaged row is about to be replaced."""
         self.sums: Sums | None = None
@@ -206,7 +220,7 @@ class Acceptor:
         room = self._room_for(key, value)
         if room != OK:
             return reply((room, False))
-        self._store(key, entry, Accepted(ballot, value, 0), side, reply)
+        self._store(key, entry, Accepted(ballot, value, 0), side, reply, copied=True)
         entry.promised = max(promised, ballot)
         return None
 
@@ -219,9 +233,7 @@ class Acceptor:
         Tombstones that were replaced meanwhile stay. Returns how many are being removed. `done` is called when that is
         durable, or with an error; the floor holds in memory even then.
         """
-        gone = [
-            key for key, ballot in tombstones if key not in self._pending and self.ballot_of(key) == ballot
-        ]
+        gone = [key for key, ballot in tombstones if self.may_purge(key, ballot)]
         for key in gone:
             entry = self.promises.get(key)
             if entry is not None:
@@ -242,6 +254,10 @@ class Acceptor:
             [self.floors.raise_floor(partition, floor), *(("rows", key, None) for key in gone)], committed
         )
         return len(gone)
+
+    def may_purge(self, key: bytes, ballot: bytes) -> bool:
+        """Whether the tombstone with this ballot is there, and not being replaced or removed."""
+        return key not in self._pending and self.ballot_of(key) == ballot
 
     def _room_for(self, key: bytes, value: bytes) -> int:
         """OK, or the refusal if there is no room for this value: BUSY or IS_FULL."""
@@ -265,7 +281,7 @@ class Acceptor:
         room = self._room_for(key, value)
         if room != OK:
             return reply((room, False))
-        return self._store(key, entry, Accepted(ballot, value, 0), side, reply)
+        return self._store(key, entry, Accepted(ballot, value, 0), side, reply, copied=True)
 
     def discard(self, keys: Sequence[bytes], done: Callable[[AtollError | None], None]) -> None:
         """Delete rows with their inline bytes and promises; the inline bytes of a damaged row stay. Only for partitions
@@ -292,10 +308,13 @@ class Acceptor:
 
         self._rows.commit(writes, discarded)
 
-    def _store(self, key: bytes, entry: Entry, new: Accepted, side: bytes | None, reply: Reply) -> None:
+    def _store(
+        self, key: bytes, entry: Entry, new: Accepted, side: bytes | None, reply: Reply, copied: bool = False
+    ) -> None:
         """Queue the commit of an accept that passed all checks. `entry` and the cache of gates change at once. `side`
         are the new inline bytes, if any; the old ones are deleted. `reply` is called when the commit has ended."""
         ballot, value = new.ballot, new.value
+        stored = Stored(key, value, self._replaced(key, entry), copied)
         if is_tombstone(value):
             self.tombstones[partition_in(key)] += 1
         side_id = 0
@@ -325,9 +344,20 @@ class Acceptor:
         bound = self.promises.cover(ballot)
         if bound is not None:
             writes.append(bound)
-        self._rows.commit(
-            writes, lambda error: self._committed(key, old, ballot, weight, bound, error, reply)
-        )
+
+        def committed(error: AtollError | None) -> None:
+            for watcher in self.watchers:
+                watcher(stored)
+            self._committed(key, old, ballot, weight, bound, error, reply)
+
+        self._rows.commit(writes, committed)
+
+    def _replaced(self, key: bytes, entry: Entry) -> bytes | None:
+        """`Stored.replaced`. If the row cannot be read, the other owners know it."""
+        if entry.ballot != NONE and not entry.side_id:
+            with contextlib.suppress(Corrupt):
+                return self._pending_value(key) or decode_row(key, self._rows.get("rows", key)).value
+        return None
 
     def read(self, message: messages.Read, reply: Reply) -> None:
         """Answer with the accepted state, with its inline bytes if wanted, after any pending commit of the row (ACC-2).

@@ -78,6 +78,7 @@ VALID: dict[int, list[Any]] = {
     m.DROP: [1, [CHUNK + ATTEMPT]],
     m.REFERENCES: [1, [CHUNK]],
     m.HELD: [1, [[CHUNK, [ATTEMPT]]]],
+    m.AUDIT: [1, [CHUNK + ATTEMPT]],
     m.PURGE_PROMISE: [1, [3], BALLOT],
     m.PURGE: [1, [[3, BALLOT]]],
     m.FLOORS: [1, [3]],

@@ -1,0 +1,172 @@
+"""Tells whether garbage may have gone unreported, so that the walk over all references is needed (GARBAGE-3).
+
+The coordinator that replaces a head reports its references as garbage. Each owner of the head sees the replacement, too,
+and checks a little later that the report has arrived. It looks for one **witness**: the reference to the first chunk.
+
+AUDIT-1  Each peer has a token, which it replaces after a **lapse**: an event that may have left references of a dead attempt
+    on other peers. A process that does not follow a clean stop begins with a new token.
+AUDIT-2  These are lapses: a report that this peer could not queue or deliver; a witness that is still there although no
+    row names its attempt; a dead reference that was found and not reported; and the replacement of a row about which this
+    peer may have misled a walk, because its copy was outdated or could not be decoded.
+
+Below SEEKS_LEVEL not every peer audits. Then any change of a register counts as a lapse.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import islice, takewhile
+from math import inf
+from typing import Any, NamedTuple
+
+from blake3 import blake3
+
+from peer.errors import Corrupt, Unavailable
+from peer.replication import messages
+from peer.replication.agreement.levels import SEEKS_LEVEL
+from peer.replication.chunks.rows import NAME_END, chunk_key
+from peer.replication.chunks.store import ChunkStore
+from peer.replication.env import Cluster, Env, Reply
+from peer.replication.garbage.attempt_state import AttemptStates, Pair
+from peer.replication.garbage.orphans import holders_of, live_sets
+from peer.replication.garbage.survey import survey
+from peer.replication.messages import AUDIT, OK
+from peer.replication.quorum import ask
+from peer.replication.registers.acceptor import Stored
+from peer.replication.value import payload_of
+
+NOTES_MOST = 20_000
+NOTES_A_STEP = 256
+ASK_S = 5.0
+
+
+class _Note(NamedTuple):
+    """A payload that a commit on this peer has replaced."""
+
+    due_s: float
+    row: bytes
+    payload: bytes
+    copied: bool
+
+
+class Audit:
+    """One peer's token, and the replacements that it has yet to check. `after_s`: how long a report may take."""
+
+    def __init__(
+        self, env: Env, cluster: Cluster, store: ChunkStore, states: AttemptStates, after_s: float
+    ) -> None:
+        self._env = env
+        self._cluster = cluster
+        self._store = store
+        self._states = states
+        self._after_s = after_s
+        self._notes: deque[_Note] = deque()
+        self._token: int | None = None  # drawn when it is first asked for
+
+    def lapse(self) -> None:
+        """Have every peer make its next walk (AUDIT-1)."""
+        self._token = None
+
+    def summary(self) -> tuple[Any, ...]:
+        return self._token, [note[1:] for note in self._notes], list(self._states.guessed)
+
+    def resume(self, summary: Sequence[Any]) -> None:
+        """Go on from the `summary` of the last process."""
+        self._token, notes, guessed = summary
+        self._notes.extend(_Note(self._env.now() + self._after_s, *note) for note in notes)
+        self._states.guessed.update(guessed)
+
+    @property
+    def _all_audit(self) -> bool:
+        return self._cluster.epoch.format_level >= SEEKS_LEVEL
+
+    async def survey(self) -> bytes | None:
+        """A hash that stays the same while there is no lapse, and the epoch and the living members stay. None if the ring
+        is changing, or a member that may be alive does not answer."""
+        epoch, tag = self._cluster.epoch, self._cluster.tag
+        if epoch.previous is not None or not self._all_audit:
+            return await survey(self._env, self._cluster)
+        found = blake3(tag.to_bytes(16, "big"))
+        for member in filter(self._cluster.may_be_alive, sorted(one.id for one in epoch.members)):
+            try:
+                found.update(b"%s %d" % (member.encode(), (await self._ask(member, []))[1]))
+            except Unavailable:
+                return None
+        return found.digest(16)
+
+    def on_audit(self, message: messages.Audit, reply: Reply) -> None:
+        """(AUDIT, tag, [key of a reference]) -> OK, token, [back pointer | None, for each of the first NOTES_A_STEP]."""
+        if self._token is None:
+            self._token = self._env.rng.getrandbits(63)
+        reply((OK, self._token, [self._back_of(key) for key in message.references[:NOTES_A_STEP]]))
+
+    def _back_of(self, key: bytes) -> bytes | None:
+        seated = filter(None, map(self._store.fragments.back_of, self._store.in_seats(key)))
+        return self._store.back_of(key) or next(seated, None)
+
+    async def _ask(self, member: str, references: list[bytes]) -> Any:
+        return await ask(self._env, self._cluster.send, member, (AUDIT, self._cluster.tag, references), ASK_S)
+
+    # --- an owner of heads checks
+
+    def watch(self, stored: Stored) -> None:
+        """Note what a commit has replaced (`Acceptor.watchers`)."""
+        if self._states.was_guessed(stored.key):
+            self.lapse()
+        old = payload_of(stored.replaced) if stored.replaced else None
+        if old is None or old == payload_of(stored.value) or not self._all_audit:
+            return
+        if len(self._notes) < NOTES_MOST:
+            self._notes.append(_Note(self._env.now() + self._after_s, stored.key, old, stored.copied))
+        else:
+            self.lapse()
+
+    def due_s(self) -> float:
+        return self._notes[0].due_s if self._notes else inf
+
+    async def step(self) -> bool:
+        """Check some replacements that are due, and return whether there were any. They are checked again later if a
+        living member does not answer."""
+        now = self._env.now()
+        notes = list(takewhile(lambda note: note.due_s <= now, islice(self._notes, NOTES_A_STEP)))
+        try:
+            left = await self._still_there([key for note in notes if (key := self._witness(note))])
+        except Unavailable:
+            self._notes.extend(note._replace(due_s=self._env.now() + self._after_s) for note in notes)
+        else:
+            if not all(await self._states.named(left)):
+                self.lapse()
+        for _ in notes:
+            self._notes.popleft()
+        return bool(notes)
+
+    def _witness(self, note: _Note) -> bytes | None:
+        """The key of the reference to look for; None if this peer can tell without asking."""
+        found = None
+        with suppress(Corrupt):
+            found = self._states.first_chunk(note.row, note.payload)
+        if found is None:
+            return None
+        name, attempt = found
+        reported = self._states.known_dead(attempt) and not note.copied
+        if reported or self._states.names(note.row, attempt):
+            return None
+        if note.copied:
+            self.lapse()
+            return None
+        return chunk_key(name, self._cluster.epoch.partition_power) + attempt
+
+    async def _still_there(self, witnesses: list[bytes]) -> list[Pair]:
+        """Those of these references that a living owner or holder has. Raises Unavailable."""
+        epoch, by_member = self._cluster.epoch, dict[str, list[bytes]]()
+        for key in witnesses:
+            members = holders_of(epoch, key).union(*live_sets(epoch, key))
+            for member in filter(self._cluster.may_be_alive, sorted(members)):
+                by_member.setdefault(member, []).append(key)
+        found: list[Pair] = []
+        for member, keys in by_member.items():
+            backs = (await self._ask(member, keys))[2]
+            found += [(back, key[NAME_END:]) for key, back in zip(keys, backs, strict=True) if back]
+        return found

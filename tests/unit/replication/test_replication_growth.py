@@ -1,0 +1,255 @@
+"""Background work grows with what has changed, not with what is stored; and garbage that nobody reports still goes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import cache
+from typing import Any
+
+import msgpack
+import pytest
+
+from peer.accounts.counting import Counting
+from peer.accounts.sweep import Sweep, rules
+from peer.objects import upkeep
+from peer.objects.damage_search import DamageSearch
+from peer.objects.heads import ENABLED
+from peer.objects.lifecycle import SETTING, Lifecycle
+from peer.objects.naming import NAMING
+from peer.objects.store import Objects
+from peer.objects.upkeep import Upkeep
+from peer.replication.agreement.levels import READS, SEEKS_LEVEL
+from peer.replication.garbage import audit, garbage, purge
+from peer.replication.healing import antientropy
+from peer.replication.healing.service import Healing, HealingOptions
+from peer.replication.healing.storage import Storage
+from peer.replication.keys import OBJECT
+from peer.replication.messages import AUDIT, DROP
+from tests.support.accounts_world import accounts_of
+from tests.support.objects_world import Body
+from tests.support.replication_chunks import CHUNK_BYTES, Store, simulate_stores
+from tests.support.replication_world import World
+from tests.support.waiting import until
+
+HOUR_S, DAY_S = 8.0, 1000.0
+TABLES = ("rows", "refs", "chunks")
+
+
+class Peer:
+    """A peer with all workers that read rows of objects or chunks. `read` counts these rows, and lookups of absent ones."""
+
+    def __init__(self, store: Store) -> None:
+        replica, rows = store.peer.replica, store.peer.rows
+        self.store, self.read = store, 0
+        options = HealingOptions(garbage_after_s=1.0, garbage_every_s=HOUR_S, tombstone_age_s=HOUR_S)
+        storage = Storage(store.rows, store.files, store.pool)
+        self.healing = Healing(replica, store.chunks, storage, NAMING, lambda _: True, print, options)
+        self.garbage = self.healing.garbage
+        self.objects = Objects(replica, store.chunks, store.pool, inline_max=4, garbage=self.garbage)
+        self.silent = Objects(replica, store.chunks, store.pool, inline_max=4)
+        """Reports no garbage."""
+        self.upkeep = Upkeep(replica, rows, self.objects, pass_every_s=HOUR_S, day_s=DAY_S)
+        sweep = Sweep(
+            replica, rows, rules(accounts_of(store.peer), self.objects.buckets), pass_every_s=HOUR_S
+        )
+        search = DamageSearch(replica, rows, store.chunks, self.healing, self.objects.damage)
+        self.healing.begin(False)
+        for worker in (self.upkeep, Counting(replica), sweep, search):
+            self.healing.workers.add(worker)
+        for name in TABLES:
+            self._watch(name, store.peer.disk.tables[name])
+
+    def _watch(self, name: str, table: Any) -> None:
+        scan, get = table.scan, table.get
+
+        def scanning(*arguments: Any) -> Any:
+            found = scan(*arguments)
+            self.read += sum(name != "rows" or key[0] >= OBJECT for key, _ in found)
+            return found
+
+        def getting(key: Any) -> Any:
+            self.read += name != "rows" or key[0] >= OBJECT
+            return get(key)
+
+        table.scan, table.get = scanning, getting
+
+
+class Cluster:
+    def __init__(self, world: World, stores: tuple[Store, ...]) -> None:
+        self.world, self.peers = world, [Peer(store) for store in stores]
+        self.objects, self.silent = self.peers[0].objects, self.peers[0].silent
+
+    async def put(self, key: bytes, content: bytes, bucket: str = "plain") -> None:
+        await self.objects.put(bucket, key, Body(content), size=len(content), content_type="")
+
+    async def keep_versions(self, *rules: dict[str, Any]) -> None:
+        await self.objects.buckets.create("kept", 4)
+        await self.objects.buckets.set_versioning("kept", ENABLED)
+        await self.objects.settings.set("kept", SETTING, Lifecycle.parse({"rules": list(rules)}).encode())
+
+    async def cost(self, hours: int, work: Awaitable[Any] | None = None) -> int:
+        """The rows that all peers read during `work` and the hours after it."""
+        before = sum(peer.read for peer in self.peers)
+        if work is not None:
+            await work
+        await asyncio.sleep(hours * HOUR_S)
+        return sum(peer.read for peer in self.peers) - before
+
+    async def rests(self) -> None:
+        for _ in range(8):
+            if not await self.cost(2):
+                return
+        raise AssertionError("the peers keep reading")
+
+    def walked(self) -> list[int]:
+        return [peer.garbage.detail["walked"] for peer in self.peers]
+
+    def rows(self, table: str) -> int:
+        return sum(len(peer.store.peer.disk.tables[table]) for peer in self.peers)
+
+
+@pytest.fixture(autouse=True)
+def short_minutes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(antientropy, "PASS_EVERY_S", HOUR_S / 2)
+
+
+def simulate(scenario: Callable[[Cluster], Awaitable[None]], peers: int = 3, level: int = READS) -> None:
+    async def run(world: World, *stores: Store) -> None:
+        await world.found(level=level)
+        cluster = Cluster(world, stores)
+        await cluster.objects.buckets.create("plain", 4)
+        await scenario(cluster)
+
+    simulate_stores(run, peers, founded=False)
+
+
+@cache
+def costs(keys: int) -> dict[str, int]:
+    """The rows read for each event, and for all that follows from it, with so many keys in each of two buckets."""
+    found: dict[str, int] = {}
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.keep_versions({"expire": {"days": 30}}, {"expire_old": {"days": 30}})
+        for bucket in ("plain", "kept"):
+            for number in range(keys):
+                await cluster.put(b"%d" % number, f"{bucket} {number}".encode(), bucket)
+        for number in range(1, 20):  # each owner searches a partition once, at its first purge
+            await cluster.objects.delete("plain", b"%d" % number)
+        await cluster.rests()
+        found["put"] = await cluster.cost(2, cluster.put(b"new", b"a new key"))
+        found["overwrite"] = await cluster.cost(2, cluster.put(b"new", b"other bytes"))
+        found["version"] = await cluster.cost(2, cluster.put(b"0", b"a new version", "kept"))
+        found["delete"] = await cluster.cost(4, cluster.objects.delete("plain", b"new"))
+        found["nothing"] = await cluster.cost(2)
+        for peer in cluster.peers:
+            peer.healing.workers.start(["garbage", "upkeep"])
+        found["walk"] = await cluster.cost(1)
+        assert cluster.rows("chunks") == 3 * (2 * keys - 19 + 1)
+
+    simulate(scenario)
+    return found
+
+
+@pytest.mark.parametrize("keys", [120, pytest.param(1200, marks=pytest.mark.full)])
+def test_one_change_costs_the_same_in_a_small_and_in_a_large_store(keys: int) -> None:
+    """Goal (GARBAGE-3, GARBAGE-4, UPKEEP-4, PURGE-2): the request's own reads are included."""
+    small, large = costs(30), costs(keys)
+    assert large["nothing"] == 0 and large["walk"] > 3 * small["walk"]
+    for event in ("put", "overwrite", "version", "delete"):
+        assert 0 < large[event] <= small[event] + 5, event
+        assert keys < 1000 or large[event] < large["walk"] / 100, event
+
+
+MANY_CHUNKS = b"".join(bytes([number]) * CHUNK_BYTES for number in range(4))
+
+
+@pytest.mark.parametrize("level", [SEEKS_LEVEL - 1, SEEKS_LEVEL])
+def test_garbage_that_nobody_reports_goes_from_all_peers(level: int) -> None:
+    """Goal (AUDIT-2): also from those that own neither the head nor the witness. Older rings are never sent AUDIT."""
+
+    async def scenario(cluster: Cluster) -> None:
+        with cluster.world.lost(*[AUDIT] if level < SEEKS_LEVEL else [-1]):
+            await cluster.put(b"key", MANY_CHUNKS)
+            await cluster.put(b"live", b"these bytes stay")
+            await cluster.rests()
+            await cluster.silent.delete("plain", b"key")
+            await until(lambda: cluster.rows("chunks") == 3, 3 * HOUR_S)
+
+    simulate(scenario, 6, level)
+
+
+def test_a_report_that_reaches_no_other_owner_brings_a_walk() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.put(b"key", MANY_CHUNKS)
+        await cluster.rests()
+        for peer in cluster.peers:  # neither may help
+            await peer.healing.workers.pause(["anti-entropy"])
+            peer.store.peer.replica.acceptor.watchers.remove(peer.garbage.audit.watch)
+        with cluster.world.lost(DROP):
+            await cluster.objects.delete("plain", b"key")
+            await asyncio.sleep(1)
+        await until(lambda: cluster.rows("chunks") == 0, 3 * HOUR_S)
+
+    simulate(scenario)
+
+
+def test_reported_garbage_brings_no_walk_in_a_ring_of_many() -> None:
+    """Goal: owners of heads that get no report themselves find that it has arrived."""
+
+    async def scenario(cluster: Cluster) -> None:
+        for number in range(12):
+            await cluster.put(b"%d" % number, b"content %d" % number)
+        await cluster.rests()
+        walked = cluster.walked()
+        await cluster.cost(3, asyncio.gather(*(cluster.objects.delete("plain", b"%d" % n) for n in range(6))))
+        assert cluster.walked() == walked and cluster.rows("chunks") == 3 * 6
+
+    simulate(scenario, 6)
+
+
+@pytest.mark.parametrize("clean", [True, False], ids=["stop", "crash"])
+def test_a_crash_of_one_peer_brings_a_walk_on_all_and_a_stop_does_not(clean: bool) -> None:
+    """Goal (AUDIT-1)."""
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.put(b"key", b"some bytes")
+        await cluster.rests()
+        walked, peer = cluster.walked(), cluster.peers[1]
+        summary = msgpack.unpackb(msgpack.packb(peer.garbage.summary()), use_list=False)
+        replica = peer.store.peer.replica
+        peer.garbage.audit.__init__(replica.env, replica, peer.store.chunks.store, peer.healing.attempts, 1.0)
+        if clean:
+            peer.garbage.resume(summary)
+        await asyncio.sleep(2 * HOUR_S)
+        assert [now > then for now, then in zip(cluster.walked(), walked, strict=True)] == [not clean] * 3
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("room", [0, 1000], ids=["overflowing", "noted"])
+def test_changes_are_dealt_with_whether_or_not_they_can_be_noted(
+    room: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: a reference that no head names, a lost report, a tombstone, and an object that is expired when it is put."""
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.keep_versions({"expire": {"date": "2001-01-01"}})
+        await cluster.put(b"key", b"some bytes")
+        await cluster.rests()
+        monkeypatch.setattr(garbage, "NOTED_MOST", room)
+        monkeypatch.setattr(audit, "NOTES_MOST", room)
+        monkeypatch.setattr(purge, "NOTED_MOST", room)
+        monkeypatch.setattr(upkeep, "CHANGED_MOST", room)
+        first, rows = cluster.peers[0].store, cluster.rows("rows")
+        back = next(key for key in first.peer.disk.tables["rows"] if key[0] == OBJECT)
+        with first.peer.replica.attempts.one() as attempt:
+            await first.put(b"never named", attempt, back)
+        await until(lambda: cluster.rows("chunks") == 3, 3 * HOUR_S)
+        await cluster.rests()
+        await cluster.silent.delete("plain", b"key")
+        await until(lambda: (cluster.rows("chunks"), cluster.rows("rows")) == (0, rows - 3), 4 * HOUR_S)
+        await cluster.put(b"late", b"x", "kept")
+        await until(lambda: sum(peer.upkeep.detail["expired"] for peer in cluster.peers) == 1, 2 * HOUR_S)
+
+    simulate(scenario)
