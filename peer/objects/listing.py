@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from peer.objects.heads import DELETE_MARKER, Bucket, Head
 from peer.objects.pages import PageBuilder, settle_heads
 from peer.objects.store import Objects
+from peer.replication.registers.seek import FOLDER
 from peer.replication.replica import Replica
 
 
@@ -47,7 +48,9 @@ async def list_objects(
         start = filling.begin(after)
         while start is not None:
             want = filling.left + 1
-            found = await replica.scans.page(space, start, filling.end, want, known.generation)
+            found = await replica.scans.page(
+                space, start, filling.end, want, known.generation, view=filling.view()
+            )
             settled = await settle_heads(replica.env, found.entries, known, objects.current)
             if not delimiter:
                 heads = [
@@ -61,8 +64,13 @@ async def list_objects(
                 for key, payload in found.entries:
                     if key < filling.behind:  # not decoded: there may be many
                         continue
-                    head = settled[key] if key in settled else Head.decode(payload)
-                    if head is not None and not head.is_marker and not filling.add(key, (key, head)):
+                    if payload == FOLDER:
+                        filling.add(key, None)
+                    elif (
+                        head := settled[key] if key in settled else Head.decode(payload)
+                    ) and not head.is_marker:
+                        filling.add(key, (key, head))
+                    if filling.next is not None:
                         break
             start = None if found.bound is None else filling.resume(found.bound)
         return Listing(filling.entries, filling.prefixes, None if filling.next is None else filling.next[0])

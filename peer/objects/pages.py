@@ -13,6 +13,7 @@ from typing import Any, Generic, TypeVar
 from peer.objects.heads import Bucket, Head
 from peer.replication.env import Env
 from peer.replication.keys import prefix_end
+from peer.replication.registers.seek import View
 from peer.replication.value import REMOVING
 
 MAX_LIMIT = 1000
@@ -56,6 +57,10 @@ class PageBuilder(Generic[E]):
         """How many entries and common prefixes the page can still take."""
         return self._limit - len(self.entries) - len(self.prefixes)
 
+    def view(self, *, markers: bool = False, folders: bool = True) -> View:
+        """What to ask scans for. With `folders`, one witness stands for all keys of a common prefix."""
+        return View(len(self._prefix), self._delimiter if folders else b"", markers)
+
     def begin(self, after: bytes) -> bytes | None:
         """Return the first key to read after the key or common prefix `after`; None if there is nothing to read."""
         start = self._prefix
@@ -89,9 +94,10 @@ class PageBuilder(Generic[E]):
             self.next = position
         return self.next is not None
 
-    def add(self, key: bytes, entry: E, which: str = "") -> bool:
-        """Add an entry, or the common prefix of its key; a key under the last common prefix is skipped. `which`: the
-        entry's version id or upload id, for `next`. If the page was full, add nothing, set `next` and return False."""
+    def add(self, key: bytes, entry: E | None, which: str = "") -> bool:
+        """Add an entry, or the common prefix of its key; a key under the last common prefix is skipped. `entry` is None
+        for a witness. `which`: the entry's version id or upload id, for `next`. If the page was full, add nothing, set
+        `next` and return False."""
         if key < self.behind:
             return True
         if self.left <= 0:
@@ -99,6 +105,7 @@ class PageBuilder(Generic[E]):
             return False
         common = self.common(key)
         if common is None:
+            assert entry is not None, "a witness is in a folder"
             self.entries.append(entry)
             self._last = key, which
         else:

@@ -19,7 +19,9 @@ from peer.objects.heads import NEVER, NULL, Bucket, Head, place_in, version_at
 from peer.objects.history import column_of
 from peer.objects.pages import Current, PageBuilder, Position, settle_heads
 from peer.replication.ballot import NONE
-from peer.replication.keys import escaped, first_column, prefix_end, unescaped
+from peer.replication.keys import Space, escaped, first_column, prefix_end, unescaped
+from peer.replication.registers.scan import Page
+from peer.replication.registers.seek import FOLDER
 from peer.replication.replica import Replica
 
 _place = attrgetter("place")
@@ -95,24 +97,34 @@ class VersionLister:
         """Add the versions of the next keys, from `start` on, to the page. Return the key to go on with, None if the
         page ends."""
         page, known = self._page, self._known
-        found = await self._scans.page(self._heads, start, page.end, page.left + 1, known.generation)
+        found = await self._scan(self._heads, start, page.end)
         settled = await settle_heads(self._env, found.entries, known, self._current)
+        witnesses = {key for key, payload in found.entries if payload == FOLDER}
         heads = {
-            key: settled[key] if key in settled else Head.decode(payload) for key, payload in found.entries
+            key: settled[key] if key in settled else Head.decode(payload)
+            for key, payload in found.entries
+            if payload != FOLDER
         }
         rows: dict[bytes, list[Head]] = {}
         cut: bytes | None = None  # the first key that lacks some of its rows
         if known.versioning != NEVER:
             end = page.end if found.bound is None else found.bound + b"\0"
-            old, column = await self._rows(first_column(start), first_column(end), page.left + 1)
-            cut = None if column is None else unescaped(column)[0]
-            for key, head in old:
-                rows.setdefault(key, []).append(head)
-        for key in sorted(heads.keys() | rows.keys()):
-            if cut is not None and key >= cut:
+            old = await self._scan(self._history, first_column(start), first_column(end))
+            cut = None if old.bound is None else unescaped(old.bound)[0]
+            for column, payload in old.entries:
+                key = unescaped(column)[0]
+                if payload == FOLDER:
+                    witnesses.add(key)
+                else:
+                    rows.setdefault(key, []).append(Head.decode(payload))
+        for key in sorted(heads.keys() | rows.keys() | witnesses):
+            if cut is not None and key > cut:
                 break
-            versions = newest_first(heads.get(key), rows.get(key, ()))
-            if versions and not self._add(key, versions, versions[0]):
+            if key in witnesses:
+                page.add(key, None)
+            elif key != cut and (versions := newest_first(heads.get(key), rows.get(key, ()))):
+                self._add(key, versions, versions[0])
+            if page.next is not None:
                 return None
         if cut is None:
             return None if found.bound is None else page.resume(found.bound)
@@ -165,10 +177,17 @@ class VersionLister:
             for version in versions
         )
 
+    async def _scan(self, space: Space, start: bytes, end: bytes) -> Page:
+        """Read as many rows or folders of all shards as the page can take, and one more."""
+        view = self._page.view(markers=True)
+        return await self._scans.page(
+            space, start, end, self._page.left + 1, self._known.generation, view=view
+        )
+
     async def _rows(
-        self, start: bytes, end: bytes, limit: int, shard: int | None = None
+        self, start: bytes, end: bytes, limit: int, shard: int
     ) -> tuple[list[tuple[bytes, Head]], bytes | None]:
-        """Read up to `limit` rows of history with columns in [start, end), of all shards or only of `shard`. Return
+        """Read up to `limit` rows of history with columns in [start, end), of one shard. Return
         them as (key, version), and the last column that was covered; None if the whole range was."""
         generation = self._known.generation
         found = await self._scans.page(self._history, start, end, limit, generation, shard=shard)

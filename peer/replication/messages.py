@@ -18,7 +18,7 @@ from peer.errors import AtollError, Full, ProtocolError, ReadOnly
 from peer.replication import fields as f
 from ring.members import Member
 
-PREPARE, ACCEPT, READ, BALLOT, SCAN = 1, 2, 3, 4, 5
+PREPARE, ACCEPT, READ, BALLOT, SCAN, SEEK = 1, 2, 3, 4, 5, 6
 EPOCH_PREPARE, EPOCH_ACCEPT, EPOCH_RELEASE, EPOCH_DECIDED, EPOCH_GET, JOIN = 10, 11, 12, 13, 14, 15
 MERGED, FOUNDING = 16, 17
 BOOTS = 20
@@ -138,6 +138,24 @@ class Scan(NamedTuple):
     gate: f.Gate
     mode: Annotated[int, f.whole(0, 1)]
     walk: Annotated[int, f.whole(0, 2**32)] = 0
+
+
+class Seek(NamedTuple):
+    """Reply: OK, {key: entry}, {key: row}, last key covered or nil (seek.py). From format level 7 on. `prefixes` are of one
+    table and bucket; rows are sent for the first `with_rows`. The answer ends after `limit` objects and folders, or after
+    `objects` objects. The last three fields are a `seek.View`"""
+
+    tag: f.Tag
+    prefixes: Annotated[tuple[bytes, ...], f.many(f.data(f.PREFIX_BYTES, f.PREFIX_BYTES), least=1)]
+    with_rows: f.Count
+    start: f.Key
+    end: f.Key
+    limit: f.Limit
+    objects: f.Limit
+    gate: f.Gate
+    prefix_bytes: f.Count
+    delimiter: f.Key
+    markers: f.Flag
 
 
 # --- epochs and identity
@@ -544,7 +562,7 @@ class BackupSet(NamedTuple):
 
 
 RECORDS: Mapping[int, type[Message]] = {
-    PREPARE: Prepare, ACCEPT: Accept, READ: Read, BALLOT: Ballot, SCAN: Scan,
+    PREPARE: Prepare, ACCEPT: Accept, READ: Read, BALLOT: Ballot, SCAN: Scan, SEEK: Seek,
     EPOCH_PREPARE: EpochPrepare, EPOCH_ACCEPT: EpochAccept, EPOCH_RELEASE: EpochRelease, EPOCH_DECIDED: EpochDecided,
     EPOCH_GET: EpochGet, JOIN: Join, MERGED: Merged, BOOTS: Boots, ADD_REF: AddRef, STORE_CHUNK: StoreChunk,
     ADD_REFS: AddRefs, INFO: Info, WORKERS: Workers, LOG: Log, HOLDS: Holds, COPY_DIGESTS: CopyDigests,

@@ -40,6 +40,7 @@ _WHAT = {
     b"adopting": "whether its segments are being read for chunks",
     b"segments/newest": "the highest id of a segment",
     b"clock": "the time that it trusts",
+    b"index": "whether its index of keys is complete",
     b"scrub": "how far everything was checked",
     b"scrub/ended": "when everything was last checked",
     b"damage/walked": "whether its objects were checked after an override",

@@ -28,6 +28,7 @@ from peer.errors import AtollError, Unavailable
 from peer.replication import messages, meta
 from peer.replication.agreement.epochs import Epochs
 from peer.replication.agreement.identity import Amnesia, Identity
+from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.agreement.progress import CLEAN, Progress
 from peer.replication.agreement.proposals import Proposals, RingRefused
 from peer.replication.agreement.sizes import copy_size
@@ -40,7 +41,8 @@ from peer.replication.messages import ABSTAIN, FAILED, FENCED, NOT_OWNER, REGIST
 from peer.replication.quorum import Owners
 from peer.replication.registers.acceptor import Acceptor
 from peer.replication.registers.coordinator import Registers
-from peer.replication.registers.scan import Scans, answer_scan, read_shards
+from peer.replication.registers.scan import Scans, answer_scan, read_shards, shards_admit
+from peer.replication.registers.seek import answer_seek
 from peer.replication.selection import Preference
 from peer.replication.throttle import Activity, Throttle
 from ring.changes import ChangeRefused
@@ -142,6 +144,8 @@ class Replica:
         )
         self.serve(messages.Scan, self._on_scan)
         self.reads(messages.Scan, self._touch_scan, Lane.LISTING)
+        self.serve(messages.Seek, self._on_seek)
+        self.reads(messages.Seek, lambda message: self.acceptor.gates.touch(message.prefixes), Lane.LISTING)
         self.serve(messages.EpochPrepare, self.epochs.on_prepare)
         self.serve(messages.EpochAccept, self.epochs.on_accept)
         self.serve(messages.EpochRelease, self.epochs.on_release)
@@ -427,15 +431,32 @@ class Replica:
         return handler(message, reply)
 
     def _on_scan(self, message: messages.Scan, reply: Reply) -> None:
-        """Answer a part of a listing. Refuse with FENCED while this peer is fenced, and with NOT_OWNER if it does not
-        answer for one of the requested shards."""
+        """Answer a part of a listing."""
+        if self._answers_for(message.prefixes, reply):
+            again = partial(self.handle, self.me, message, reply)
+            answer_scan(self._rows, self.acceptor.gates, self.acceptor.waits_for, message, reply, again)
+
+    def _on_seek(self, message: messages.Seek, reply: Reply) -> None:
+        """Answer a part of a listing by the index. Under a newer epoch the rows that were read may have been given away."""
+        rows, acceptor, again = self._rows, self.acceptor, partial(self.handle, self.me, message, reply)
+
+        def walked(answer: Any) -> None:
+            reply(answer if self.tag == message.tag else (STALE, self.tag))
+
+        if self._answers_for(message.prefixes, reply) and shards_admit(
+            rows, acceptor.gates, acceptor.waits_for, message.prefixes, message.gate, reply, again
+        ):
+            answer_seek(self.env, rows, acceptor.index, message, walked)
+
+    def _answers_for(self, prefixes: Iterable[bytes], reply: Reply) -> bool:
+        """Whether this peer may list these shards. If not, it has refused with FENCED or NOT_OWNER."""
         if self.epochs.fenced:
-            return reply((FENCED,))
-        if not all(self._owned[partition_in(prefix)] == _ANSWERS for prefix in message.prefixes):
-            return reply((NOT_OWNER,))
-        again = partial(self.handle, self.me, message, reply)
-        answer_scan(self._rows, self.acceptor.gates, self.acceptor.waits_for, message, reply, again)
-        return None
+            reply((FENCED,))
+        elif not all(self._owned[partition_in(prefix)] == _ANSWERS for prefix in prefixes):
+            reply((NOT_OWNER,))
+        else:
+            return True
+        return False
 
     def _on_get(self, message: Message, reply: Reply) -> None:
         """Answer with the current epoch; FAILED before this peer has joined."""
@@ -490,6 +511,8 @@ class Replica:
             self._new_here, self._merged = False, epoch.generation
             if epoch.generation:
                 self._rows.commit([meta.write(_MERGED, epoch.generation.to_bytes(8, "big"))], lambda _: None)
+        if epoch.format_level >= SEEKS_LEVEL:
+            self.acceptor.index.keep()
         self._circle = None
         self._fallbacks = {}
         self._everybody = frozenset(member.id for member in epoch.everybody)

@@ -14,6 +14,8 @@ import struct
 import zlib
 from typing import NamedTuple
 
+import msgpack
+
 from peer.errors import Corrupt
 from peer.replication.ballot import BALLOT_BYTES, NONE
 
@@ -25,6 +27,8 @@ NEVER_WRITTEN = bytes((_TOMBSTONE,))
 REMOVING = bytes((0x94, 3))
 """The first bytes of a payload that marks a removal under way (`peer.objects.heads.Unsettled`): a msgpack array of four
 that begins with 3. It is soon replaced."""
+_EMPTY_HEAD, _FLAGS_AT, _MARKER = bytes((0x9F, 2, 0)), 9, 2
+"""How a head of format 2 and size 0 begins (`peer.objects.heads`), which field has its flags, and that of a marker."""
 _VERSION = 1
 _HEADER = struct.Struct(">IB20sQ")
 _checked = struct.Struct(">IB28xB").unpack_from  # checksum, version, first byte of the value
@@ -70,6 +74,16 @@ def payload_of(value: bytes) -> bytes | None:
     if not value or value[0] & _TOMBSTONE:
         return None
     return value[1 + (value[0] & 0x1F) * OP_ID_BYTES :]
+
+
+def is_marker(payload: bytes) -> bool:
+    """Whether a payload is the head of a delete marker."""
+    try:
+        return payload.startswith(_EMPTY_HEAD) and bool(
+            msgpack.unpackb(payload, raw=True)[_FLAGS_AT] & _MARKER
+        )
+    except (ValueError, TypeError):  # whoever lists it decodes it, and says what is wrong
+        return False
 
 
 def newest_operation(value: bytes) -> bytes:

@@ -38,9 +38,11 @@ Done = Callable[[AtollError | None], None]
 
 FRAGMENT_TABLES = ("fragments", "fragment_refs")
 FRAGMENTS_FORMAT = 7
-"""A database of a lower format lacks FRAGMENT_TABLES. They read as empty, and a write to them needs this format (ROW-9)."""
+INDEX_TABLE, INDEX_FORMAT = "keys", 9
+LATER_TABLES = {**dict.fromkeys(FRAGMENT_TABLES, FRAGMENTS_FORMAT), INDEX_TABLE: INDEX_FORMAT}
+"""A database of a lower format lacks such a table. It reads as empty, and a write to it needs this format (ROW-9)."""
 
-BYTES_TABLES = ("rows", "chunks", "refs", "hints", "meta", *FRAGMENT_TABLES)
+BYTES_TABLES = ("rows", "chunks", "refs", "hints", "meta", *LATER_TABLES)
 """Tables ordered by a bytes key, compared as unsigned bytes. Values of some hundred bytes."""
 
 INT_TABLES = ("side",)

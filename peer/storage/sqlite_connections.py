@@ -15,13 +15,13 @@ from pathlib import Path
 from peer.base.system import exists
 from peer.errors import Corrupt, StartupError
 from peer.storage.durable import sync_directory
-from peer.storage.rows import BYTES_TABLES, FRAGMENT_TABLES, FRAGMENTS_FORMAT, INT_TABLES, TABLES, Key, Write
+from peer.storage.rows import BYTES_TABLES, INT_TABLES, LATER_TABLES, TABLES, Key, Write
 
 FORMATS = (3, 4, 5, 6, 7, 8, 9)
 """The database formats that this version opens. A new database has the first; `Writer.write` may raise it.
 
 Format 1 had no checksums in `meta` and `commits`, format 2 none in `refs`. Later formats are as 3, but hold rows
-that earlier software would misread, or delete as garbage. Format 7 adds the tables of fragments.
+that earlier software would misread, or delete as garbage. Formats 7 and 9 add tables (`LATER_TABLES`).
 """
 APPLICATION_ID = 0x41544F4C  # "ATOL", in the file's header
 PAGE_BYTES = 4096
@@ -60,7 +60,7 @@ LAST = {t: f"select k from {t} order by k desc limit 1" for t in TABLES}
 
 def absent_tables(database_format: int) -> tuple[str, ...]:
     """The tables that a database of this format lacks."""
-    return FRAGMENT_TABLES if database_format < FRAGMENTS_FORMAT else ()
+    return tuple(table for table, since in LATER_TABLES.items() if database_format < since)
 
 
 def _put_sql(table: str, n: int) -> str:
@@ -208,7 +208,7 @@ class Writer:
         """Create the tables of a new database."""
         db = self._db
         db.execute("begin immediate")
-        self._add_tables(table for table in BYTES_TABLES if table not in FRAGMENT_TABLES)
+        self._add_tables(table for table in BYTES_TABLES if table not in LATER_TABLES)
         for table in INT_TABLES:
             db.execute(f"create table {table}(k integer primary key, v blob not null)")
         db.execute(
@@ -240,11 +240,9 @@ class Writer:
                     folded[table] = {key: value}
         execute = self._db.execute
         execute("begin immediate")
-        if self.format < FRAGMENTS_FORMAT:
-            if not folded.keys().isdisjoint(FRAGMENT_TABLES):
-                least_format = max(least_format, FRAGMENTS_FORMAT)
-            if least_format >= FRAGMENTS_FORMAT:
-                self._add_tables(FRAGMENT_TABLES)
+        if absent := absent_tables(self.format):
+            least_format = max([least_format, *(LATER_TABLES[table] for table in absent if table in folded)])
+            self._add_tables(table for table in absent if LATER_TABLES[table] <= least_format)
         rows = written = 0
         for table, writes in folded.items():
             puts: list[Key | bytes] = []

@@ -21,7 +21,7 @@ from peer.errors import AtollError, Full, ReadOnly, Unavailable
 from peer.replication import meta
 from peer.replication.fragments.names import fragment_name
 from peer.storage.records import Extent, payload_name, unpack_trailer
-from peer.storage.rows import FRAGMENT_TABLES, FRAGMENTS_FORMAT, TABLES, Done, Key, Write
+from peer.storage.rows import LATER_TABLES, TABLES, Done, Key, Write
 from peer.storage.sqlite_connections import FORMATS
 from tools.sim.env import SimEnv
 from tools.sim.story import Story
@@ -135,8 +135,7 @@ class SimDisk:
         self.format = max(self.format, least_format)
         for name, key, value in group:
             table = self.tables[name]
-            if name in FRAGMENT_TABLES:
-                self.format = max(self.format, FRAGMENTS_FORMAT)
+            self.format = max(self.format, LATER_TABLES.get(name, 0))
             if self.lying:
                 undo.append((name, key, table.get(key)))
             if value is None:

@@ -28,6 +28,7 @@ _REQUESTS = {
     m.READ: "read",
     m.BALLOT: "ballot",
     m.SCAN: "scan",
+    m.SEEK: "seek",
     m.EPOCH_PREPARE: "epoch prepare",
     m.EPOCH_ACCEPT: "epoch accept",
     m.EPOCH_RELEASE: "epoch release",

@@ -20,6 +20,7 @@ from peer.replication.healing.departure import Departure, Removed
 from peer.replication.healing.eviction import Eviction
 from peer.replication.healing.fragmentsync import FragmentDataset, fellow_holders
 from peer.replication.healing.handoff import Handoff
+from peer.replication.healing.indexing import Indexing
 from peer.replication.healing.recovery import Recovery
 from peer.replication.healing.scrub import EVERY_S, Scrub
 from peer.replication.healing.storage import Storage
@@ -107,6 +108,7 @@ class Healing:
 
         self.transition = Transition(replica, rows, self.to_fetch, unsafe, self._holding)
         self.recovery = Recovery(replica)
+        self.indexing = Indexing(replica, rows)
         self._pace = Pace()
         self.eviction = Eviction(replica, seen, options.evict_after_s)
 
@@ -149,7 +151,7 @@ class Healing:
         """Start all workers besides the transition and the adoption."""
         for worker in (
             self.recovery, self.handoff, self.anti_entropy, self.garbage, self.purge, self.scrub, self.eviction,
-            self.coder,
+            self.coder, self.indexing,
         ):  # fmt: skip
             self.workers.add(worker)
         self.coder.misplaced.follow()
@@ -189,6 +191,7 @@ class Healing:
 
     def _scrubbed(self) -> None:
         """Rows may have vanished, which only a comparison shows. With a code that may have been the whole margin."""
+        self.indexing.start()
         self.garbage.forget()
         if self._replica.epoch.seats is not None:
             self.anti_entropy.start()

@@ -8,6 +8,8 @@ gates           the row that says whether a shard of a bucket takes requests
 sums            what the rows weigh, by label and partition
 floors          the ballot below which the owners of a partition keep no tombstones
 scan            listings: ordered pages over the shards of a key space
+index           this owner's keys in order across the shards
+seek            listings by that index, in which a folder costs a seek
 
 May import `ring`, the modules directly in `peer.replication`, and the base modules of `peer`.
 """

@@ -33,6 +33,7 @@ from peer.replication.keys import GATE, OBJECT, partition_in
 from peer.replication.messages import ABSTAIN, BUSY, CONFLICT, IS_FULL, OK, READ_ONLY, status_of
 from peer.replication.registers.floors import Floors
 from peer.replication.registers.gates import Gates, is_gate
+from peer.replication.registers.index import Index
 from peer.replication.registers.promises import Entry, Promises
 from peer.replication.registers.sums import UNKNOWN, Sums, Weigh, Weight
 from peer.replication.value import (
@@ -106,6 +107,7 @@ class Acceptor:
         self.promises = Promises(rows, unsafe)
         self.gates = Gates(rows, self._pending_value, may_lack)
         self.floors = Floors(rows, unsafe)
+        self.index = Index(rows)
         self._purging: set[bytes] = set()  # tombstones whose removal is queued
         self._pending: dict[bytes, _Pending] = {}
         self.on_commit: Callable[[bytes, bytes | None, bytes], None] = lambda key, old, new: None
@@ -250,9 +252,10 @@ class Acceptor:
                     self.promises.forget(key, entry.promised)
             done(error)
 
-        self._rows.commit(
-            [self.floors.raise_floor(partition, floor), *(("rows", key, None) for key in gone)], committed
-        )
+        writes = [self.floors.raise_floor(partition, floor)]
+        for key in gone:
+            writes += ("rows", key, None), *self.index.writes(key)
+        self._rows.commit(writes, committed)
         return len(gone)
 
     def may_purge(self, key: bytes, ballot: bytes) -> bool:
@@ -297,7 +300,7 @@ class Acceptor:
                 side_id = decode_row(key, row).side_id
                 if side_id:
                     writes.append(("side", side_id, None))
-            writes.append(("rows", key, None))
+            writes += ("rows", key, None), *self.index.writes(key)
 
         def discarded(error: AtollError | None) -> None:
             """Drop the usage sums of the rows' partitions, also after an error, and call `done`."""
@@ -325,7 +328,10 @@ class Acceptor:
             writes.append(("side", side_id, encode_side(key, side)))
         if entry.side_id:
             writes.append(("side", entry.side_id, None))
-        writes.append(("rows", key, encode_row(key, ballot, side_id, value)))
+        writes += (
+            ("rows", key, encode_row(key, ballot, side_id, value)),
+            *self.index.writes(key, ballot, value),
+        )
         old = entry.ballot if entry.ballot != NONE else None
         earlier = self._pending.get(key)
         if earlier is not None:

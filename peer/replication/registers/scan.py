@@ -9,6 +9,9 @@ From format level 2 on, owners **walk**: the owner that sends rows leaves out th
 rows that it passed. So one page can pass thousands of tombstones. Each costs an owner about a microsecond, and no
 traffic.
 
+From format level 7 on, what clients list goes by the owners' indexes (`seek`). This way remains while too few of these are
+ready, and for work that acts on the absence of a row.
+
 SCAN-1  A page lists every key of its range that existed during the whole scan, and none that was absent during the
     whole scan. Each listed state was held under one ballot by a majority, or was read as a register. In a joint epoch a
     shard with two sets of owners is listed from the rows of a majority of each. A value that only the old owners hold
@@ -36,14 +39,16 @@ from typing import Any, NamedTuple
 
 import blake3
 
-from peer.errors import Corrupt, Refused, Unavailable
+from peer.errors import AtollError, Corrupt, Refused, Unavailable
 from peer.replication import messages
+from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.env import Env, Reply, RowStore
 from peer.replication.keys import OBJECT, PREFIX_BYTES, Space, gate_key_of, prefix_end
 from peer.replication.messages import GATE_REFUSED, OK, SCAN, STALE
 from peer.replication.quorum import HEDGE_S, Owners, Round, Send
 from peer.replication.registers.coordinator import Current, Registers, Ring
 from peer.replication.registers.gates import GateRefused, Gates
+from peer.replication.registers.seek import SEEK_S, Seek, View
 from peer.replication.value import (
     BALLOT_SLICE,
     KIND_SLICE,
@@ -276,6 +281,18 @@ def _least_bound(answers: list[Any]) -> bytes | None:
     return min((last[PREFIX_BYTES:] for truncated, last, *_ in answers if truncated), default=None)
 
 
+def _failure(rounds: list[Round]) -> AtollError:
+    """The error for rounds that brought too few answers: Stale, GateRefused or Unavailable."""
+    for one in rounds:
+        if newer := one.refused_with(STALE):
+            return Stale(newer[1])
+    for one in rounds:
+        if refusal := one.refused_with(GATE_REFUSED):
+            return GateRefused(refusal[1], refusal[2])
+    why = "; ".join(dict.fromkeys(one.summary() for one in rounds if not one.oks))
+    return Unavailable(f"no majority of the owners answered ({why}); try again")
+
+
 class Scans:
     """Coordinates listings; one per peer."""
 
@@ -288,14 +305,16 @@ class Scans:
         self._registers = registers
         self._send = send
         self._one_owner = "list_one_owner" in unsafe
-        self.counts = {"pages": 0, "doubtful_shards": 0, "reads": 0}
+        self.counts = {"pages": 0, "doubtful_shards": 0, "reads": 0, "by_index": 0}
 
     async def page(
-        self, space: Space, start: bytes, end: bytes, limit: int, gate: int, *, shard: int | None = None
-    ) -> Page:
+        self, space: Space, start: bytes, end: bytes, limit: int, gate: int, *, shard: int | None = None,
+        view: View | None = None,
+    ) -> Page:  # fmt: skip
         """List up to `limit` live keys, but at most ROWS_MOST + 1, from `start` (inclusive) to `end` (exclusive; b"":
         no end), of all shards or only of `shard`. A page may be short, or even empty, although more keys follow:
-        continue after `Page.bound` until that is None.
+        continue after `Page.bound` until that is None. With a `view`, a page of all shards may go by the index. It may
+        then lack what the view does not show, and have a witness in place of the keys of a folder (`seek.FOLDER`).
 
         A `limit` below 1 counts as 1. `gate` is the generation of the bucket's configuration, or BEHIND - g to list
         behind gates that were closed at generation g. Raises Unavailable, or GateRefused if a gate is absent or does
@@ -307,6 +326,10 @@ class Scans:
             tag = self._ring.tag
             try:
                 most = max(1, min(limit, ROWS_MOST + 1))
+                if view is not None and shard is None and self._ring.epoch.format_level >= SEEKS_LEVEL:
+                    page = await self._seek(space, _Range(tag, start, end, most, gate), view)
+                    if page is not None:
+                        return page
                 return await self._page(space, start, end, most, gate, shard)
             except Stale as newer:
                 if not tries_left:
@@ -314,6 +337,31 @@ class Scans:
                 if self._ring.tag == tag:
                     await self._ring.catch_up(newer.tag)
         raise AssertionError("unreachable")
+
+    async def _seek(self, space: Space, ask: _Range, view: View) -> Page | None:
+        """Make one attempt by the owners' indexes; None if it must be made from the rows. Ask a majority of each shard's
+        owners, and the others if one fails, is late or differs. Raises as `_page`."""
+        seek = Seek(self._env, self._send, self._ring, space, view, ask[:5], one_owner=self._one_owner)
+        began_s = self._env.now()
+        if not await self._until(seek.rounds, seek.has_majorities, HEDGE_S):
+            for member in seek.awaited():
+                self._ring.was_late(member)
+            seek.ask_the_others()
+            if not await self._until(
+                seek.rounds, seek.has_majorities, SEEK_S / 4 if seek.lacks_index() else SEEK_S
+            ):
+                if seek.lacks_index():
+                    return None
+                raise _failure(seek.rounds)
+        proven = seek.judge()
+        if (proven is None or proven.unsure) and not seek.has_all():
+            seek.ask_the_others()
+            await self._until(seek.rounds, seek.has_all, ALL_S + 2 * (self._env.now() - began_s))
+            proven = seek.judge()
+        if proven is None:
+            return None
+        self.counts["by_index"] += 1
+        return await self._finish(proven.entries, proven.unsure, proven.bound, ask.limit, ask.gate)
 
     async def _page(
         self, space: Space, start: bytes, end: bytes, limit: int, gate: int, only: int | None
@@ -390,16 +438,7 @@ class Scans:
             asked, shards, lambda shard: shard.owners.majority(shard.answers.keys()), SCAN_S
         ):
             return
-        for one in asked:
-            newer = one.round.refused_with(STALE)
-            if newer is not None:
-                raise Stale(newer[1])
-        for one in asked:
-            refusal = one.round.refused_with(GATE_REFUSED)
-            if refusal is not None:
-                raise GateRefused(refusal[1], refusal[2])
-        why = "; ".join(dict.fromkeys(one.round.summary() for one in asked if not one.round.oks))
-        raise Unavailable(f"no majority of the owners answered ({why}); try again")
+        raise _failure([one.round for one in asked])
 
     def _ask_all(
         self, batches: dict[tuple[str, int], list[_Shard]], ask: _Range, *, second: bool = False
@@ -439,22 +478,29 @@ class Scans:
     ) -> bool:
         """Take answers until `enough` holds for every shard, all requests have ended, or `most_s` seconds have passed.
         Return whether `enough` holds for every shard."""
+
+        def taken() -> bool:
+            for one in asked:
+                one.take()
+            return all(map(enough, shards))
+
+        return await self._until([one.round for one in asked], taken, most_s)
+
+    async def _until(self, rounds: list[Round], enough: Callable[[], bool], most_s: float) -> bool:
+        """Wait until `enough()`, which is asked whenever a round ends; at most until all have, or for `most_s` seconds.
+        Return whether it holds."""
         ended = self._env.future()
 
         def look(_: object = None) -> None:
-            """Give the shards the answers that have come. End the wait if they are enough, or if all requests have
-            ended."""
             if ended.done():
                 return
-            for one in asked:
-                one.take()
-            if all(map(enough, shards)):
+            if enough():
                 ended.set_result(True)
-            elif all(one.round.future.done() for one in asked):
+            elif all(one.future.done() for one in rounds):
                 ended.set_result(False)
 
-        for one in asked:
-            one.round.future.add_done_callback(look)
+        for one in rounds:
+            one.future.add_done_callback(look)
         timer = self._env.call_later(most_s, lambda: None if ended.done() else ended.set_result(False))
         try:
             return bool(await ended)
@@ -493,6 +539,12 @@ class Scans:
                 self._take(shard, bound, entries, unsure)
             else:
                 self._compare(shard, bound, entries, unsure)
+        return await self._finish(entries, unsure, bound, limit, gate)
+
+    async def _finish(
+        self, entries: list[tuple[bytes, bytes]], unsure: list[bytes], bound: bytes | None, limit: int, gate: int
+    ) -> Page:  # fmt: skip
+        """The page of `entries` and of those rows in `unsure` that exist, with at most `limit` keys."""
         await self._read_registers(unsure, gate, entries)
         entries.sort(key=_KEY)
         if len(entries) > limit:

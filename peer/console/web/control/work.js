@@ -23,6 +23,7 @@ export const WORK = {
     says: "Turns copies into fragments, and moves or recodes fragments after a change of the ring or the code.",
     what: "chunk",
   },
+  index: { title: "Indexing names", says: "Makes and checks the index by which folders are listed.", what: "row" },
   scrub: { title: "Checking disks", says: "Reads all stored data, and replaces what is damaged.", what: "chunk" },
   eviction: {
     title: "Removing peers that stay away",

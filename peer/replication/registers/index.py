@@ -1,0 +1,128 @@
+"""The index of keys: one entry for each row of objects, history and uploads, ordered by key across the shards.
+
+Rows are ordered by shard first, so the next key of a bucket takes a seek in each shard. In the index it takes one.
+
+    key     table u8 | bucket id 8 bytes | the row key after its shard's prefix (the *column*)
+    entry   ballot 20 | kind u8 | shard u16 | crc32 u32 of the key and these bytes
+
+INDEX-1  The index is derived and local. Rows stay the truth: no entry is copied to another peer or into a row.
+INDEX-2  Once it is `kept`, each commit that writes or deletes a row does the same to its entry. It is kept from format
+    level 7 on, when software that does not keep it can no longer open the database.
+INDEX-3  It is used only while it is `ready`: a pass (`healing.indexing`) has compared all of it with the rows, and no
+    damage has been seen since that pass began.
+INDEX-4  A pass writes no entry whose row another commit has written since the pass last waited for the queue of commits.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from zlib import crc32
+
+import msgpack
+
+from peer.replication import meta
+from peer.replication.ballot import BALLOT_BYTES
+from peer.replication.env import RowStore, Write
+from peer.replication.keys import OBJECT, PREFIX_BYTES, UPLOAD
+from peer.replication.value import REMOVING, is_marker, payload_of
+from peer.storage.rows import INDEX_FORMAT, INDEX_TABLE
+
+log = logging.getLogger(__name__)
+
+GONE, MARKER, LIVE, UNCLEAR = range(4)
+"""Kinds of entries: a tombstone; a delete marker; any other value; a row that must be read as a register, because it is
+damaged or a removal is under way."""
+KIND_AT = BALLOT_BYTES
+BALLOT_IN_ENTRY, SHARD_IN_ENTRY = slice(KIND_AT), slice(KIND_AT + 1, KIND_AT + 3)
+SPACE_BYTES = 9
+"""A key begins with so many bytes that name its table and bucket."""
+SHARD_IN_ROW_KEY = slice(PREFIX_BYTES - 2, PREFIX_BYTES)
+_STATE = b"index"
+
+
+def index_key(row_key: bytes) -> bytes:
+    """The key of a row's entry."""
+    return row_key[:1] + row_key[3:11] + row_key[PREFIX_BYTES:]
+
+
+def kind_of(value: bytes) -> int:
+    """The kind of the entry for a register's value."""
+    payload = payload_of(value)
+    if payload is None:
+        return GONE
+    return UNCLEAR if payload.startswith(REMOVING) else MARKER if is_marker(payload) else LIVE
+
+
+def entry_of(row_key: bytes, ballot: bytes, kind: int) -> tuple[bytes, bytes]:
+    """The key and the entry of a row."""
+    key, body = index_key(row_key), ballot + bytes((kind,)) + row_key[SHARD_IN_ROW_KEY]
+    return key, body + crc32(key + body).to_bytes(4, "little")
+
+
+def is_intact(key: bytes, entry: bytes) -> bool:
+    """Whether an entry matches its checksum."""
+    return crc32(key + entry) == 0x2144DF1C  # the sum of any bytes that end with their own, lowest byte first
+
+
+class Index:
+    """The state of this peer's index, and the writes that keep it."""
+
+    def __init__(self, rows: RowStore) -> None:
+        self.kept = rows.format >= INDEX_FORMAT
+        stored = meta.load(rows, _STATE)
+        state: tuple[bool, bytes | None] = msgpack.unpackb(stored) if stored else (False, b"")
+        self.ready, self.cursor = state
+        """`cursor` is the key at which a pass goes on; None if none is due."""
+        self.passes = 0
+        """How many passes were asked for since the start."""
+        self.on_due: Callable[[], None] = lambda: None
+        self._touched: set[bytes] | None = None
+
+    def keep(self) -> None:
+        """Keep the index from now on (INDEX-2)."""
+        if not self.kept:
+            self.kept = True
+            self.on_due()
+
+    def writes(self, row_key: bytes, ballot: bytes = b"", value: bytes | None = None) -> list[Write]:
+        """What to add to the commit of a row with this ballot and value; without them, of its deletion."""
+        if not (self.kept and OBJECT <= row_key[0] <= UPLOAD):
+            return []
+        key, entry = (
+            (index_key(row_key), None) if value is None else entry_of(row_key, ballot, kind_of(value))
+        )
+        if self._touched is not None:
+            self._touched.add(key)
+        return [(INDEX_TABLE, key, entry)]
+
+    def check(self) -> None:
+        """Ask for a pass, unless one is due or under way."""
+        if self.cursor is None:
+            self._begin_pass()
+
+    def found_damaged(self) -> None:
+        """Stop using the index until a whole pass has mended it (INDEX-3)."""
+        if self.ready:
+            log.warning("the index of keys is damaged on this disk; it is made anew from the rows")
+            self.ready = False
+            self._begin_pass()
+
+    def _begin_pass(self) -> None:
+        self.cursor = b""
+        self.passes += 1
+        self.on_due()
+
+    @contextmanager
+    def watching(self) -> Iterator[set[bytes]]:
+        """Collect the keys of the entries that commits of rows write meanwhile (INDEX-4)."""
+        self._touched = set()
+        try:
+            yield self._touched
+        finally:
+            self._touched = None
+
+    def state_at(self, cursor: bytes | None) -> Write:
+        """The write that stores how far the pass has come; None: to its end."""
+        return meta.write(_STATE, msgpack.packb([self.ready or cursor is None, cursor]))

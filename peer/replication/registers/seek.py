@@ -1,0 +1,383 @@
+"""Listings by the index of keys (`index`): what an owner answers, and what the answers together prove.
+
+An owner passes its entries in key order, for all shards that it is asked about at once. At the first key of a folder (a
+common prefix) that the listing shows, the **witness**, it seeks to the folder's end. It sends all entries that it passed,
+tombstones too, and the rows of the objects if asked. Owners are asked about different shards, so they stop and skip at
+different keys. SCAN-1, SCAN-2 and SCAN-4 hold as they are; these rules take the place of SCAN-3, SCAN-5 and SCAN-6:
+
+SEEK-1  An answer has every entry of the requested shards from the start to its bound, except those that follow a witness in
+    its folder. An owner refuses if it cannot say that: for a shard, a gate, or an index that is not ready or is damaged.
+SEEK-2  Each shard needs the answers of a majority of its owners; in a joint epoch, of both sets. Keys are compared up to the
+    smallest bound.
+SEEK-3  A folder is listed if a majority holds one of its witnesses under the newest ballot that was seen. Its other keys
+    then do not matter. Otherwise the page ends at its first witness, up to which no owner has skipped; if that leaves the
+    page empty, it is listed from the rows.
+SEEK-4  An object is listed from a row that is intact and has the ballot of its entry. Otherwise it is read as a register.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import lru_cache
+from itertools import chain
+from typing import NamedTuple
+
+from peer.base.lanes import Cold, Lane
+from peer.errors import AtollError, Corrupt
+from peer.replication import messages
+from peer.replication.env import Env, Reply, RowStore
+from peer.replication.keys import OBJECT, Space, first_column, prefix_end, unescaped
+from peer.replication.messages import ABSTAIN, OK, SEEK
+from peer.replication.quorum import Owners, Round, Send
+from peer.replication.registers.coordinator import Ring
+from peer.replication.registers.index import (
+    BALLOT_IN_ENTRY,
+    GONE,
+    KIND_AT,
+    LIVE,
+    MARKER,
+    SHARD_IN_ENTRY,
+    SHARD_IN_ROW_KEY,
+    SPACE_BYTES,
+    UNCLEAR,
+    Index,
+    index_key,
+    is_intact,
+)
+from peer.replication.value import BALLOT_SLICE, payload_in
+from peer.storage.rows import INDEX_TABLE
+
+FOLDER = b""
+"""In a page, the payload of a witness: its folder exists, and the page may lack the folder's other keys."""
+NO_INDEX = (ABSTAIN, "its index of keys is not ready")
+WALK_S = 0.5
+"""After this time an owner answers with what it has."""
+SEEK_S = 4.0
+"""How long the coordinator waits for an answer."""
+PASSED_MOST = 8_000
+"""Entries that an owner passes for one answer."""
+STEP_LEAST, STEP_MOST = 4, 1_001
+"""Entries that it reads at once: few after a seek past a large folder, more while it needs them all."""
+ENTRY_BYTES_MOST = 512 << 10
+"""No step follows so many bytes of entries. With the last step, or with rows up to ANSWER_BYTES, they fit a message."""
+ANSWER_BYTES = 3 << 20
+AHEAD_MOST = 32
+"""Rows of one shard that are read at once."""
+UNSURE_MOST = 1_000
+"""Keys of one page that are read as registers."""
+
+
+class View(NamedTuple):
+    """What a listing shows of the keys."""
+
+    prefix_bytes: int = 0
+    delimiter: bytes = b""
+    """Keys that have it after their first `prefix_bytes` are in a folder; b"": none is."""
+    markers: bool = False
+    """Whether delete markers are shown."""
+
+    @property
+    def shown(self) -> tuple[int, ...]:
+        """The kinds of entries that are shown."""
+        return (LIVE, MARKER) if self.markers else (LIVE,)
+
+    def folder_end(self, key: bytes) -> bytes:
+        """The first key of the index after the folder of this one; b"" if it is in none."""
+        plain = key[0] == OBJECT
+        name = key[SPACE_BYTES:] if plain else unescaped(key[SPACE_BYTES:])[0]
+        at = name.find(self.delimiter, self.prefix_bytes) if self.delimiter else -1
+        if at < 0:
+            return b""
+        folder = name[: at + len(self.delimiter)]
+        return prefix_end(key[:SPACE_BYTES] + (folder if plain else first_column(folder)))
+
+
+class Answer(NamedTuple):
+    """An owner's answer; all keys are those of the index. `bound` is the last key covered, None for the whole range."""
+
+    entries: dict[bytes, bytes]
+    rows: dict[bytes, bytes]
+    bound: bytes | None
+
+
+# --- an owner's side
+
+
+def answer_seek(env: Env, rows: RowStore, index: Index, ask: messages.Seek, reply: Reply) -> None:
+    """Answer a request whose gates admit it, or abstain (SEEK-1). A walk that waits for the disk is made in a thread, and
+    not repeated on the loop, where it would go further. So `reply` may be called under another epoch."""
+    if not index.ready:
+        return reply(NO_INDEX)
+    until_s = env.now() + WALK_S
+    walked: list[Answer | None] = []
+
+    def read() -> None:
+        walked.append(walk(rows, ask, lambda: env.now() >= until_s))
+
+    def answer(error: AtollError | None = None) -> None:
+        if error is None and walked == [None]:
+            index.found_damaged()
+        reply(error or ((OK, *walked[0]) if walked and walked[0] else NO_INDEX))
+
+    if not rows.cache.cold:
+        with suppress(Cold, Corrupt):
+            rows.cache.impatiently(read)
+    return answer() if walked else rows.cache.fetch(read, Lane.LISTING, answer)
+
+
+def walk(rows: RowStore, ask: messages.Seek, is_late: Callable[[], bool]) -> Answer | None:
+    """Answer a request (SEEK-1); None if an entry is damaged. Once `is_late()`, the answer ends where it is, so that a
+    slow disk gives short pages instead of none."""
+    view, space = View(ask.prefix_bytes, ask.delimiter, ask.markers), index_key(ask.prefixes[0])
+    shards, shown = {prefix[SHARD_IN_ROW_KEY] for prefix in ask.prefixes}, view.shown
+    start, stop = space + ask.start, space + ask.end if ask.end else prefix_end(space)
+    entries: dict[bytes, bytes] = {}
+    objects: list[bytes] = []
+    left, passed, size, behind, bound = ask.limit, 0, 0, b"", None
+    step = STEP_LEAST if ask.delimiter else min(ask.limit, STEP_MOST)
+    while start < stop:
+        found, used = rows.scan(INDEX_TABLE, start, stop, step), 0
+        for key, entry in found:
+            if key < behind:
+                continue
+            if not is_intact(key, entry):
+                return None
+            used, bound = used + 1, key
+            if entry[SHARD_IN_ENTRY] not in shards:
+                continue
+            entries[key] = entry
+            size += len(key) + len(entry)
+            if entry[KIND_AT] in shown:
+                if ask.delimiter and (end := view.folder_end(key)):
+                    behind = end
+                else:
+                    objects.append(key)
+                left -= 1
+                if not left or len(objects) >= ask.objects:
+                    return _with_rows(rows, ask, Answer(entries, {}, bound), objects, size, is_late)
+        if len(found) < step:
+            break
+        passed += used
+        if passed >= PASSED_MOST or size >= ENTRY_BYTES_MOST or is_late():
+            return _with_rows(rows, ask, Answer(entries, {}, bound), objects, size, is_late)
+        start, step = max(behind, found[-1][0] + b"\0"), min(max(4 * used, STEP_LEAST), STEP_MOST)
+    return _with_rows(rows, ask, Answer(entries, {}, None), objects, size, is_late)
+
+
+def _with_rows(
+    rows: RowStore, ask: messages.Seek, answer: Answer, objects: list[bytes], size: int, is_late: Callable[[], bool]
+) -> Answer:  # fmt: skip
+    """Add the rows of those `objects` for which the request wants them. If they are too large or too slow, the answer
+    ends earlier. `size`: its bytes so far."""
+    prefixes = {prefix[SHARD_IN_ROW_KEY]: prefix for prefix in ask.prefixes[: ask.with_rows]}
+    if not (prefixes and objects):
+        return answer
+    ahead, stop = (
+        min(1 + 2 * len(objects) // len(ask.prefixes), AHEAD_MOST),
+        objects[-1][SPACE_BYTES:] + b"\0",
+    )
+    read: dict[bytes, bytes] = {}
+    for key in objects:
+        prefix = prefixes.get(answer.entries[key][SHARD_IN_ENTRY])
+        if prefix is None:
+            continue
+        row_key, late = prefix + key[SPACE_BYTES:], False
+        if row_key not in read:
+            read.update(rows.scan("rows", row_key, prefix + stop, ahead))
+            late = is_late()
+        row = answer.rows[key] = read.get(row_key, b"")
+        size += len(key) + len(row)
+        if late or size >= ANSWER_BYTES:
+            return answer._replace(bound=key)
+    return answer
+
+
+# --- the coordinator's side
+
+
+@dataclass(slots=True)
+class Group:
+    """Shards that have the same owners, and the answers that these have given, by member."""
+
+    owners: Owners
+    prefixes: list[bytes]
+    answers: dict[str, Answer] = field(default_factory=dict)
+    asked: Sequence[str] = ()
+
+
+class Proven(NamedTuple):
+    """What answers prove, up to the column `bound` (None: to the end of the range): `entries` (column, payload) exist, the
+    rows with the keys `unsure` must be read as registers, and nothing else exists outside the entries' folders."""
+
+    entries: list[tuple[bytes, bytes]]
+    unsure: list[bytes]
+    bound: bytes | None
+
+
+class Seek:
+    """One attempt at a page: the requests to the owners, and their answers."""
+
+    def __init__(
+        self, env: Env, send: Send, ring: Ring, space: Space, view: View, asked: tuple[int, bytes, bytes, int, int], *,
+        one_owner: bool = False,
+    ) -> None:  # fmt: skip
+        """Ask a majority of each shard's owners, the first of them for rows; in a joint epoch all. `asked`: tag, start,
+        end, limit and gate. `one_owner` is for simulations that switch off a safeguard."""
+        self._env, self._send, self._space, self._view, self._asked = env, send, space, view, asked
+        self._one_owner = one_owner
+        self.rounds: list[Round] = []
+        self._open: list[tuple[str, list[Group], Round]] = []
+        self._answers: list[Answer] = []
+        groups: dict[Owners, Group] = {}
+        self._shards: dict[bytes, tuple[bytes, Group]] = {}
+        for prefix in _prefixes(space):
+            owners = ring.owners_of_row(prefix)
+            group = groups.get(owners) or groups.setdefault(owners, Group(owners, []))
+            group.prefixes.append(prefix)
+            self._shards[prefix[SHARD_IN_ROW_KEY]] = prefix, group
+        self._groups = list(groups.values())
+        everyone = list({member: None for owners in groups for member in owners.everyone})
+
+        order = ring.prefer(everyone)  # one order for all shards, so that few peers are asked
+        wanted: dict[str, tuple[list[Group], list[Group]]] = {}
+        for owners, group in groups.items():
+            need = 1 if one_owner else None if owners.joint else owners.need
+            group.asked = [member for member in order if member in owners.everyone][:need]
+            for at, member in enumerate(group.asked):
+                wanted.setdefault(member, ([], []))[bool(at) and not owners.joint].append(group)
+        for member in reversed(wanted):  # this peer last, so that the others work meanwhile
+            self._ask(member, *wanted[member])
+
+    def ask_the_others(self) -> None:
+        """Ask the owners that were not asked yet, for rows, too."""
+        wanted: dict[str, list[Group]] = {}
+        for group in self._groups:
+            for member in group.owners.everyone:
+                if member not in group.asked:
+                    wanted.setdefault(member, []).append(group)
+            group.asked = group.owners.everyone
+        for member, groups in wanted.items():
+            self._ask(member, groups, [])
+
+    def _ask(self, member: str, with_rows: list[Group], without: list[Group]) -> None:
+        tag, start, end, limit, gate = self._asked
+        prefixes = [prefix for group in with_rows + without for prefix in group.prefixes]
+        objects = min(limit, limit * 3 * len(prefixes) // (2 * self._space.shards) + 8)
+        rows = sum(len(group.prefixes) for group in with_rows)
+        message = (SEEK, tag, prefixes, rows, start, end, limit, objects, gate, *self._view)
+        one = Round(self._env, self._send, message, 1, SEEK_S)
+        self.rounds.append(one)
+        self._open.append((member, with_rows + without, one))
+        one.start([member])
+
+    def awaited(self) -> list[str]:
+        """The members that have neither answered nor failed."""
+        return [member for member, _, one in self._open if not one.future.done()]
+
+    def lacks_index(self) -> bool:
+        """Whether an owner has abstained, which might answer from its rows."""
+        return any(one.refused_with(ABSTAIN) for one in self.rounds)
+
+    def has_majorities(self) -> bool:
+        """Whether the answers so far are enough (SEEK-2)."""
+        self._take()
+        return all(
+            group.answers if self._one_owner else group.owners.majority(group.answers)
+            for group in self._groups
+        )
+
+    def has_all(self) -> bool:
+        """Whether every owner has answered."""
+        self._take()
+        return all(len(group.answers) == len(group.owners.everyone) for group in self._groups)
+
+    def _take(self) -> None:
+        for member, groups, one in self._open:
+            if one.oks:
+                self._answers.append(Answer(*one.oks[0][1][1:]))
+                for group in groups:
+                    group.answers[member] = self._answers[-1]
+        self._open = [asked for asked in self._open if not asked[2].oks]
+
+    def judge(self) -> Proven | None:
+        """What the answers prove, once they are enough; as `judge`."""
+        return judge(self._answers, self._shards, self._view, self._asked[3])
+
+
+@lru_cache(maxsize=256)
+def _prefixes(space: Space) -> tuple[bytes, ...]:
+    return tuple(map(space.prefix, range(space.shards)))
+
+
+def judge(
+    answers: Sequence[Answer], groups: Mapping[bytes, tuple[bytes, Group]], view: View, limit: int
+) -> Proven | None:
+    """Compare the answers (SEEK-2 to SEEK-4), until `limit` keys are listed. `groups` maps the two bytes of each shard's
+    number to its prefix and group, which has the answers of a majority. None if a doubtful folder leaves the page empty."""
+    shown, bound = view.shown, min((one.bound for one in answers if one.bound is not None), default=None)
+    held: dict[bytes, bytes | None] = {}  # the entry that a majority has; None: read the register
+    witnesses: list[bytes] = []
+    shards: dict[bytes, bytes] = {}
+    for (key, entry), count in Counter(chain.from_iterable(one.entries.items() for one in answers)).items():
+        if bound is not None and key > bound:
+            continue
+        kind, (prefix, group) = entry[KIND_AT], groups[entry[SHARD_IN_ENTRY]]
+        agreed = entry if count == len(group.answers) else _newest(key, group)
+        if view.delimiter and kind in shown:
+            witnesses.append(key)
+        if agreed is None or agreed[KIND_AT] == UNCLEAR:
+            held[key], shards[key] = None, prefix
+        elif agreed[KIND_AT] in shown:
+            held[key], shards[key] = agreed, prefix
+    ends = {key: view.folder_end(key) for key in witnesses}
+    folders = {end: key for key, end in ends.items() if end and held.get(key)}
+    doubted = min((key for key, end in ends.items() if end and end not in folders), default=None)
+    bound = doubted or bound
+    rows = {(key, row[BALLOT_SLICE]): row for one in answers for key, row in one.rows.items()}
+    entries: list[tuple[bytes, bytes]] = []
+    unsure: list[bytes] = []
+    for key in sorted(held):
+        if bound is not None and key > bound:
+            break
+        agreed, column = held[key], key[SPACE_BYTES:]
+        end = view.delimiter and (ends.get(key) or view.folder_end(key))
+        if end in folders:
+            if not (agreed and folders[end]):
+                continue
+            folders[end] = b""  # listed
+            entries.append((column, FOLDER))
+        elif agreed and (payload := _payload(shards[key] + column, rows.get((key, agreed[BALLOT_IN_ENTRY])))):
+            entries.append((column, payload))
+        else:
+            unsure.append(shards[key] + column)
+        if len(entries) >= limit or len(unsure) >= UNSURE_MOST:
+            bound = key
+            break
+    if doubted and not entries:
+        return None
+    return Proven(entries, unsure, None if bound is None else bound[SPACE_BYTES:])
+
+
+def _newest(key: bytes, group: Group) -> bytes | None:
+    """The newest entry of a key on which owners differ, if it decides the key; else None. It does if a majority holds
+    it (REG-2). A tombstone also does if a majority lacks the key: it was purged there, or never chosen."""
+    copies = {member: one.entries[key] for member, one in group.answers.items() if key in one.entries}
+    best = max(copies.values())
+    if group.owners.majority([member for member, entry in copies.items() if entry == best]):
+        return best
+    return (
+        best
+        if best[KIND_AT] == GONE and group.owners.majority(group.answers.keys() - copies.keys())
+        else None
+    )
+
+
+def _payload(row_key: bytes, row: bytes | None) -> bytes | None:
+    """The payload of a row; None if there is no row, or it is damaged."""
+    try:
+        return None if row is None else payload_in(row_key, row)
+    except Corrupt:
+        return None
