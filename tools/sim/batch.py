@@ -50,6 +50,7 @@ EXPECTED_SAFEGUARDS = {
     "came back removed": "a peer that had been removed while it was away found that out and stopped",
     "full disk refused": "a full disk refused a write without changing anything",
     "overload refused": "an owner with too many writes queued took no more",
+    "by_index": "a listing went by the owners' indexes of keys",
     "doubtful_shards": "a listing asked a majority for rows because digests differed",
     "damaged rows met": "a row that fails its checksum took no part",
     "stale epoch refused": "an older epoch's request was refused",

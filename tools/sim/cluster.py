@@ -20,9 +20,11 @@ import msgpack
 from peer.errors import AtollError, Conflict, Full, Unavailable
 from peer.replication import meta
 from peer.replication.agreement.identity import Amnesia
+from peer.replication.agreement.levels import READS
 from peer.replication.healing.antientropy import AntiEntropy
 from peer.replication.healing.departure import Departure, Removed
 from peer.replication.healing.eviction import Eviction
+from peer.replication.healing.indexing import Indexing
 from peer.replication.healing.transition import Transition
 from peer.replication.hints import Hints
 from peer.replication.messages import EPOCH_GET
@@ -186,6 +188,10 @@ class SimPeer:
         )
         departure = Departure(replica, self._removed)
         workers.add(transition)
+        indexing = Indexing(
+            replica, self.rows
+        )  # some peers list from their rows for a while, beside others that do not
+        env.call_later(self.rng.choice((0.0, 0.0, 0.0, 5.0)), partial(workers.add, indexing))
         if self.cluster.sweeping:
             workers.add(sweep)
         self.transition = transition
@@ -344,6 +350,7 @@ class Cluster:
         self.seed = seed
         self.unsafe = unsafe
         self.network = SimNetwork(loop, random.Random(f"network {seed}"), story)
+        self.level = READS  # with which it is founded
         self.heals = True  # peers run the workers that heal registers
         self.evict_after_s = 0.0  # seconds after which a dead member is removed automatically; 0: never
         # Whether anti-entropy runs; directed schedules need differences that it would repair.
@@ -389,7 +396,9 @@ class Cluster:
         at first, for up to BAD_START_S. Returns when all peers serve and the epoch is final."""
         if self.network.rng.random() < 0.7:
             self.network.weather = Weather(loss=0.15, duplicate=0.1, straggle=0.2, straggle_s=0.5)
-        self.peers[0].start(founding_epoch(self.peers[0].member, self.chunk_bytes))
+        self.peers[0].start(
+            replace(founding_epoch(self.peers[0].member, self.chunk_bytes), format_level=self.level)
+        )
         for peer in self.peers[1:]:
             peer.start()
         until = self.loop.time() + BAD_START_S

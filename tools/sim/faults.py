@@ -13,9 +13,13 @@ from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass, field
 from typing import Any
 
+from peer.replication.agreement.levels import READS
+from peer.storage.rows import INDEX_TABLE
+from ring.changes import upgraded
 from tools.sim.cluster import Cluster, SimPeer
 from tools.sim.codefaults import CODE_FAULTS, CodeFaults
 from tools.sim.disk import DiskTraits
+from tools.sim.founding import REPLICAS
 from tools.sim.machinefaults import MACHINE_FAULTS
 from tools.sim.network import Weather
 from tools.sim.striking import Striking
@@ -37,6 +41,8 @@ FAULTS = {
     "false suspicion": 5,
     "old disk": 4,
     "rotten row": 3,
+    "damaged index": 6,
+    "ring upgraded": 6,
     "gates raised": 4,
     "peer joins": 5,
     "peer drains": 5,
@@ -105,6 +111,8 @@ class Nemesis(Striking):
             "false suspicion": self.false_suspicion,
             "old disk": self.old_disk,
             "rotten row": self.rotten_row,
+            "damaged index": self.damaged_index,
+            "ring upgraded": self.ring_upgraded,
             "gates raised": self.gates_raised,
             "rotten chunk": self.rotten_chunk,
             "rotten rows": self.rotten_rows,
@@ -369,6 +377,29 @@ class Nemesis(Striking):
         key = peer.disk.corrupt(self.rng, "rows")
         if key is not None:
             self.note("rotten row", peer, f"a bit of row {key!r} flipped")
+
+    async def damaged_index(self) -> None:
+        """Flip a bit of an entry in a random machine's index of keys, or lose the entry. A loss cannot be seen there, so
+        it strikes only an entry that three owners have alike, while the ring is whole."""
+        peer, newest = self.peer(), self.cluster.newest()
+        table = peer.disk.tables[INDEX_TABLE]
+        if not table or newest is None:
+            return
+        key = self.rng.choice(table.keys())
+        members = [other for other in self.cluster.peers if newest.member(other.id) and not other.doubtful]
+        alike = sum(other.disk.tables[INDEX_TABLE].get(key) == table[key] for other in members)
+        if self.rng.random() < 0.5 and alike >= REPLICAS and self.cluster.whole and self.may_lose():
+            del table[key]
+            self.note("damaged index", peer, f"lost the entry of {key!r}")
+        else:
+            self.note("damaged index", peer, f"a bit of {peer.disk.corrupt(self.rng, INDEX_TABLE)!r} flipped")
+
+    async def ring_upgraded(self) -> None:
+        """Raise the format level of a ring that was founded with an earlier one, so that its peers build their indexes."""
+        newest = self.cluster.newest()
+        if newest is not None and newest.format_level < READS:
+            self.note("ring upgraded", None, f"to format level {READS}")
+            await self.ring.change(lambda base: upgraded(base, READS))
 
     async def rotten_chunk(self) -> None:
         """On a random machine, flip a bit of a chunk that has a good copy elsewhere, if there is one. Does nothing in

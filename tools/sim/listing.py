@@ -16,6 +16,12 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+from peer.errors import Corrupt
+from peer.replication.keys import OBJECT, UPLOAD
+from peer.replication.registers.index import entry_of, index_key, kind_of
+from peer.replication.value import decode_row
+from peer.storage.rows import INDEX_TABLE
+from tools.sim.disk import SimDisk
 from tools.sim.linear import ABSENT, GET, OK, SEEN, Op, Verdict, check_key
 
 
@@ -23,7 +29,7 @@ from tools.sim.linear import ABSENT, GET, OK, SEEN, Op, Verdict, check_key
 class PageSeen:
     """A page as its client saw it, between the times `start` and `finish`. It covers the keys from `first` to `bound`
     inclusive, or to the end of the range if `bound` is None. The range ends before `end`, or has no end if that is
-    None. An entry without a value shows only that the key is present."""
+    None. An entry without a value shows only that the key is present. Of its `folders` it covers only the listed keys."""
 
     client: str
     start: float
@@ -32,6 +38,7 @@ class PageSeen:
     end: str | None
     bound: str | None
     entries: tuple[tuple[str, str | None], ...]
+    folders: tuple[str, ...] = ()
 
     def covers(self, key: str) -> bool:
         """Whether the key is in the page's range, listed or not."""
@@ -39,6 +46,7 @@ class PageSeen:
             key >= self.first
             and (self.bound is None or key <= self.bound)
             and (self.end is None or key < self.end)
+            and (not key.startswith(self.folders) or key in dict(self.entries))
         )
 
 
@@ -49,6 +57,22 @@ class Fault:
     kind: str
     key: str
     text: str
+
+
+def is_indexed(disk: SimDisk) -> bool:
+    """Whether the index has the right entry for each intact row, one for each damaged row, and no other (INDEX-2)."""
+    entries = dict(disk.tables[INDEX_TABLE].items())
+    for key, row in disk.tables["rows"].items():
+        if OBJECT <= key[0] <= UPLOAD:
+            entry = entries.pop(index_key(key), None)
+            try:
+                ballot, value, _ = decode_row(key, row)
+                if entry != entry_of(key, ballot, kind_of(value))[1]:
+                    return False
+            except Corrupt:
+                if entry is None:
+                    return False
+    return not entries
 
 
 def shape_faults(page: PageSeen, keys: frozenset[str]) -> list[Fault]:

@@ -54,7 +54,7 @@ SERVING_S = 120.0
 EVICT_AFTER_S = 12.0
 EVICTING = 0.3
 """The share of seeds in which dead members are removed automatically after that time."""
-LEFT_OUT = ("rotten row", "gates raised")
+LEFT_OUT = ("rotten row", "gates raised", "ring upgraded")
 WEIGHTS = {name: weight for name, weight in FAULTS.items() if name not in LEFT_OUT} | CHUNK_FAULTS
 MIX = {linear.GET: 30, linear.PUT: 30, linear.DELETE: 12, linear.PUT_IF_ABSENT: 8}
 

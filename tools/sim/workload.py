@@ -17,6 +17,7 @@ from peer.errors import AtollError, Conflict, NotFound, UnknownOutcome
 from peer.replication.keys import OBJECT, Space, gate_key_of
 from peer.replication.registers.coordinator import Assign, Current, Judge, Keep
 from peer.replication.registers.gates import OPEN, gate_payload
+from peer.replication.registers.seek import View
 from tools.sim import linear
 from tools.sim.cluster import Cluster, Gone, NotServing, SimPeer
 from tools.sim.founding import PARTITION_POWER
@@ -84,7 +85,9 @@ class Workload:
         self.cluster = cluster
         self.rng = rng
         self.habits = habits
-        self.keys = [f"k{number}" for number in range(habits.keys)]
+        self.keys = [
+            f"k{number}" if number < 2 else f"k{2 + number // 5}/{number}" for number in range(habits.keys)
+        ]
         self.history: list[Op] = []
         self.pages: list[PageSeen] = []
         self.torn: list[str] = []
@@ -243,18 +246,20 @@ class Workload:
         loop, replica = self.cluster.loop, peer.replica
         first = "" if self.rng.random() < 0.6 else self.keys[self.rng.randrange(len(self.keys))]
         limit = 1000 if self.rng.random() < 0.5 else self.rng.randint(1, 4)
+        view = self.rng.choice((None, View(), View(delimiter=b"/"), View(delimiter=b"/")))
         start, gate = loop.time(), self.generation
         try:
             if replica is None:
                 raise NotServing(f"{peer.name} is down")
             scans = replica.scans
-            page = await peer.request(lambda: scans.page(SPACE, first.encode(), b"", limit, gate))
+            page = await peer.request(lambda: scans.page(SPACE, first.encode(), b"", limit, gate, view=view))
         except AtollError:
             self.outcomes["listing failed"] += 1
             return False
-        entries = tuple((key.decode(), payload.decode()) for key, payload in page.entries)
+        entries = tuple((key.decode(), payload.decode() or None) for key, payload in page.entries)
+        folders = tuple(key[: key.index("/") + 1] for key, value in entries if value is None)
         bound = None if page.bound is None else page.bound.decode()
-        seen = PageSeen(client, start, loop.time(), first, None, bound, entries)
+        seen = PageSeen(client, start, loop.time(), first, None, bound, entries, folders)
         self.pages.append(seen)
         self.completed += 1
         self.outcomes["listing"] += 1

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 from peer.errors import Corrupt
+from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.keys import partition_in
 from peer.replication.value import BALLOT_SLICE, decode_row
 from tools.sim import linear
@@ -19,7 +20,7 @@ from tools.sim.cluster import Cluster
 from tools.sim.faults import Climate, Nemesis
 from tools.sim.founding import REPLICAS
 from tools.sim.linear import Undecided
-from tools.sim.listing import judge
+from tools.sim.listing import is_indexed, judge
 from tools.sim.loop import Crashed, Deadlock, Stuck, VirtualLoop
 from tools.sim.result import Result
 from tools.sim.story import Story
@@ -66,6 +67,8 @@ class World:
         self.cluster = Cluster(self.loop, self.story, seed, peers, options.unsafe, disks=options.disks)
         self.cluster.sweeping = options.schedule is None
         self.cluster.evict_after_s = evict_after_s
+        if options.schedule is None and seed % 3 == 1:
+            self.cluster.level = SEEKS_LEVEL - 1
         self.workload = Workload(self.cluster, random.Random(f"workload {seed}"), options.habits)
         self.nemesis = Nemesis(self.cluster, random.Random(f"nemesis {seed}"), options.climate)
         self.nemesis.raise_gates = self.workload.raise_gates
@@ -167,6 +170,9 @@ class World:
         """Wait until the replicas have converged (P7), as `_apart` defines it. Gives up after CONVERGE_S, and adds a
         problem."""
         until = self.loop.time() + CONVERGE_S
+        for peer in self.cluster.peers if self.story.faults["damaged index"] else ():
+            if peer.replica is not None:
+                peer.replica.acceptor.index.check()  # as scrub does
         while (apart := self._apart()) and self.loop.time() < until:  # noqa: ASYNC110 - virtual time
             await asyncio.sleep(2.0)
         if apart:
@@ -190,6 +196,8 @@ class World:
                 return f"{peer.name} is down"
             if peer.replica.epochs.current != newest:
                 return f"{peer.name} is not in epoch {newest.number}"
+            if newest.format_level >= SEEKS_LEVEL and not is_indexed(peer.disk):
+                return f"the index of {peer.name} differs from its rows"
             for key, row in peer.disk.tables["rows"].items():
                 held = rows.setdefault(partition_in(key), {})
                 try:
