@@ -10,6 +10,8 @@ COMPLETE-1  The upload's row says `COMPLETING`, with `tried`, before the head is
 COMPLETE-2  An upload is aborted during its completion only after the completion was cancelled. A cancellation changes the
     head's register: it leaves the value as it is, but adds an operation of its own to the history. The function that decides
     about a completion's change of the head refuses if it finds that operation.
+COMPLETE-3  The parts are read before the upload's row is claimed, and their chunks get references meanwhile. An ended
+    upload loses its parts only after its row, so a claim that succeeds shows that none was missing for that reason.
 
 A peer that works at a completion renews the upload's row every RENEW_S. If no peer has done so for STALE_S, parts and an
 abort are accepted again. If a peer was still at work, its client gets an error. So clocks do not decide what is stored.
@@ -17,8 +19,9 @@ abort are accepted again. If a peer was still at work, its client gets an error.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -70,6 +73,17 @@ class RequestedPart(NamedTuple):
 PartsSeal = Callable[[Sequence[Part]], Sealed]
 """Called with an object's parts before its head is committed. Returns its ETag and checksums. If it raises, nothing is
 committed."""
+UploadSeal = Callable[[UploadRecord, Sequence[Part]], Sealed]
+"""As `PartsSeal`, for checksums that depend on how the upload was begun."""
+
+
+class _Seen(NamedTuple):
+    """What a completion reads before it changes anything. `follows`: the newest operation of the object's head."""
+
+    known: Bucket
+    record: UploadRecord
+    follows: bytes
+    parts: dict[int, PartRecord]
 
 
 def is_stale(record: UploadRecord, env: Env) -> bool:
@@ -91,6 +105,7 @@ class Completion:
     def __init__(
         self, writes: Writes, uploads: Uploads, bucket: str, key: bytes, upload: bytes, conditions: Conditions | None,
         least_bytes: int, seal: PartsSeal | None, own: dict[str, str] | None = None,
+        upload_seal: UploadSeal | None = None,
     ) -> None:  # fmt: skip
         self._writes = writes
         self._uploads = uploads
@@ -101,9 +116,10 @@ class Completion:
         self._upload = upload
         self._conditions = conditions
         self._least_bytes = least_bytes
-        self._seal = seal
+        self._seal: UploadSeal = upload_seal or (lambda _, parts: Sealed() if seal is None else seal(parts))
         self._own = own
         self._record: UploadRecord
+        self._claiming: asyncio.Task[None]
         self._alone = False
         """Whether this peer began the completion, and no other one joined."""
         self._renewed_s = 0.0
@@ -115,12 +131,13 @@ class Completion:
 
         Raises as `Multipart.complete`, and what `seal` raises. After an AtollError other than UnknownOutcome, it tries
         to reopen the upload for parts, if this request began the completion and no other joined."""
-        claimed = await self._writes.in_bucket(self._bucket, self._claim)
-        if isinstance(claimed, Head):
-            return claimed
+        seen = await self._writes.in_bucket(self._bucket, self._look)
+        if seen is None:
+            return await self._writes.in_bucket(self._bucket, self._made)
         try:
-            parts = await self._writes.in_bucket(self._bucket, lambda known: self._chosen(known, wanted))
-            return await self._make(claimed, parts)
+            chosen = self._chosen(seen.parts, wanted)
+            async with self._claimed(seen):
+                return await self._make(seen.known, chosen)
         except Cancelled:
             if not await self._writes.in_bucket(self._bucket, self._reopen_cancelled):
                 return await self._writes.in_bucket(self._bucket, self._made)
@@ -150,30 +167,57 @@ class Completion:
 
     # --- the upload's row
 
-    async def _claim(self, known: Bucket) -> Bucket | Head:
-        """Begin the completion, or join one that has begun (COMPLETE-1). Return the bucket, or the object's head if the
-        upload's row is gone because it was completed. Raises NotFound if there is no row and `made_by` finds no object."""
+    async def _look(self, known: Bucket) -> _Seen | None:
+        """Read the upload's row, its parts and the object's head at the same time. None if the upload is gone."""
         rows = self._rows(known)
-        while True:
+        follows = self._env.spawn(_newest_operation(self._replica, rows), "completion")
+        parts = self._env.spawn(self._stored(rows), "completion")
+        try:
             record = await rows.read()
-            if record is None:
-                return await self._made(known)
+            return None if record is None else _Seen(known, record, await follows, await parts)
+        finally:
+            follows.cancel()
+            parts.cancel()
+            await asyncio.gather(follows, parts, return_exceptions=True)
+
+    @contextlib.asynccontextmanager
+    async def _claimed(self, seen: _Seen) -> AsyncIterator[None]:
+        """Claim the upload while the `with` block runs, which must await `_claiming` before it proposes the head
+        (COMPLETE-1). If the block fails, the claim is waited for, so that it can be undone."""
+        self._record, self._renewed_s = seen.record, self._env.now()
+        claim = self._writes.in_bucket(self._bucket, lambda known: self._claim(known, seen))
+        self._claiming = self._env.spawn(claim, "completion")
+        try:
+            yield
+        except AtollError:
+            await self._claiming
+            raise
+        finally:
+            self._claiming.cancel()
+
+    async def _claim(self, known: Bucket, seen: _Seen) -> None:
+        """Begin the completion, or join one that has begun (COMPLETE-1). Raises Cancelled if the upload is gone."""
+        rows = self._rows(known)
+        record: UploadRecord | None = seen.record
+        while record is not None:
             now = self._replica.registers.clock.next()
             begins = record.state == OPEN
             if begins:
-                follows = await _newest_operation(self._replica, rows)
-                claimed = record._replace(state=COMPLETING, renewed=now, tried=now, follows=follows)
+                claimed = record._replace(state=COMPLETING, renewed=now, tried=now, follows=seen.follows)
             else:
                 claimed = record._replace(renewed=now)
             if await rows.swap(record, claimed):
                 self._record, self._alone, self._renewed_s = claimed, begins, self._env.now()
-                return known
+                return
+            record = await rows.read()
+        raise Cancelled()
 
     async def _renew(self) -> None:
         """If this request has not renewed the upload's row for RENEW_S, renew it. Raises Cancelled if it then finds
         that the row is gone, or no longer belongs to this completion."""
         if self._env.now() < self._renewed_s + RENEW_S:
             return
+        await self._claiming
 
         async def renew(known: Bucket) -> None:
             """Renew the row, or raise Cancelled. Clear `_alone` if another request has joined the completion."""
@@ -206,18 +250,22 @@ class Completion:
 
     # --- the parts
 
-    async def _chosen(
-        self, known: Bucket, wanted: Sequence[RequestedPart] | None
+    @staticmethod
+    async def _stored(rows: UploadRows) -> dict[int, PartRecord]:
+        there: dict[int, PartRecord] = {}
+        after, more = 0, True
+        while more:
+            page, more = await rows.parts(after, PAGE)
+            there.update(page)
+            after = page[-1][0] if page else after
+        return there
+
+    def _chosen(
+        self, there: dict[int, PartRecord], wanted: Sequence[RequestedPart] | None
     ) -> list[tuple[int, PartRecord]]:
         """Return (number, record) of the parts that the object will have; all stored parts if `wanted` is None. Raises
         Invalid if there are none, or if they are missing, have other ETags or checksums, are too small or in the wrong
         order."""
-        there: dict[int, PartRecord] = {}
-        after, more = 0, True
-        while more:
-            page, more = await self._rows(known).parts(after, PAGE)
-            there.update(page)
-            after = page[-1][0] if page else after
         chosen = (
             list(there.items()) if wanted is None else [(one.number, _matching(one, there)) for one in wanted]
         )
@@ -243,7 +291,7 @@ class Completion:
         raise."""
         writes, chunk_bytes = self._writes, self._uploads.chunk_bytes
         parts = [Part.of(number, record) for number, record in chosen]
-        sealed = Sealed() if self._seal is None else self._seal(parts)
+        sealed = self._seal(self._record, parts)
         sized = any(record.kind in (PIECES, PIECE_MANIFESTS) for _, record in chosen)
         sized = sized or any(record.size % chunk_bytes for _, record in chosen[:-1]) or known.key_number != 0
         size = sum(part.size for part in parts)
@@ -263,6 +311,7 @@ class Completion:
                 await self._refer(known, [record for _, record in chosen], lists, attempt, back)
                 kind, names = await lists.end()
                 listed = await self._listed(parts, attempt, back)
+                await self._claiming  # COMPLETE-1
                 record = self._record
                 sums = {SUMS: sealed.sums} if sealed.sums else {}
                 more = stored_by(record.user, (record.more or {}) | sums | listed)

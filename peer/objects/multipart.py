@@ -22,7 +22,15 @@ from peer.objects import callers
 from peer.objects.allowance import Allowance, metered
 from peer.objects.bucketkeys import KeyId
 from peer.objects.ciphers import BucketCipher
-from peer.objects.completion import Completion, PartsSeal, RequestedPart, cancel, is_stale, made_by
+from peer.objects.completion import (
+    Completion,
+    PartsSeal,
+    RequestedPart,
+    UploadSeal,
+    cancel,
+    is_stale,
+    made_by,
+)
 from peer.objects.conditions import Conditions
 from peer.objects.excerpt import Excerpt, PartKey
 from peer.objects.heads import SUMS, Bucket, Found, Head, place_in, stored_by, version_at
@@ -154,13 +162,13 @@ class Multipart:
 
     async def put_part(
         self, bucket: str, key: bytes, upload: str, number: int, body: Body, *, size: int | None, seal: Seal | None = None,
-        hash_chunk: HashChunk | None = None,
+        hash_chunk: HashChunk | None = None, found: UploadRecord | None = None,
     ) -> Part:  # fmt: skip
         """Store a part, replacing an earlier one of this number. It is durable on a majority when this returns. `size`:
         the body's length, None if it is unknown. `hash_chunk` is called with the plain bytes of each chunk. `seal` is
-        called when the body has ended; it returns an ETag and checksums, or refuses the part. Raises as `Objects.put`,
-        Invalid unless `number` is from 1 to PARTS_MOST, NotFound (NoSuchUpload), and Conflict if the upload is being
-        completed when this call begins."""
+        called when the body has ended; it returns an ETag and checksums, or refuses the part. `found`: what `find` has
+        just returned, which saves reading it again. Raises as `Objects.put`, Invalid unless `number` is from 1 to
+        PARTS_MOST, NotFound (NoSuchUpload), and Conflict if the upload is being completed when this call begins."""
         if size is not None and size > self._uploads.largest:
             raise too_large(self._uploads.largest)
 
@@ -183,7 +191,7 @@ class Multipart:
                 raise incomplete(stored.size, size)
             return Sealed() if seal is None else seal()
 
-        return await self._take(bucket, key, upload, number, size or 0, begin, check)
+        return await self._take(bucket, key, upload, number, size or 0, begin, check, found)
 
     async def copy_part(
         self,
@@ -223,7 +231,7 @@ class Multipart:
 
     async def _take(
         self, bucket: str, key: bytes, upload: str, number: int, size: int, begin: Callable[[PartPlace], Storing],
-        check: Callable[[Stored], Sealed],
+        check: Callable[[Stored], Sealed], found: UploadRecord | None = None,
     ) -> Part:  # fmt: skip
         """Store a part and return it. `begin` returns what stores the bytes. `check` then returns their ETag and
         checksums, or raises to refuse the part. `size`: the number of bytes to reserve in the quotas; 0 if it is not
@@ -233,7 +241,7 @@ class Multipart:
             raise Invalid(
                 f"parts have numbers from 1 to {PARTS_MOST:,}, not {number}", code="InvalidArgument"
             )
-        known, user = await self._at(bucket, key, place, self._taking_parts)
+        known, user = await self._at(bucket, key, place, lambda rows: self._taking_parts(rows, found))
         encrypted = KeyId.of(known)
         cipher = await self._keys.cipher(encrypted)
         allowance = await self._writes.allowance(known, user)
@@ -259,10 +267,10 @@ class Multipart:
                     self._writes.abandon(attempt, back, one.names())
         return Part.of(number, record)
 
-    async def _taking_parts(self, rows: UploadRows) -> tuple[Bucket, bytes]:
+    async def _taking_parts(self, rows: UploadRows, found: UploadRecord | None) -> tuple[Bucket, bytes]:
         """Return the bucket, and the user who began the upload, if the upload accepts parts now. Raises NotFound if it
         is gone, and Conflict while it is being completed, unless that completion is abandoned (`is_stale`)."""
-        record = await rows.read()
+        record = found or await rows.read()
         if record is None:
             raise no_such_upload()
         if record.state == COMPLETING and not is_stale(record, self._env):
@@ -378,18 +386,20 @@ class Multipart:
     async def complete(
         self, bucket: str, key: bytes, upload: str, wanted: Sequence[RequestedPart] | None, *,
         conditions: Conditions | None = None, least_bytes: int = 0, seal: PartsSeal | None = None,
-        own: dict[str, str] | None = None,
+        own: dict[str, str] | None = None, upload_seal: UploadSeal | None = None,
     ) -> Head:  # fmt: skip
         """Make the object of these parts, or of all if `wanted` is None. Return its head. If a completion is repeated,
         through any peer, it returns that head while `made_by` still finds the version. `least_bytes`: the least size of
-        every part except the last. `seal`: called with the parts, returns an ETag and checksums. `own`: replaces the
-        user's metadata that the upload was begun with.
+        every part except the last. `seal`: called with the parts, returns an ETag and checksums; or `upload_seal`,
+        with the upload's record, too. `own`: replaces the user's metadata that the upload was begun with.
 
         Raises Invalid (InvalidPart, InvalidPartOrder, EntityTooSmall, EntityTooLarge), NotFound (NoSuchUpload),
         Conflict, and as `Objects.put`; the upload and its parts stay then. After UnknownOutcome the object may exist,
         and the upload refuses parts and an abort for up to `completion.STALE_S`."""
         place = upload_in(upload)
-        one = Completion(self._writes, self._uploads, bucket, key, place, conditions, least_bytes, seal, own)
+        one = Completion(
+            self._writes, self._uploads, bucket, key, place, conditions, least_bytes, seal, own, upload_seal
+        )
         head = await one.run(wanted)
         with contextlib.suppress(AtollError):  # the object is there: upkeep removes what is left
             await self._at(bucket, key, place, self._end)
@@ -399,8 +409,7 @@ class Multipart:
         """Remove the row of a completed upload, then start to remove its parts in the background. What fails is left to
         upkeep."""
         try:
-            while (record := await rows.read()) is not None and not await rows.swap(record, None):
-                pass
+            await rows.remove()
         except AtollError as error:
             log.debug("an upload is removed later: %s", error)
             return

@@ -163,6 +163,10 @@ class UploadRows:
         judge = judges.replace(old.encode(), None if new is None else new.encode())
         return (await self._registers.change(self._row, judge, gate=self.known.generation)).done
 
+    async def remove(self) -> None:
+        """Remove the record, whatever it says."""
+        await self._registers.change(self._row, judges.delete, gate=self.known.generation)
+
     # --- its parts
 
     def part_row(self, number: int) -> bytes:

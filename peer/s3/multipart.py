@@ -15,9 +15,8 @@ from typing import NamedTuple
 from aiohttp import web
 
 from peer.base.etag import shown_etag
-from peer.errors import NotFound
 from peer.http.ranges import Span
-from peer.objects.completion import PartsSeal, RequestedPart
+from peer.objects.completion import RequestedPart, UploadSeal
 from peer.objects.heads import ACL, Found
 from peer.objects.locks import UNLOCKED
 from peer.objects.multipart import UnfinishedUpload
@@ -130,9 +129,9 @@ async def _encrypted(call: S3Call) -> dict[str, str]:
     return encryption.header_for(await call.objects.buckets.find(call.bucket))
 
 
-async def _checksum_of_upload(call: S3Call) -> Checksum | None:
-    """Read which kind of checksum the request's upload names. Raises NotFound (NoSuchUpload)."""
-    return Checksum.of(await call.objects.multipart.find(call.bucket, call.key, call.query["uploadId"]))
+async def _upload_of(call: S3Call) -> UploadRecord:
+    """Read the record of the request's upload. Raises NotFound (NoSuchUpload)."""
+    return await call.objects.multipart.find(call.bucket, call.key, call.query["uploadId"])
 
 
 # --- parts
@@ -141,7 +140,8 @@ async def _checksum_of_upload(call: S3Call) -> Checksum | None:
 async def put_part(call: S3Call) -> web.StreamResponse:
     """UploadPart: store the body as a part, replacing an earlier one of that number."""
     number = part_number(call)
-    checksum = await _checksum_of_upload(call)
+    found = await _upload_of(call)
+    checksum = Checksum.of(found)
     body = body_of(call, None if checksum is None else checksum.algorithm)
     try:
         part = await call.objects.multipart.put_part(
@@ -153,6 +153,7 @@ async def put_part(call: S3Call) -> web.StreamResponse:
             size=body.size,
             seal=body.seal,
             hash_chunk=body.hash_in_buffers(call.objects.chunk_bytes),
+            found=found,
         )
     finally:
         body.done()
@@ -166,7 +167,7 @@ async def copy_part(call: S3Call) -> web.StreamResponse:
     named = source_of(call)
     found = await find_source(call, named)
     span = _span(call, found.head.size)
-    told = await _digests(call, found, span, await _checksum_of_upload(call))
+    told = await _digests(call, found, span, Checksum.of(await _upload_of(call)))
     part = await call.objects.multipart.copy_part(
         found,
         span.start,
@@ -325,21 +326,14 @@ async def complete(call: S3Call) -> web.StreamResponse:
     wanted = [_wanted(part) for part in asked.all("Part")]
     if not wanted:
         raise S3Error("MalformedXML")
-    multipart, upload = call.objects.multipart, call.query["uploadId"]
-    checksum = None
-    try:
-        checksum = await _checksum_of_upload(call)
-    except NotFound as error:
-        if error.code != "NoSuchUpload":
-            raise  # if only the upload is missing, `complete` looks for its object
-    head = await multipart.complete(
+    head = await call.objects.multipart.complete(
         call.bucket,
         call.key,
-        upload,
+        call.query["uploadId"],
         wanted,
         conditions=call.permit.guard(write_conditions(call.headers)),
         least_bytes=LEAST_PART,
-        seal=_seal(call, checksum),
+        upload_seal=_seal(call),
     )
     answer = xml_answer(
         "CompleteMultipartUploadResult",
@@ -364,17 +358,16 @@ def _wanted(part: Node) -> RequestedPart:
     return RequestedPart(int(number), part.need("ETag").strip().strip('"'), sums or None)
 
 
-def _seal(call: S3Call, checksum: Checksum | None) -> PartsSeal:
+def _seal(call: S3Call) -> UploadSeal:
     """Return the function that checks an upload's parts against the request's headers and computes the object's
-    checksum. `checksum`: the kind that the upload names, if any. Raises S3Error if the headers have a malformed size or
-    checksum, or an unknown algorithm."""
+    checksum. Raises S3Error if the headers have a malformed size or checksum, or an unknown algorithm."""
     size = call.number(SIZE, -1, 0, 2**63 - 1)
     kind = call.headers.get(f"{HEADER_PREFIX}type")
     given = {one.name: call.headers[one.header] for one in named_by(call.headers)}
     for name, value in given.items():
         algorithm(name).check_form(value)
 
-    def seal(parts: Sequence[Part]) -> Sealed:
+    def seal(upload: UploadRecord, parts: Sequence[Part]) -> Sealed:
         """Compute the object's checksum (`_sums_of_object`). Raises S3Error if the request's headers give another size,
         another checksum, or a checksum of another algorithm or type."""
         total = sum(part.size for part in parts)
@@ -383,7 +376,7 @@ def _seal(call: S3Call, checksum: Checksum | None) -> PartsSeal:
                 "InvalidRequest",
                 f"The provided 'x-amz-mp-object-size' header value {size} does not match what was computed: {total}",
             )
-        sums = _sums_of_object(parts, checksum)
+        sums = _sums_of_object(parts, Checksum.of(upload))
         if kind and any(sum_type(value) != kind for value in sums.values()):
             raise S3Error("BadDigest", f"The checksum of this upload is not of the type {kind[:80]}.")
         for name, value in given.items():

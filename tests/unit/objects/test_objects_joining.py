@@ -15,6 +15,7 @@ from peer.objects.copies import Changes
 from peer.objects.heads import ENABLED
 from peer.objects.masters import fingerprint_of
 from peer.objects.naming import NAMING
+from peer.replication.keys import UPLOAD
 from ring.changes import aborted, completed, joined, joint_of, removed
 from ring.epoch import Epoch
 from tests.support.objects_encrypted import LONG, NEW, OLD, Encrypted
@@ -62,7 +63,7 @@ class Joining(Encrypted):
             return noted
 
         async def changing(key: bytes, *args: Any, **more: Any) -> Any:
-            if stored and due:
+            if stored and due and key[0] != UPLOAD:  # an upload is claimed while references are added
                 await due.pop()()
             return await change(key, *args, **more)
 

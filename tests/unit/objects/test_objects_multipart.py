@@ -18,7 +18,7 @@ from peer.objects.commit import Cancelled
 from peer.objects.completion import RENEW_S, Completion, cancel
 from peer.objects.conditions import Conditions
 from peer.objects.heads import CHUNKS, ENABLED, PIECES, Head
-from peer.objects.parts import UploadRows, upload_in
+from peer.objects.parts import OPEN, UploadRows, upload_in
 from tests.support.objects_uploading import BUCKET, CHUNK, CONTENT, KEY, Uploading
 from tests.support.objects_world import Body
 from tests.support.replication_chunks import Store, simulate_stores
@@ -195,7 +195,7 @@ def test_of_two_completions_at_once_one_makes_the_object(versioned: bool) -> Non
     simulate(scenario, versioned=versioned)
 
 
-@pytest.mark.parametrize("step", ["_chosen", "_refer", "_listed"])
+@pytest.mark.parametrize("step", ["_look", "_claim", "_refer", "_listed"])
 @pytest.mark.parametrize("named", [False, True], ids=["all parts", "named parts"])
 def test_an_overtaken_completion_returns_the_object(
     step: str, named: bool, monkeypatch: pytest.MonkeyPatch
@@ -246,6 +246,10 @@ async def _dies(rows: Any) -> None:
     """Do nothing, as a peer that has died."""
 
 
+def _refuse(_: object) -> Any:
+    raise Invalid("another checksum", code="BadDigest")
+
+
 def test_a_refused_completion_leaves_the_upload_open() -> None:
     """Goal: a refused completion changes nothing, and the upload accepts parts again at once."""
 
@@ -257,11 +261,14 @@ def test_a_refused_completion_leaves_the_upload_open() -> None:
             (it.complete(one, two._replace(number=3)), "InvalidPart"),
             (it.complete(one, two._replace(etag=one.etag)), "InvalidPart"),
             (it.complete(one, two, least_bytes=4), "EntityTooSmall"),
+            (it.complete(one, two, seal=_refuse), "BadDigest"),
             (it.complete(one, two, conditions=Conditions(if_match=frozenset("*"))), "NoSuchKey"),
         ]
         for request, code in refusals:
             error = await error_of(request)
             assert error.code == code
+            record = await it.b.multipart.find(BUCKET, KEY, it.upload)
+            assert record.state == OPEN and (record.tried != b"") == (code in ("BadDigest", "NoSuchKey"))
             await it.put(3, b"three")
         assert isinstance(await error_of(it.a.find(BUCKET, KEY)), NotFound)
         await it.complete(one, two, least_bytes=3, conditions=Conditions(if_none_match=frozenset("*")))
@@ -317,16 +324,45 @@ def test_a_stalled_completion_blocks_an_abort_for_a_minute_and_then_loses_to_it(
     simulate(scenario)
 
 
+async def _claims_and_dies(it: Uploading) -> Callable[[], Awaitable[Head]]:
+    """Begin a completion, and return the rest of it."""
+    known = await it.a.buckets.find(BUCKET)
+    dead = Completion(it.a._writes, it.a.uploads, BUCKET, KEY, upload_in(it.upload), None, 0, None)
+    seen = await dead._look(known)
+    assert seen is not None
+    async with dead._claimed(seen):
+        await dead._claiming
+    return lambda: dead._make(known, dead._chosen(seen.parts, None))
+
+
+def test_a_completion_waits_for_its_claim(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal (COMPLETE-1): the claim of the upload's row is slower than the references, and an abort comes before it. No
+    object is made."""
+    real = Completion._claim
+
+    async def scenario(it: Uploading) -> None:
+        await it.put(1, CONTENT)
+
+        async def slow(*arguments: Any) -> None:
+            await asyncio.sleep(1)
+            await it.b.multipart.abort(BUCKET, KEY, it.upload)
+            await real(*arguments)
+
+        monkeypatch.setattr(Completion, "_claim", slow)
+        assert (await error_of(it.complete())).code == "NoSuchUpload"
+        assert isinstance(await error_of(it.b.find(BUCKET, KEY)), NotFound)
+
+    simulate(scenario)
+
+
 def test_a_dead_completion_can_be_aborted_after_a_minute_despite_clock_skew() -> None:
     """Goal: a gateway whose clock is an hour ahead dies during a completion. The upload can be aborted after a minute, not
     only after an hour."""
 
     async def scenario(it: Uploading) -> None:
         await it.put(1, CONTENT)
-        known = await it.a.buckets.find(BUCKET)
         it.a._env.skew_s = 3600  # type: ignore[attr-defined]
-        dead = Completion(it.a._writes, it.a.uploads, BUCKET, KEY, upload_in(it.upload), None, 0, None)
-        await dead._claim(known)
+        await _claims_and_dies(it)
         await asyncio.sleep(61)
         await it.b.multipart.abort(BUCKET, KEY, it.upload)
         assert (await error_of(it.complete(by=it.c))).code == "NoSuchUpload"
@@ -343,9 +379,7 @@ def test_an_upload_whose_abort_was_interrupted_can_be_completed() -> None:
         part = await it.put(1, CONTENT)
         known = await it.a.buckets.find(BUCKET)
         rows = UploadRows(it.a._replica, known, KEY, upload_in(it.upload), None)
-        dead = Completion(it.a._writes, it.a.uploads, BUCKET, KEY, upload_in(it.upload), None, 0, None)
-        assert not isinstance(await dead._claim(known), Head)
-        chosen = await dead._chosen(known, None)
+        make = await _claims_and_dies(it)
         record = await rows.read()
         assert record is not None and not await cancel(it.b._replica, rows, record)
         first = await error_of(it.complete(part, by=it.c))
@@ -353,6 +387,6 @@ def test_an_upload_whose_abort_was_interrupted_can_be_completed() -> None:
         await it.complete(part, by=it.c)
         assert await it.read() == CONTENT
         with pytest.raises(Cancelled):
-            await dead._make(known, chosen)
+            await make()
 
     simulate(scenario)
