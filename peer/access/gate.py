@@ -17,7 +17,7 @@ GATE-3  Nobody is locked out: the root key, and keys of the bucket's tenant with
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
 
@@ -32,7 +32,7 @@ from peer.errors import Denied, NotFound
 from peer.objects.buckets import rights_id
 from peer.objects.callers import CALLER, JUDGED, Judged, acting_for, as_system
 from peer.objects.conditions import Conditions
-from peer.objects.deletions import Deletions
+from peer.objects.deletions import Deletion, Deletions
 from peer.objects.heads import Bucket, Head
 from peer.objects.rights import NONE
 from peer.objects.store import Objects
@@ -149,6 +149,20 @@ class Gate:
         if principal.limits and self._refusal(ask) is not None:
             return None
         return self._of_owner(ask) or await self._judged(ask)
+
+    async def offer_deletions(
+        self, principal: Principal, bucket: str, unwanted: Sequence[Deletion], facts: Facts
+    ) -> list[Permit | Forbidden]:
+        """As `offer`, for each of many deletions; with the error of `refused` in place of None."""
+        asks = [
+            Ask(principal, Action.DeleteObject, bucket, one.key, one.version, facts, PLAIN)
+            for one in unwanted
+        ]
+        for ask in asks:
+            self._check(ask)
+        read = await (await self._judge(bucket)).read_ahead(asks)
+        asks = [ask._replace(does=does) for ask, does in zip(asks, read, strict=True)]
+        return [await self.offer(*ask) or await self.refused(*ask) for ask in asks]
 
     async def refused(
         self, principal: Principal, action: Action, bucket: str, key: bytes, version: str | None, facts: Facts,

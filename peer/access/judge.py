@@ -8,19 +8,20 @@ ACCESS-2  A bucket's ACL lets others add objects. It lets them replace or delete
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import asyncio
+from collections.abc import Mapping, Sequence
 from enum import Enum, auto
 from typing import Final
 
 from peer.access.actions import OBJECT, About, Action
-from peer.access.facts import ACL_KEY, CLASS_KEY, ENCRYPTION_KEY, Ask, Does, views
+from peer.access.facts import ACL_KEY, CLASS_KEY, ENCRYPTION_KEY, PLAIN, Ask, Does, views
 from peer.access.layers import Cited, Layers, Refusal, layers_of
 from peer.access.policy import ALLOW, DENY, REQUEST_TAG, Policy, RequestedAction
 from peer.access.rules import CANNED, RESTRICT, SIGNED_ONLY, acl_of, blocks, obeys_acls, owner_of, policy_in
 from peer.accounts.principal import ROOT, STRANGER
 from peer.errors import NotFound
 from peer.objects.callers import as_system
-from peer.objects.heads import ACL, Bucket, Head
+from peer.objects.heads import ACL, INLINE, Bucket, Head
 from peer.objects.parts import UploadRecord
 from peer.objects.store import Objects
 from peer.replication.replica import Replica
@@ -31,6 +32,9 @@ OF_UPLOADS: Final = (ENCRYPTION_KEY, CLASS_KEY)
 """How the condition keys begin whose headers a part cannot have, and which change nothing in what is stored."""
 NO_SIGNATURE: Final = "unsigned"
 """The optional field of an upload that was begun without a signature. Like those of the root key, it names no user."""
+HEADS_AT_ONCE: Final = 128
+_MISSING: Final = Head(0, "", 0, "", None, b"", INLINE, b"")
+"""Stands for an object that was looked for in vain. It has no tags."""
 
 
 class Verdict(Enum):
@@ -96,6 +100,22 @@ class Judge:
         """Whether the sender may list the key that it asks for, and so learn that it is missing (ACCESS-1)."""
         listing = ask._replace(action=Action.ListBucket, key=b"", version=None, does=Does(prefix=ask.key))
         return await self.verdict(listing) is not Verdict.REFUSED
+
+    async def read_ahead(self, asks: Sequence[Ask]) -> list[Does]:
+        """Return what each of many requests of one sender does, with its object's head if a policy asks for tags. The
+        heads are read together. After an error the rest is left to `verdict`."""
+        found: list[Does] = []
+        policies = [self._policy, *(layers_of(ask.principal) for ask in asks[:1] if ask.principal.limits)]
+        if any(policy is not None and policy.asks_for_tags for policy in policies):
+            for at in range(0, len(asks), HEADS_AT_ONCE):
+                reads = [
+                    self._replica.env.spawn(self._head(ask), "head") for ask in asks[at : at + HEADS_AT_ONCE]
+                ]
+                heads = await asyncio.gather(*reads, return_exceptions=True)
+                if any(isinstance(head, BaseException) for head in heads):
+                    break
+                found += [Does(head=head if isinstance(head, Head) else _MISSING) for head in heads]
+        return found + [PLAIN] * (len(asks) - len(found))
 
     def _is_open(self) -> bool:
         """RestrictPublicBuckets closes a bucket with a public policy to all other tenants."""

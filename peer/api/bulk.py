@@ -7,6 +7,7 @@ from typing import Annotated, Final
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from peer.access.actions import Action
+from peer.access.gate import Permit
 from peer.api.context import Call
 from peer.api.declare import OPERATION, route
 from peer.api.errors import error_fields, member_names
@@ -17,7 +18,6 @@ from peer.http.conditions import parse_etags
 from peer.objects.conditions import Conditions
 from peer.objects.deletions import Deletion
 from peer.objects.names import check_key
-from peer.objects.store import Deleted
 
 KEYS_MOST: Final = 1000
 JSON_BYTES: Final = 8 << 20
@@ -84,24 +84,13 @@ async def delete_objects(call: Call, bucket: str, body: UnwantedObjects) -> Dele
     for one in unwanted:
         gate.check(sender, action, bucket, one.key)
     await gate.find(sender, bucket, fresh=True)
-    permits = {
-        at: permit
-        for at, one in enumerate(unwanted)
-        if (permit := await gate.offer(sender, action, bucket, one.key, one.version, call))
-    }
-    done: dict[int, Deleted | AtollError] = {}
-    if permits:
-        deletions = next(iter(permits.values())).deletions
-        done.update(
-            zip(
-                permits, await deletions.run(bucket, [unwanted[at] for at in permits], operation), strict=True
-            )
-        )
+    permits = await gate.offer_deletions(sender, bucket, unwanted, call)
+    wanted = [one for one, permit in zip(unwanted, permits, strict=True) if isinstance(permit, Permit)]
+    first = next((permit for permit in permits if isinstance(permit, Permit)), None)
+    done = iter(await first.deletions.run(bucket, wanted, operation) if first else ())
     names, results = member_names(call.context.replica), []
-    for at, one in enumerate(unwanted):
-        result = (
-            done[at] if at in done else await gate.refused(sender, action, bucket, one.key, one.version, call)
-        )
+    for one, permit in zip(unwanted, permits, strict=True):
+        result = next(done) if isinstance(permit, Permit) else permit
         if isinstance(result, AtollError):
             results.append(
                 DeletionResult(one.key.decode(), error=DeletionError(**error_fields(result, names)))

@@ -33,8 +33,9 @@ from peer.replication.replica import Replica
 log = logging.getLogger(__name__)
 
 GATE_TRIES = 4
-TIDYING_MOST = 256
-"""How many keys have their versions tidied at the same time after writes. Others are left to upkeep."""
+TIDYING_MOST = 2048
+"""How many keys have their versions tidied at the same time after writes; more than `deletions` ends at once. Others are
+left to upkeep."""
 
 T = TypeVar("T")
 

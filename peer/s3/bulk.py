@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from peer.access.actions import Action
+from peer.access.gate import Permit
 from peer.errors import AtollError, Unavailable
 from peer.objects.conditions import Conditions
 from peer.objects.deletions import Deletion
@@ -34,24 +34,15 @@ async def delete_objects(call: S3Call) -> web.StreamResponse:
     unwanted = [_unwanted(entry) for entry in asked.all("Object")]
     if not 1 <= len(unwanted) <= MOST:
         raise S3Error("MalformedXML")
-    gate, who = call.context.gate, call.principal
-    permits = [
-        await gate.offer(who, Action.DeleteObject, call.bucket, one.key, one.version, call)
-        for one in unwanted
-    ]
+    permits = await call.context.gate.offer_deletions(call.principal, call.bucket, unwanted, call)
     wanted = [
         one._replace(conditions=permit.guard(one.conditions), bypass=await may_bypass(call, permit))
         for one, permit in zip(unwanted, permits, strict=True)
-        if permit
+        if isinstance(permit, Permit)
     ]
-    first = next(filter(None, permits), None)
+    first = next((permit for permit in permits if isinstance(permit, Permit)), None)
     done = iter(await first.deletions.run(call.bucket, wanted, operation_id(call)) if first else ())
-    results = [
-        next(done)
-        if permit
-        else await gate.refused(who, Action.DeleteObject, call.bucket, one.key, one.version, call)
-        for one, permit in zip(unwanted, permits, strict=True)
-    ]
+    results = [next(done) if isinstance(permit, Permit) else permit for permit in permits]
     for result in results:
         if isinstance(result, Unavailable):
             raise result

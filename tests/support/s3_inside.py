@@ -86,20 +86,22 @@ class Wire(asyncio.Transport):
 
 
 class Inside:
-    """A cluster of one peer, with its S3 port. Its event loop runs only during calls of its methods."""
+    """A cluster, with the S3 port of its first peer. Its event loop runs only during calls of its methods."""
 
-    def __init__(self, domain: str = "") -> None:
+    def __init__(self, domain: str = "", peers: int = 1) -> None:
         self._domain = domain
-        self.world = World(1)
+        self.world = World(peers)
         self.loop = self.world.loop
         self.loop.run_in_executor = _at_once  # type: ignore[assignment,method-assign]
         self.run(self._start())
 
     async def _start(self) -> None:
-        (peer,) = self.world.peers
-        epoch = replace(ring_of(peer.member), root_access_key=ACCESS_KEY, root_secret_key=SECRET_KEY)
-        await peer.start(epoch)
-        store = Store(peer)
+        peers = self.world.peers
+        ring = ring_of(*(peer.member for peer in peers))
+        epoch = replace(ring, root_access_key=ACCESS_KEY, root_secret_key=SECRET_KEY)
+        await asyncio.gather(*(peer.start(epoch) for peer in peers))
+        self.stores = [Store(peer) for peer in peers]
+        peer, store = peers[0], self.stores[0]
         self.objects = Objects(peer.replica, store.chunks, store.pool)
         accounts = accounts_of(peer)
         no_webhooks: Any = None  # no worker runs that would send events
@@ -136,8 +138,8 @@ class Inside:
             return self.loop.run_until_complete(work)
 
     def rows(self) -> dict[bytes, bytes | None]:
-        """The metadata and small objects on the peer's disk."""
-        (peer,) = self.world.peers
+        """The metadata and small objects on the first peer's disk."""
+        peer = self.world.peers[0]
         return {key: payload_of(peer.stored(key).value) for key in peer.disk.tables["rows"]}
 
     def ask(
