@@ -39,7 +39,7 @@ LONGEST_S: Final = 300.0
 """The limit for a whole transfer, waiting included, however slow the link. Four transfers of 4 MiB at once need 56 KB/s."""
 LEND: Final = "lend"
 """The only kind of request whose reply may have an unsealed payload."""
-FRAGMENT_KINDS: Final = ("put-fragment", "get-fragment")
+FRAGMENT_KINDS: Final = ("put-fragment", "get-fragment", "get-range")
 """A chunk needs up to twelve of these transfers, so the first one raises the bounds on threads and connections."""
 MAX_HEADER_BYTES: Final = 64 << 10
 SEAL_WAIT_S: Final = 60.0

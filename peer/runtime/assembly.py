@@ -37,6 +37,7 @@ from peer.objects.naming import NAMING
 from peer.objects.store import Objects
 from peer.objects.upkeep import Upkeep
 from peer.replication import messages, meta
+from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Reply, answer_later
@@ -168,6 +169,8 @@ class Assembly:
         hints = Hints(self.env, self.rows, config.capacity_bytes or self._directory.total_bytes)
         listeners = Listeners(self.changes.epoch, self._end, hints.missed, self.changes.level)
         self.replica = Replica(self.env, self.network, self.rows, self.me, listeners)
+        epochs = self.replica.epochs
+        self.files.may_sum = lambda: epochs.current is not None and epochs.current.format_level >= SEEKS_LEVEL
         self.timekeeper = Timekeeper(self.replica, self.rows)
         self.stats = Stats()
         hello, address_of = self.network.hello, self.network.address_of

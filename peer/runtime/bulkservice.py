@@ -1,7 +1,8 @@
 """Serves bulk transfers: stores a chunk that has arrived, or sends one. Runs in the thread of the transfer.
 
 A transfer begins with a header: an array of its kind and the fields of `Put` or `Get`, or of their like for fragments
-(`peer.replication.fragments.holder`). `peer.rpc.bulkserver` receives the header and the payload, and sends the answer.
+(`peer.replication.fragments.holder`) and ranges (`peer.replication.chunks.ranges`).
+`peer.rpc.bulkserver` receives the header and the payload, and sends the answer.
 """
 
 from __future__ import annotations
@@ -12,12 +13,14 @@ import logging
 import os
 from collections.abc import Callable, Iterator
 from concurrent.futures import CancelledError, Future
+from functools import partial
 from typing import Any, NamedTuple
 
 from peer.base.buffers import HEADER_BYTES, Buffer, BufferPool, Lease
 from peer.base.failures import FAILURES
 from peer.errors import AtollError, Corrupt, NotFound, ProtocolError
 from peer.replication import fields as f
+from peer.replication.chunks.ranges import GET_RANGE, answer_range, decode_range
 from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.fragments import holder
 from peer.replication.fragments.names import fragment_name
@@ -104,6 +107,9 @@ class BulkService:
                 return self._put_fragment(sender, holder.decode_put(header), payload), None
             if kind in ("get", holder.GET_FRAGMENT, LEND):
                 return self._get(*_wanted(header))
+            if kind == GET_RANGE:
+                name, part = decode_range(header)
+                return self._get(name, unverified=False, part=part)
         except ProtocolError as error:
             FAILURES.refused(sender, error)
             return (FAILED, error.code, str(error)), None
@@ -190,13 +196,15 @@ class BulkService:
         with contextlib.suppress(AtollError, ValueError, TimeoutError, CancelledError):
             asyncio.run_coroutine_threadsafe(learning, self._loop).result(COMMIT_S)
 
-    def _get(self, name: bytes, unverified: bool) -> Answer:
-        """Read and verify a record. Answer OK with the payload, MISSING, or FAILED for a damaged one, which is also
-        quarantined. If the chunk has moved, it is read once more; if it has moved again, the answer is MISSING.
+    def _get(self, name: bytes, unverified: bool, part: range | None = None) -> Answer:
+        """Read and verify a record, or `part` of it. Answer OK with the payload, MISSING, or FAILED for a damaged one, which
+        is quarantined. If the chunk has moved, it is read once more; if it has moved again, the answer is MISSING.
 
         Raises Unavailable if no buffer becomes free within BUFFER_S.
         """
         store, read = self._store.of(name), self._files.read_unverified if unverified else self._files.read
+        if part is not None:
+            read = partial(self._files.read_range, wanted=part)
         with self._pool.take_blocking(BUFFER_S) as lease:
             for _ in range(2):
                 extent = store.find(name)
@@ -209,6 +217,8 @@ class BulkService:
                 except Corrupt as error:
                     self._loop.call_soon_threadsafe(store.quarantine, name, extent)
                     return (FAILED, "Corrupt", str(error)), None
+                if part is not None:
+                    return answer_range(lease, name, lease.length, part), lease.hand_on()
                 return (OK,) if store is self._store else holder.strip(lease, lease.length), lease.hand_on()
         return (MISSING,), None
 

@@ -176,6 +176,18 @@ class DiskThreads:
                 return done(cached)
         return self._run(lambda: self._files.read(extent, name, buffer), done)
 
+    def read_range(
+        self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None], wanted: range
+    ) -> None:  # fmt: skip
+        """As `read`, by `ChunkFiles.read_range`."""
+        if not extent.summed:
+            return self.read(extent, name, buffer, done)
+        if len(wanted) <= SMALL_BYTES:
+            cached = _outcome(partial(self._files.read_blocks, extent, name, buffer, wanted, cached=True))
+            if cached is True:
+                return done(extent.length)
+        return self._run(lambda: self._files.read_range(extent, name, buffer, wanted), done)
+
     def read_unverified(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
     ) -> None:

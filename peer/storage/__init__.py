@@ -17,6 +17,7 @@ Chunks:
     chunkfiles          the chunk store: threads that execute what `segments` decides, and verified reads
     segmentdir          the files of the segments: create, seal, punch, remove, scan
     records             what a chunk looks like on disk: the 64-byte header, its checksum, an extent's encoding
+    blocks              the sums by which a range of a record is checked
 
 The disk:
     datadir             the data directory: lock, layout, checks at start-up

@@ -2,7 +2,8 @@
 
 An append costs a handful of Python calls: it makes the header, calls pwrite once (with O_DIRECT where possible), and
 waits for an fdatasync, which covers all writes to the segment that returned before it. A read pins the extent, and
-checks header and hash before it returns. One housekeeping thread creates, seals, punches and removes segments.
+checks header and hash, or the sums of a range's blocks, before it returns.
+One housekeeping thread creates, seals, punches and removes segments.
 
 Appends and reads block, and release the interpreter while they wait for the disk: the event loop calls them from
 threads, except for `read_cached`.
@@ -17,24 +18,25 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from peer.base import system
 from peer.base.buffers import HEADER_BYTES, Buffer
 from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, StartupError, Unavailable
+from peer.storage.blocks import BLOCK_BYTES, blocks_of
 from peer.storage.durable import end_process
 from peer.storage.monitor import DiskMonitor
 from peer.storage.records import (
-    NAME_BYTES,
     Extent,
     any_header,
     claimed_name,
     described,
     lay_out,
-    pack_header,
+    parts_for,
     record_bytes,
+    sums_fit,
     verified_name,
 )
 from peer.storage.segmentdir import SegmentDir
@@ -45,6 +47,7 @@ log = logging.getLogger(__name__)
 
 _COUNTERS = ("appends", "append_bytes", "syncs", "reads", "read_bytes", "corrupt", "punched_bytes")
 _FULL_ERRNOS = (*NO_ROOM_ERRNOS, errno.EFBIG)
+_ADVICE_BYTES = 512 * 1024  # the kernel cuts one advice down to the largest request of the disk
 REFUSED_AGAIN_S = 1.0
 """The pause before housekeeping retries an operation on a read-only disk."""
 PUNCH_AGAIN_S = 30.0
@@ -102,6 +105,8 @@ class ChunkFiles:
         unexpected error. It must end the process. It is not called for a failed creation or punch, nor for a seal or
         removal on a read-only disk.
         """
+        self.may_sum: Callable[[], bool] = lambda: False
+        """Whether new records may have sums of their blocks, which need format level 7. Called from any thread."""
         self._options = options or ChunkOptions()
         self._fatal = fatal
         self._monitor = monitor or DiskMonitor()
@@ -261,17 +266,16 @@ class ChunkFiles:
     def _write(self, buffer: Buffer, length: int, name: bytes, leeway: float = 0) -> tuple[Extent, int]:
         """Write one record, unsynced. Returns its extent and the descriptor of the segment's file. Raises as `append`.
         If no segment can be created for lack of room, that is recorded for `full`."""
-        record = lay_out(buffer.record, name, length)
+        summed = length > BLOCK_BYTES and self.may_sum()
         try:
-            extent = self._allocate(length, leeway)
+            extent = self._allocate(length, leeway, summed)
         except Full as error:
             with self._lock:
                 machine = self._machine
-                if not machine.no_room(record_bytes(length)):  # `full` sees the limits for itself
+                if not machine.no_room(record_bytes(length, summed)):  # `full` sees the limits for itself
                     self._refusal = _Refusal(time.monotonic(), str(error), machine.stats.free_bytes)
             raise
-        if len(name) > NAME_BYTES:
-            record[:HEADER_BYTES] = pack_header(name, length, extent)
+        record = lay_out(buffer.record, name, length, extent)
         try:
             fd = self._files.writable(extent.segment)
             with self._monitor.timed("write"):
@@ -282,7 +286,7 @@ class ChunkFiles:
             raise self._write_failed(extent, OSError(errno.ENOSPC, f"short write of {wrote} bytes"))
         return extent, fd
 
-    def _allocate(self, length: int, leeway: float) -> Extent:
+    def _allocate(self, length: int, leeway: float, summed: bool) -> Extent:
         """Reserve an extent for a payload of `length` bytes, and wait for a new segment if one is needed. Raises
         ReadOnly; Full if there is no room; Unavailable if creating the segment failed otherwise, or at shutdown;
         OSError if the free space cannot be measured."""
@@ -296,7 +300,7 @@ class ChunkFiles:
             while not self._closing:
                 if self._monitor.read_only:
                     raise self._read_only()
-                extent = machine.allocate(length, leeway)
+                extent = machine.allocate(length, leeway, summed)
                 if machine.has_urgent:
                     self._work.notify_all()
                 if extent is not None:
@@ -432,32 +436,67 @@ class ChunkFiles:
         for the disk. Raises NotFound and Corrupt, as `read`."""
         return self._read(extent, name, buffer, direct=False, cached=True)
 
+    def read_range(self, extent: Extent, name: bytes, buffer: Buffer, wanted: range) -> int:
+        """As `read`, but afterwards only the `wanted` bytes of the payload, and a fragment's trailer, are sure to be at
+        their places in `buffer`. Reads the whole record if it has no sums, or they do not fit (BLOCK-2)."""
+        if self.read_blocks(extent, name, buffer, wanted):
+            return extent.length
+        return self.read(extent, name, buffer)
+
+    def read_blocks(
+        self, extent: Extent, name: bytes, buffer: Buffer, wanted: range, *, cached: bool = False
+    ) -> bool:
+        """Read the blocks of a range, with `cached` from the page cache alone. Return whether they fit their sums; False
+        after any failure. Raises NotFound, as `read`."""
+        blocks, record = blocks_of(wanted, extent.length), buffer.record
+        if not extent.summed or not blocks or extent.record_bytes > len(record):
+            return False
+        data, tail = parts_for(blocks, name, extent.length)
+        with suppress(OSError), self._pinned(extent), self._files.readable(extent.segment) as fd:
+            # The tail is tried first and without waiting, so that a cold disk has both reads in its queue.
+            has_tail = _read_part(fd, record[tail], extent.offset + tail.start, cached=True)
+            if (
+                _read_part(fd, record[data], extent.offset + data.start, cached)
+                and (has_tail or _read_part(fd, record[tail], extent.offset + tail.start, cached))
+                and sums_fit(record, name, extent.length, blocks)
+            ):
+                self._count_read(len(blocks))
+                return True
+        return False
+
     @contextmanager
     def lent(self, extent: Extent) -> Iterator[tuple[int, int, int]]:
         """Lend (descriptor, offset, length) of a record's payload, which whoever reads it must verify. Raises NotFound
         as `read`, and OSError."""
+        with self._pinned(extent), self._files.readable(extent.segment) as fd:
+            for at in range(
+                extent.offset, extent.end, _ADVICE_BYTES
+            ):  # or sendfile would read 64 KiB at a time
+                os.posix_fadvise(fd, at, min(_ADVICE_BYTES, extent.end - at), os.POSIX_FADV_WILLNEED)
+            yield fd, extent.offset + HEADER_BYTES, extent.length
+        self._count_read(extent.length)
+
+    @contextmanager
+    def _pinned(self, extent: Extent) -> Iterator[None]:
         with self._lock:
             if not self._machine.pin(extent):
                 raise NotFound(f"{extent} was released")
         try:
-            with self._files.readable(extent.segment) as fd:
-                yield fd, extent.offset + HEADER_BYTES, extent.length
+            yield
         finally:
             with self._lock:
                 if self._machine.unpin(extent):
                     self._work.notify_all()
+
+    def _count_read(self, size: int) -> None:
         self._counts["reads"] += 1
-        self._counts["read_bytes"] += extent.length
+        self._counts["read_bytes"] += size
 
     def _read(
         self, extent: Extent, name: bytes, buffer: Buffer, direct: bool, cached: bool, verify: bool = True
     ) -> int | None:
         """Do the work of `read`, or with `cached` that of `read_cached`."""
-        with self._lock:
-            pinned = self._machine.pin(extent)
-        if not pinned:
-            raise NotFound(f"{extent} was released")
-        try:
+        with self._pinned(extent):
             if not self._read_record(extent, buffer, direct, cached):
                 return None
             trusted = not verify and claimed_name(buffer.record, extent.length) == name
@@ -466,12 +505,7 @@ class ChunkFiles:
                 raise self._corrupt(extent, name, "its bytes do not have the hash that names them")
             if found != name:
                 raise self._corrupt(extent, name, "its header is damaged or of another chunk")
-        finally:
-            with self._lock:
-                if self._machine.unpin(extent):
-                    self._work.notify_all()
-        self._counts["reads"] += 1
-        self._counts["read_bytes"] += extent.length
+        self._count_read(extent.length)
         return extent.length
 
     def _read_record(self, extent: Extent, buffer: Buffer, direct: bool, cached: bool) -> bool:
@@ -692,3 +726,7 @@ class ChunkFiles:
             return lambda: self._failed_punches.append((time.monotonic(), punch))
         self._counts["punched_bytes"] += sum(size for _, size in punch.ranges)
         return lambda: self._machine.punched(punch)
+
+
+def _read_part(fd: int, into: memoryview, offset: int, cached: bool) -> bool:
+    return (system.read_cached(fd, into, offset) if cached else os.preadv(fd, [into], offset)) == len(into)

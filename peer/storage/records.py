@@ -1,11 +1,12 @@
 """What a chunk, or a fragment of one, looks like on disk.
 
-A record starts at a multiple of 4 KiB: a header of 64 bytes, the payload, zeros to the next multiple.
+A record starts at a multiple of 4 KiB: a header of 64 bytes, the payload, zeros to the next multiple. In a **summed** record
+the sums of the payload's blocks (`blocks`) stand among these zeros, GAP_BYTES behind the payload.
 
     offset  bytes
          0      8  magic
          8      2  format: 1 a chunk, 2 a fragment
-        10      2  zero
+        10      2  1 if the record is summed, else 0
         12      4  length of the payload
         16     32  BLAKE3 of the payload: the name of a chunk, the sum of a fragment
         48      8  format 1: zero. Format 2: where the record lies, as segment u32 and page u32
@@ -30,14 +31,20 @@ from blake3 import blake3
 
 from peer.base.buffers import HEADER_BYTES, PAGE_BYTES, Buffer
 from peer.base.erasure import fragment_bytes
+from peer.storage.blocks import BLOCK_BYTES, SUM_BYTES, sums_bytes, sums_of
 
 MAGIC = b"ATOLLCHK"
 FORMAT = 1
 FRAGMENT_FORMAT = 2
 NAME_BYTES = 32
 FRAGMENT_NAME_BYTES = 34
+GAP_BYTES = 1024
+"""A chunk may be encoded from the buffer from which its copy is being written. Its last fragment then ends with up to so
+many zeros behind the payload, so the sums must not lie there."""
 
 _HEADER = struct.Struct("<8sHHI32s8s")
+_SUMMED = b"\1\0"
+_SUMMED_BIT = 1 << 31  # of the length in an encoded extent
 _PLACE = struct.Struct("<II")
 _EXTENT = struct.Struct("<IQI")
 EXTENT_BYTES = _EXTENT.size
@@ -61,20 +68,21 @@ class Extent:
     segment: int
     offset: int
     length: int
+    summed: bool = False
 
     @property
     def record_bytes(self) -> int:
-        """Bytes the record occupies, header and padding included."""
-        return record_bytes(self.length)
+        """Bytes the record occupies, header, sums and padding included."""
+        return record_bytes(self.length, self.summed)
 
     @property
     def end(self) -> int:
         """Offset of the first byte behind the record."""
-        return self.offset + record_bytes(self.length)
+        return self.offset + record_bytes(self.length, self.summed)
 
     def encode(self) -> bytes:
         """Encode as the EXTENT_BYTES (16) that rows store."""
-        return _EXTENT.pack(self.segment, self.offset, self.length)
+        return _EXTENT.pack(self.segment, self.offset, self.length | _SUMMED_BIT * self.summed)
 
     @staticmethod
     def decode(data: bytes) -> Extent:
@@ -85,21 +93,32 @@ class Extent:
         segment, offset, length = _EXTENT.unpack(data)
         if offset % PAGE_BYTES:
             raise ValueError(f"extent at {offset}, which is not a multiple of {PAGE_BYTES}")
-        return Extent(segment, offset, length)
+        return Extent(segment, offset, length & ~_SUMMED_BIT, length >= _SUMMED_BIT)
 
 
-def record_bytes(length: int) -> int:
+def record_bytes(length: int, summed: bool = False) -> int:
     """Bytes of a record whose payload has `length` bytes."""
-    return -(-(HEADER_BYTES + length) // PAGE_BYTES) * PAGE_BYTES
+    used = HEADER_BYTES + length + (GAP_BYTES + sums_bytes(length) if summed else 0)
+    return -(-used // PAGE_BYTES) * PAGE_BYTES
+
+
+def extent_of(header: bytes | memoryview, segment: int, offset: int, size: int) -> Extent | None:
+    """The extent that a header at this place claims; None if the header is not intact, or the payload would end behind the
+    file's `size`. A record whose sums were cut off counts as one without."""
+    found = any_header(header)
+    if found is None or offset + HEADER_BYTES + found[2] > size:
+        return None
+    fits = offset + record_bytes(found[2], summed=True) < size + PAGE_BYTES
+    return Extent(segment, offset, found[2], fits and header[10:12] == _SUMMED)
 
 
 def pack_header(name: bytes, length: int, at: Extent | None = None) -> bytes:
     """The 64 bytes in front of a payload. `name` is that of a chunk, or that of a fragment followed by its sum.
-    A scan finds a fragment only `at` its extent."""
+    A scan finds a fragment only `at` its extent, which also says whether the record is summed."""
     assert len(name) in (NAME_BYTES, FRAGMENT_NAME_BYTES + NAME_BYTES)
     fmt = FORMAT if len(name) == NAME_BYTES else FRAGMENT_FORMAT
     place = b"" if fmt == FORMAT or at is None else _place(at)
-    head = _HEADER.pack(MAGIC, fmt, 0, length, name[-NAME_BYTES:], place)
+    head = _HEADER.pack(MAGIC, fmt, at is not None and at.summed, length, name[-NAME_BYTES:], place)
     return head + blake3(head).digest(8)
 
 
@@ -176,15 +195,38 @@ def described(name: bytes) -> str:
     return f"fragment {name[1]} (k = {name[0]}) of chunk {name[2:].hex()}"
 
 
-def lay_out(record: memoryview, name: bytes, length: int) -> memoryview:
-    """Write the header and the padding around a payload that is already in `record`. Return the part of `record` to
-    write to disk. `name` as in `pack_header`."""
-    total = record_bytes(length)
-    record[:HEADER_BYTES] = pack_header(name, length)
-    tail = HEADER_BYTES + length
-    if tail != total:
-        record[tail:total] = bytes(total - tail)
+def lay_out(record: memoryview, name: bytes, length: int, at: Extent | None = None) -> memoryview:
+    """Write the header, the sums and the padding around a payload that is already in `record`. Return the part of `record`
+    to write to disk. `name` and `at` as in `pack_header`."""
+    summed = at is not None and at.summed
+    total, end = record_bytes(length, summed), HEADER_BYTES + length
+    tail = (
+        bytes(GAP_BYTES) + _sums(record, name[:FRAGMENT_NAME_BYTES], length, range(length)) if summed else b""
+    )
+    record[:HEADER_BYTES] = pack_header(name, length, at)
+    record[end:total] = tail.ljust(total - end, b"\0")
     return record[:total]
+
+
+def parts_for(blocks: range, name: bytes, length: int) -> tuple[slice, slice]:
+    """The two parts of a summed record that `sums_fit` needs: the blocks, and a fragment's trailer and the sums."""
+    end = HEADER_BYTES + length
+    tail = end - TRAILER_BYTES if len(name) > NAME_BYTES else end + GAP_BYTES
+    data = slice(HEADER_BYTES + blocks.start, HEADER_BYTES + blocks.stop)
+    return data, slice(tail, end + GAP_BYTES + sums_bytes(length))
+
+
+def sums_fit(record: memoryview, name: bytes, length: int, blocks: range) -> bool:
+    """Whether these whole blocks of a summed record, and a fragment's trailer, are what was written (BLOCK-1)."""
+    sums = _sums(record, name, length, blocks)
+    at = HEADER_BYTES + length + GAP_BYTES + blocks.start // BLOCK_BYTES * SUM_BYTES
+    return record[at : at + len(sums)] == sums
+
+
+def _sums(record: memoryview, name: bytes, length: int, blocks: range) -> bytes:
+    payload = record[HEADER_BYTES : HEADER_BYTES + length]
+    trailer = bytes(payload[-TRAILER_BYTES:]) if len(name) > NAME_BYTES else b""
+    return sums_of(name + trailer, payload[blocks.start : blocks.stop], blocks.start)
 
 
 def payload_name(payload: memoryview) -> bytes:

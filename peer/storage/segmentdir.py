@@ -21,7 +21,7 @@ from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.system import exists
 from peer.errors import StartupError
 from peer.storage.durable import sync_directory
-from peer.storage.records import Extent, any_header, found_name, record_bytes
+from peer.storage.records import Extent, extent_of, found_name, record_bytes
 from peer.storage.syscalls import (
     NO_ROOM_ERRNOS,
     UNSUPPORTED_ERRNOS,
@@ -212,7 +212,7 @@ class SegmentDir:
     def readable(self, segment: int, direct: bool = False) -> Iterator[int]:
         """Lend a descriptor for reading. With `direct` it is a new one with O_DIRECT, if the file system takes that.
         Otherwise it is shared, from a cache that keeps up to `open_files` descriptors open, and more while they are in
-        use."""
+        use. The kernel does not read ahead for a shared one: it would fetch up to twice what a get needs."""
         if direct and self.direct:
             fd = self._open(segment, os.O_RDONLY | os.O_DIRECT)
             try:
@@ -232,6 +232,7 @@ class SegmentDir:
             descriptor = self._readable.get(segment)
             if descriptor is None:
                 fd = self._open(segment, os.O_RDONLY)
+                os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_RANDOM)
                 descriptor = self._readable[segment] = _Descriptor(fd)
             else:
                 self._readable.move_to_end(segment)
@@ -313,8 +314,8 @@ def _written_end(fd: int, segment: int, size: int) -> int:
     first = max(0, end - record_bytes(DEFAULT_CHUNK_BYTES))
     for offset in range(first, end, PAGE_BYTES):
         with suppress(OSError):  # a page that the disk cannot read must not prevent the start
-            header = any_header(os.pread(fd, HEADER_BYTES, offset).ljust(HEADER_BYTES, b"\0"))
-            if header is not None and offset + record_bytes(header[2]) > end:
+            claimed = extent_of(os.pread(fd, HEADER_BYTES, offset), segment, offset, size)
+            if claimed is not None and claimed.end > end:
                 found = _record_at(fd, segment, offset, size, Buffer(DEFAULT_CHUNK_BYTES))
                 end = end if found is None else found[1].end
     return end
@@ -352,17 +353,12 @@ def _record_at(fd: int, segment: int, offset: int, size: int, buffer: Buffer) ->
     record = buffer.record
     if os.preadv(fd, [record[:PAGE_BYTES]], offset) < HEADER_BYTES:
         return None
-    header = any_header(record[:HEADER_BYTES])
-    if header is None:
+    extent = extent_of(record[:HEADER_BYTES], segment, offset, size)
+    if extent is None or extent.record_bytes > len(record):
         return None
-    length = header[2]
-    total = record_bytes(length)
-    if total > len(record) or offset + HEADER_BYTES + length > size:
-        return None
-    rest = HEADER_BYTES + length - PAGE_BYTES
+    total, rest = record_bytes(extent.length), HEADER_BYTES + extent.length - PAGE_BYTES
     if rest > 0 and os.preadv(fd, [record[PAGE_BYTES:total]], offset + PAGE_BYTES) < rest:
         return None
-    extent = Extent(segment, offset, length)
     name = found_name(record, extent)
     return None if name is None else (name, extent)
 

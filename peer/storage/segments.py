@@ -279,11 +279,11 @@ class Segments:
 
     # --- appending ---
 
-    def allocate(self, length: int, leeway: float = 0) -> Extent | None:
+    def allocate(self, length: int, leeway: float = 0, summed: bool = False) -> Extent | None:
         """Allocate an extent for a payload of `length` bytes. Return None if a `Create` must end first; then call
         again. Raises Full if SEG-11 forbids it or no segment can be created; nothing has changed then. May queue a
         `Create` or a `Seal`: check `has_urgent` afterwards."""
-        need = record_bytes(length)
+        need = record_bytes(length, summed)
         _require(need <= self.limits.least, "SEG-1: a record larger than the smallest segment")
         limits = self.limits.passed_by(leeway) if leeway else self.limits
         if why := self.no_room(need, 0, limits):
@@ -301,7 +301,7 @@ class Segments:
         home = self._open
         _require(home.phase is Phase.OPEN, "SEG-2")
         _require(home.end % PAGE_BYTES == 0 and home.end + need <= home.size, "SEG-1")
-        extent = Extent(home.id, home.end, length)
+        extent = Extent(home.id, home.end, length, summed)
         home.end += need
         home.stages[extent.offset] = Stage.ALLOCATED
         home.writing += 1

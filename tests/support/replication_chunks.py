@@ -19,6 +19,7 @@ from peer.base.buffers import Buffer, BufferPool, Lease
 from peer.errors import AtollError, Corrupt, Full, NotFound
 from peer.replication import fields
 from peer.replication.chunks.coordinator import Chunks
+from peer.replication.chunks.ranges import GET_RANGE, answer_range, decode_range
 from peer.replication.chunks.rows import LIVE, chunk_key, decode_chunk_row, named_extents
 from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.env import Env, Write, answer_later
@@ -33,6 +34,7 @@ from tests.support.replication_world import POWER, Peer, Scenario, World, simula
 from tests.support.waiting import until
 from tools.sim.bulk import Transfer
 from tools.sim.disk import SimRows
+from tools.sim.extents import spoil_around
 
 BULK = 91
 CHUNK_BYTES = 512 * 1024
@@ -115,6 +117,16 @@ class MemoryFiles:
             return done(len(record.data))
 
         self._later(self.read_s, act)
+
+    def read_range(
+        self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[Any], None], wanted: range
+    ) -> None:
+        def read(result: Any) -> None:
+            if isinstance(result, int):
+                spoil_around(wanted, name, buffer.payload(result))
+            done(result)
+
+        self.read(extent, name, buffer, read)
 
     verify = read
     read_unverified = partialmethod(read, verify=False)
@@ -263,6 +275,8 @@ class SimBulk:
         header, data = message.header, message.data
         if header[0] in ("put", holder.PUT_FRAGMENT):
             answer_later(self._store.peer.env, partial(self._put, header, data), reply, "bulk put")
+        elif header[0] == GET_RANGE:
+            self._get_range(*decode_range(header), reply)
         else:
             name = header[2] if len(header) == 3 else fragment_name(*header[2:5])
             self._get(name, reply, lend=(header[0] == LEND and len(header) > 3) or len(header) > 5)
@@ -292,6 +306,17 @@ class SimBulk:
             return store.chunks.store.of(name).put(
                 lease, name, attempt, back, lambda error: reply((answer_to(error), None)), tag=tag, **more
             )
+
+    def _get_range(self, name: bytes, wanted: range, reply: Callable[[Any], None]) -> None:
+        store = self._store
+
+        def read(lease: Lease, result: int | AtollError) -> None:
+            if isinstance(result, int):
+                return reply((answer_range(lease, name, result, wanted), store.garble(bytes(lease.data))))
+            return reply(((MISSING,) if isinstance(result, NotFound) else answer_to(result), None))
+
+        with store.replica_pool.take_blocking(0) as lease:
+            store.chunks.store.of(name).read(name, lease, read, wanted=wanted)
 
     def _get(self, name: bytes, reply: Callable[[Any], None], *, lend: bool = False) -> None:
         store = self._store

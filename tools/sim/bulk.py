@@ -9,6 +9,7 @@ from typing import Annotated, Any, NamedTuple
 from peer.base.buffers import Buffer, BufferPool, Lease
 from peer.errors import AtollError, NotFound, ProtocolError, Unavailable
 from peer.replication import fields
+from peer.replication.chunks.ranges import GET_RANGE, GetRange, answer_range
 from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.env import Reply
 from peer.replication.fragments import holder
@@ -17,7 +18,7 @@ from peer.replication.messages import DECODERS, FAILED, MISSING, OK
 from peer.runtime.bulkservice import Put
 from tools.sim.cluster import SimPeer
 
-BULK, BULK_PUT, BULK_FRAGMENT = 90, 96, 97  # the simulator's own operations
+BULK, BULK_PUT, BULK_FRAGMENT, BULK_RANGE = 90, 96, 97, 89  # the simulator's own operations
 _NO_BUFFER = (FAILED, "ServiceUnavailable", "no buffer is free")
 
 
@@ -38,10 +39,11 @@ class BulkPut(NamedTuple):
 
 BulkFragment = holder.GetFragment
 _PUT = fields.Decoder("put", Put, grows=False)
-assert not DECODERS.keys() & {BULK, BULK_PUT, BULK_FRAGMENT}, "a real operation has this number"
+assert not DECODERS.keys() & {BULK, BULK_PUT, BULK_FRAGMENT, BULK_RANGE}, "a real operation has this number"
 DECODERS[BULK] = fields.Decoder("BULK", Bulk, grows=False)
 DECODERS[BULK_PUT] = fields.Decoder("BULK_PUT", BulkPut, grows=False)
 DECODERS[BULK_FRAGMENT] = holder.decode_get
+DECODERS[BULK_RANGE] = fields.Decoder("BULK_RANGE", GetRange, grows=False)
 
 
 class Transfer:
@@ -86,6 +88,7 @@ class SimBulk:
         replica.serve(Bulk, partial(self.serve, store))
         replica.serve(BulkPut, partial(self._put, store))
         replica.serve(BulkFragment, partial(self._get_fragment, store), votes=False)
+        replica.serve(GetRange, partial(self._get_range, store), votes=False)
 
     def call(
         self, member_id: str, header: tuple[Any, ...], payload: memoryview | None, into: Buffer | memoryview | None,
@@ -96,7 +99,9 @@ class SimBulk:
         transfer = Transfer(done)
 
         def send() -> None:
-            if payload is None:
+            if header[0] == GET_RANGE:
+                message = (BULK_RANGE, *header[1:])
+            elif payload is None:
                 message = (BULK if len(header) == 3 else BULK_FRAGMENT, *header[1:])
             elif transfer.ended:
                 return  # the payload's buffer may be another's by now
@@ -119,7 +124,15 @@ class SimBulk:
         self._env.call_later(0.0002, send)
         return transfer
 
-    def serve(self, store: ChunkStore, message: Bulk, reply: Reply, *, verify: bool = True) -> None:
+    def serve(
+        self,
+        store: ChunkStore,
+        message: Bulk,
+        reply: Reply,
+        *,
+        verify: bool = True,
+        wanted: range | None = None,
+    ) -> None:
         """Reply with (OK, the chunk's bytes), with MISSING, or with FAILED if no buffer is free or the read fails."""
         name = message.name
         if store.find(name) is None:
@@ -131,12 +144,19 @@ class SimBulk:
         def read(lease: Lease, result: int | AtollError) -> None:
             if isinstance(result, int):
                 lease.select(result)
-                answer = holder.strip(lease, result) if store is store.fragments else (OK,)
+                if wanted is not None:
+                    answer = answer_range(lease, name, result, wanted)
+                else:
+                    answer = holder.strip(lease, result) if store is store.fragments else (OK,)
                 return reply((*answer, bytes(lease.data)))
             return reply((MISSING,) if isinstance(result, NotFound) else (FAILED, "Corrupt", "damaged here"))
 
         with lease:
-            return store.read(name, lease, read, verify=verify)
+            return store.read(name, lease, read, verify=verify, wanted=wanted)
+
+    def _get_range(self, store: ChunkStore, message: GetRange, reply: Reply) -> None:
+        tag, name, start, stop = message
+        self.serve(store.of(name), Bulk(tag, name), reply, wanted=range(start, stop))
 
     def _get_fragment(self, store: ChunkStore, message: BulkFragment, reply: Reply) -> None:
         wanted = Bulk(message.tag, fragment_name(*message[1:4]))

@@ -15,10 +15,24 @@ from blake3 import blake3
 from peer.base.buffers import Buffer
 from peer.errors import AtollError, Corrupt, Full, NotFound
 from peer.replication.fragments.names import fragment_name
-from peer.storage.records import FRAGMENT_NAME_BYTES, NAME_BYTES, Extent, lay_out, unpack_trailer
+from peer.storage.records import (
+    FRAGMENT_NAME_BYTES,
+    NAME_BYTES,
+    TRAILER_BYTES,
+    Extent,
+    lay_out,
+    unpack_trailer,
+)
 from tools.sim.cluster import SimPeer
 
 APPEND_S, READ_S, NAME_S = 0.002, 0.001, 0.0005
+
+
+def spoil_around(wanted: range, name: bytes, payload: memoryview) -> None:
+    """Overwrite what the read of a range need not deliver."""
+    data = payload[:-TRAILER_BYTES] if len(name) > NAME_BYTES else payload
+    for part in (data[: wanted.start], data[wanted.stop :]):
+        part[:] = b"\xee" * len(part)
 
 
 class SimExtents:
@@ -111,6 +125,18 @@ class SimExtents:
         self._release(extent)
 
     verify = read
+
+    def read_range(
+        self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None], wanted: range
+    ) -> None:  # fmt: skip
+        """As `read`, but all other bytes than the `wanted` ones and a fragment's trailer are spoiled."""
+
+        def read(result: int | AtollError) -> None:
+            if isinstance(result, int):
+                spoil_around(wanted, name, buffer.payload(result))
+            done(result)
+
+        self.read(extent, name, buffer, read)
 
     def read_unverified(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]

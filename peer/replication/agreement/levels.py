@@ -14,7 +14,7 @@ stored or sent that needs a higher level than the epoch's.
 | 6 | policies of users, groups and keys, temporary keys, providers, another root key or none: earlier software passes
       over the limits |
 | 7 | records with sums of their blocks, and messages for ranges and for the index of keys: earlier software takes such
-      records for damage, and does not keep the index |
+      records for lost, and does not keep the index |
 """
 
 from __future__ import annotations

@@ -3,8 +3,8 @@
 A put is acknowledged when a majority of the N copies is durable, each on a different peer: an owner, or a fallback that
 stands in for an owner that is out of reach or late (`put`). Each peer commits the chunk together with a **reference**,
 which names the attempt at a put that stored the chunk. The message ADD_REF adds a reference without sending the bytes,
-if the peer holds them durably. So equal chunks are stored, and sent, once. A get compares the bytes with the name
-before a caller sees them (P5).
+if the peer holds them durably. So equal chunks are stored, and sent, once. A get compares the bytes with the name,
+or a range with the sums of its blocks, before a caller sees them (P5).
 
 While the epoch has a code, large chunks are stored as fragments instead, if enough holders take them (`fragments`).
 
@@ -22,6 +22,7 @@ from peer.errors import AtollError, Corrupt, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.get import HEDGE_READ_S, Get
 from peer.replication.chunks.put import Put
+from peer.replication.chunks.ranges import partial_range
 from peer.replication.chunks.refer import NAMES_MOST, Refer
 from peer.replication.chunks.rows import NAME_END
 from peer.replication.chunks.shared import Bulk, ChunkRing, Shared, has_none
@@ -166,7 +167,8 @@ class Chunks:
         self.counts["gets"] += 1
         if self._may_be_fragments(length):
             return await self.fragments.read(name, self._pool, HEDGE_READ_S).run(length, wanted)
-        with await self._copy(name, self._places(name), self._pool, HEDGE_READ_S) as lease:
+        part = partial_range(self._shared, length, wanted)
+        with await self._copy(name, self._places(name), self._pool, HEDGE_READ_S, part) as lease:
             return part_of(lease, length, wanted)
 
     async def load(self, name: bytes, length: int = 0) -> bytes:
@@ -193,9 +195,16 @@ class Chunks:
             return not length or epoch.coded(length)
         return epoch.has_fragments and (not length or length > LEAST_BYTES)
 
-    async def _copy(self, name: bytes, places: list[str], pool: BufferPool, hedge_s: float | None) -> Lease:
-        """Read a copy. If members say that they have none, search: this peer's epoch may be outdated."""
-        get = Get(self._shared, name, places, pool, hedge_s)
+    async def _copy(
+        self,
+        name: bytes,
+        places: list[str],
+        pool: BufferPool,
+        hedge_s: float | None,
+        wanted: range | None = None,
+    ) -> Lease:
+        """Read a copy, as `Get`. If members say that they have none, search: this peer's epoch may be outdated."""
+        get = Get(self._shared, name, places, pool, hedge_s, wanted=wanted)
         try:
             return await get.run(self._repair_after)
         except Corrupt:

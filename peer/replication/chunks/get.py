@@ -16,6 +16,7 @@ from typing import Any
 
 from peer.base.buffers import BufferPool, Lease
 from peer.errors import AtollError, Corrupt, Lost, NotFound, Refused, Unavailable
+from peer.replication.chunks.ranges import fetch_range
 from peer.replication.chunks.shared import Shared, error_of, has_none, silent_ones, summary_of
 from peer.replication.env import Cancellable
 from peer.replication.messages import OK
@@ -45,15 +46,18 @@ class Get:
         hedge_s: float | None,
         *,
         only: bool = False,
+        wanted: range | None = None,
     ) -> None:
         """`places`: the members to ask, in this order; without any, all others are asked.
-        `hedge_s`: how long one may take before the next is asked as well; None: do not hedge. `only`: ask no others."""
+        `hedge_s`: how long one may take before the next is asked as well; None: do not hedge. `only`: ask no others.
+        With `wanted` (`ranges.partial_range`) the lease has the chunk's length, but only these bytes of it may be used."""
         self.name = name
         self.failures: list[tuple[str, AtollError]] = []
         self.source = ""
         self._shared = shared
         self._places = places
         self._pool = pool
+        self._wanted = wanted
         self._hedge_s = hedge_s
         self._future = shared.env.future()
         self._left = 0  # members that were or are about to be asked, and have not ended
@@ -116,7 +120,7 @@ class Get:
                 self._timer.cancel()
             self._pending.add(member)
             if member == self._shared.me:
-                self._shared.store.read(self.name, lease, partial(self._got, member))
+                self._shared.store.read(self.name, lease, partial(self._got, member), wanted=self._wanted)
             else:
                 lend = member in self._shared.siblings()
                 self._shared.counts["sibling_gets" if lend else "remote_gets"] += 1
@@ -127,7 +131,12 @@ class Get:
     def _fetch(self, member: str, lease: Lease, *, lend: bool = False) -> None:
         """Fetch the chunk from another member by bulk transfer, and verify it here. With `lend` the member sends it
         unverified and unsealed. If that fails it is asked again in the usual way, so that it notices a damaged copy."""
-        shared = self._shared
+        shared, wanted = self._shared, self._wanted
+        if wanted is not None:
+            ended = partial(self._got, member)
+            return self._running.append(
+                fetch_range(shared, member, self.name, wanted, None, lease, READ_S, ended)
+            )
 
         def got(lease: Lease, result: int | AtollError) -> None:
             if lend and isinstance(result, AtollError) and not self._future.done():
@@ -150,7 +159,7 @@ class Get:
             return shared.store.name_of(lease.buffer, length, lease.until(named))
 
         header = ("lend" if lend else "get", shared.ring.tag, self.name)
-        self._running.append(
+        return self._running.append(
             shared.bulk.call(member, header, None, lease.buffer, READ_S, lease.until(received))
         )
 

@@ -51,7 +51,7 @@ from peer.replication.chunks.rows import (
 from peer.replication.env import Env, Reply, Ring, RowStore, Write, answer_later
 from peer.replication.hints import Hints
 from peer.replication.messages import BUSY, FAILED, IS_FULL, MISSING, OK, READ_ONLY, STALE
-from peer.storage.records import NAME_BYTES, Extent, described
+from peer.storage.records import NAME_BYTES, Extent, described, sum_in
 
 log = logging.getLogger(__name__)
 
@@ -93,6 +93,11 @@ class Disk(Protocol):
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
     ) -> None:
         """Read the chunk into `buffer` and check it against `name`. `done` gets its length, or an error."""
+
+    def read_range(
+        self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None], wanted: range
+    ) -> None:  # fmt: skip
+        """As `read`, but only the `wanted` bytes of the payload, and a fragment's trailer, need be read and checked."""
 
     def read_unverified(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
@@ -552,11 +557,13 @@ class ChunkStore:
         return state != LOST and named == extent
 
     def read(
-        self, name: bytes, lease: Lease, done: Callable[[Lease, int | AtollError], None], *, verify: bool = True
+        self, name: bytes, lease: Lease, done: Callable[[Lease, int | AtollError], None], *, verify: bool = True,
+        wanted: range | None = None,
     ) -> None:  # fmt: skip
         """Read a chunk into the lease's buffer and verify it. `done` gets the lease back, with the chunk's length or
         NotFound, Unavailable or Corrupt. A damaged chunk is quarantined, unless its row cannot be read again. Without
-        `verify`, the caller must check a fragment's bytes."""
+        `verify`, the caller must check a fragment's bytes. With `wanted`, the caller may use only these bytes, and a
+        fragment's trailer."""
         try:
             extent = self.find(name)
         except (Corrupt, Unavailable) as error:
@@ -573,12 +580,14 @@ class ChunkStore:
                 except (Corrupt, Unavailable) as error:
                     return done(lease, error)
                 if moved:  # after its row was read
-                    return self.read(name, lease, done, verify=verify)
+                    return self.read(name, lease, done, verify=verify, wanted=wanted)
             elif isinstance(result, Corrupt):
                 with contextlib.suppress(Corrupt, Unavailable):  # the next read, or scrub, tries again
                     self.quarantine(name, extent)
             return done(lease, result)
 
+        if wanted is not None:
+            return self._disk.read_range(extent, name, lease.buffer, lease.until(read), wanted)
         disk_read = self._disk.read if verify else self._disk.read_unverified
         return disk_read(extent, name, lease.buffer, lease.until(read))
 
@@ -800,6 +809,38 @@ class ChunkStore:
         return self._rows.commit(
             [(self.tables.chunks, key, encode_chunk_row(key, QUARANTINED, extent))], committed
         )
+
+    def rewrite(self, name: bytes, extent: Extent, lease: Lease, done: Callable[[], None]) -> None:
+        """Take over `lease`, into whose buffer the record at `extent` was read and verified, and put a new record in its
+        place, for the sake of its sums (BLOCK-2). If that fails, or the row has changed meanwhile, nothing happens. Then
+        `done` is called."""
+        key = self.key_of(name)
+
+        def appended(_: Lease, new: Extent | AtollError) -> None:
+            if isinstance(new, AtollError):
+                return done()
+            with contextlib.suppress(Corrupt, Unavailable):
+                if name not in self._committing and self.find(name) == extent:
+                    self.before_change(key)
+                    row = (self.tables.chunks, key, encode_chunk_row(key, LIVE, new))
+                    self._rows.commit([*self.beside_chunk(new), row], partial(committed, new))
+                    self._committing[name] = []
+                    return None
+            self._disk.abandon(new)
+            return done()
+
+        def committed(new: Extent, error: AtollError | None) -> None:
+            if error is None:
+                self._disk.named(new)
+                self._disk.unnamed(extent)  # CHUNK-5
+            else:
+                self._disk.abandon(new)
+            for resume in self._committing.pop(name):
+                resume()
+            done()
+
+        total = sum_in(lease.buffer) if self.tables is FRAGMENTS else b""
+        self._disk.append(lease.buffer, extent.length, name + total, lease.until(appended))
 
     def adopt(self, name: bytes, extent: Extent, done: Callable[[bool | AtollError], None]) -> None:
         """Add a row for a verified record that was found in a segment. `done` gets True when the row is durable, False

@@ -1,15 +1,15 @@
 """Where the fragments of one chunk lie in memory while it is encoded or decoded.
 
     chunk's buffer    header | fragment 0 | ... | fragment k - 1        so the chunk itself, and its padding
-    parity buffer     header | this peer's own fragment | trailer, to the next page | fragment k | fragment k + 1 ...
+    parity buffer     header | this peer's own fragment | trailer, sums, to the next page | fragment k | fragment k + 1 ...
 
 Transfers use these places directly. Only the own fragment needs a record around it, for the disk.
 """
 
 from __future__ import annotations
 
-from peer.base.buffers import HEADER_BYTES, PAGE_BYTES, Buffer
-from peer.storage.records import TRAILER_BYTES, fragment_sum, pack_trailer
+from peer.base.buffers import PAGE_BYTES, Buffer
+from peer.storage.records import TRAILER_BYTES, fragment_sum, pack_trailer, record_bytes
 
 
 def _pages(size: int) -> int:
@@ -28,7 +28,7 @@ def data_place(chunk: Buffer, size: int, index: int) -> memoryview:
 
 def parity_place(parity: Buffer, size: int, number: int) -> memoryview:
     """The place of fragment k + `number`."""
-    start = _pages(HEADER_BYTES + size + TRAILER_BYTES) + number * size
+    start = record_bytes(size + TRAILER_BYTES, summed=True) + number * size
     return parity.record[start : start + size]
 
 

@@ -20,12 +20,14 @@ from typing import Any
 from peer.base.buffers import BufferPool, Lease
 from peer.errors import AtollError, Corrupt, Lost, NotFound, Refused, Unavailable
 from peer.replication.chunks.get import HEDGE_READ_S, TAKE_S, Get
+from peer.replication.chunks.ranges import partial_range
 from peer.replication.chunks.shared import Shared, error_of, has_none, newest_tag, summary_of
 from peer.replication.chunks.store import OtherEpoch
 from peer.replication.env import Signal
 from peer.replication.fragments.get import Gather, Source
 from peer.replication.fragments.names import ALL_SEATS, COPY, fragment_name
 from peer.replication.fragments.seating import Seating
+from peer.replication.fragments.spans import Spans
 from peer.replication.messages import LOCATE, OK
 
 log = logging.getLogger(__name__)
@@ -121,9 +123,14 @@ class Read:
         self._silent: dict[str, AtollError] = {}  # members that are not waited for again
         self._lenders = set(shared.siblings())
         self._doubted: set[str] = set()
+        self._late: set[str] = set()  # asked last
         self._survey: Survey | None = None
         self._held = contextlib.ExitStack()
         self._lease = _NONE
+        self._length = 0
+        self._part: range | None = (
+            None  # if it is set, only these bytes of the lease are sure to be the chunk's
+        )
 
     def after(self, get: Get) -> Read:
         """Do not wait again for the members that did not answer this get."""
@@ -134,6 +141,7 @@ class Read:
         """Return a lease on the verified chunk, or on its `wanted` bytes, which need the `length`. Raises Corrupt if
         the chunk is lost (FRAG-6) or has another length, else Unavailable. `survey`: one that has begun."""
         shared = self._shared
+        self._length, self._part = length, partial_range(shared, length, wanted)
         with self._held:
             if shared.holds(shared.store, self._name):
                 await self._copy([shared.me])
@@ -154,6 +162,9 @@ class Read:
             return False
         seat_of = {member: index for index, member in seating.row.items()}
         sources = [Source(one, seating.k, seat_of[one]) for one in self._shared.ring.prefer(seat_of)]
+        if await self._spans(seating.k, sources):
+            self._lease = self._held.enter_context(part_of(self._lease, length, wanted))
+            return True
         return await self._fragments(seating.k, lambda: sources, length, wanted)
 
     # --- searching
@@ -196,6 +207,8 @@ class Read:
                 if k := self._readable(survey):
                     sources = partial(self._untried, survey, k)
                     members = [source.member for source in sources()]
+                    if k > 1 and await self._spans(k, sources()):
+                        return True
                     if await (self._copy(members) if k == 1 else self._fragments(k, sources)):
                         return True
                 elif survey.pending:
@@ -235,11 +248,26 @@ class Read:
         shared, said = self._shared, {} if self._survey is None else self._survey.held
         owners = [one for one in shared.owners_of(self._name) if one not in said and one not in self._silent]
         places = list(dict.fromkeys((*members, *shared.ring.prefer(owners))))
-        get = Get(shared, self._name, places, self._pool, self._hedge_s, only=True)
+        get = Get(shared, self._name, places, self._pool, self._hedge_s, only=True, wanted=self._part)
         with contextlib.suppress(Corrupt, Unavailable):
             self._lease = self._held.enter_context(await get.run(lambda _: None))
         self._failures |= {Source(member, *COPY): error for member, error in get.failures}
         self.used = [Source(get.source, *COPY)]
+        return self._lease.held
+
+    async def _spans(self, k: int, sources: Sequence[Source]) -> bool:
+        """Read only the wanted part, if the data fragments that hold it are among these sources and answer in time."""
+        if self._part is None:
+            return False
+        spans = Spans(self._shared, self._name, k, self._length, self._part)
+        if not spans.choose([one for one in sources if one not in self._failures]):
+            return False
+        with await self._pool.take(TAKE_S) as lease:
+            if await spans.run(lease):
+                lease.select(self._length)
+                self._lease, self.used = self._held.enter_context(lease.hand_on()), spans.used
+        self._failures |= spans.failures
+        self._late.update(spans.late)
         return self._lease.held
 
     async def _fragments(
@@ -274,7 +302,8 @@ class Read:
         self, k: int, sources: Callable[[], Sequence[Source]], length: int, wanted: range | None
     ) -> bool:
         def left() -> list[Source]:
-            return [one for one in sources() if one not in self._failures]
+            usable = [one for one in sources() if one not in self._failures]
+            return sorted(usable, key=lambda one: one.member in self._late)
 
         while True:
             gather = Gather(

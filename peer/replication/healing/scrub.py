@@ -29,7 +29,7 @@ from typing import Any
 
 import msgpack
 
-from peer.base.buffers import Buffer
+from peer.base.buffers import Buffer, Lease
 from peer.errors import AtollError, Corrupt, NotFound
 from peer.replication import meta
 from peer.replication.chunks.rows import (
@@ -53,7 +53,7 @@ from peer.replication.quorum import ask
 from peer.replication.replica import Replica
 from peer.replication.value import decode_row, decode_side
 from peer.replication.workers import Worker
-from peer.storage.records import NAME_BYTES, Extent
+from peer.storage.records import NAME_BYTES, Extent, described, sums_fit
 
 log = logging.getLogger(__name__)
 
@@ -300,7 +300,7 @@ class Scrub(Worker):
             await self._rebuild(store, key, bad_row=True)
             return len(row)
         if state == LIVE:
-            if await self._is_sound(key[2:], extent):
+            if await self._is_sound(store, key[2:], extent):
                 return extent.record_bytes
             self.detail["bad_chunks"] += 1
             quarantined = self.env.future()
@@ -310,11 +310,26 @@ class Scrub(Worker):
             await self._rebuild(store, key)
         return extent.record_bytes
 
-    async def _is_sound(self, name: bytes, extent: Extent) -> bool:
+    async def _is_sound(self, store: ChunkStore, name: bytes, extent: Extent) -> bool:
         """Whether the chunk's bytes on the disk match its name. Also True if the chunk was moved or deleted since its
-        row was read. Waits for the throttle first. Other errors of the read are raised."""
+        row was read. Waits for the throttle first. Other errors of the read are raised. If only the sums of its blocks
+        are damaged, the record is written anew."""
         await self._replica.throttle.spend(extent.record_bytes)
-        result = await self._with_buffer(partial(self._disk.verify, extent, name))
+        ended, length = self.env.future(), extent.length
+
+        def read(lease: Lease, result: int | AtollError) -> None:
+            if (
+                isinstance(result, int)
+                and extent.summed
+                and not sums_fit(lease.buffer.record, name, length, range(length))
+            ):
+                log.warning("the sums of %s are damaged on this disk; it is written anew", described(name))
+                return store.rewrite(name, extent, lease, lambda: ended.set_result(result))
+            return ended.set_result(result)
+
+        with await self._pool.take(TAKE_S) as lease:
+            self._disk.verify(extent, name, lease.buffer, lease.until(read))
+        result = await ended
         if isinstance(result, Corrupt):
             return False
         if isinstance(result, AtollError) and not isinstance(result, NotFound):

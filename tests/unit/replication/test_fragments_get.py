@@ -9,6 +9,7 @@ import pytest
 
 from peer.errors import Corrupt, Unavailable
 from peer.replication.chunks.get import HEDGE_READ_S
+from peer.replication.chunks.ranges import GET_RANGE
 from peer.replication.fragments.names import fragment_name
 from peer.replication.messages import LOCATE, Repair
 from tests.support.replication_chunks import BULK, Store, name_of
@@ -42,7 +43,7 @@ async def read(store: Store, wanted: range | None = None) -> bytes:
 
 def fetched(store: Store) -> list[int]:
     """The indexes of the fragments that a store has asked for since the last call."""
-    indexes = sorted(header[3] for header in store.bulk.headers)
+    indexes = sorted(header[2][1] if header[0] == GET_RANGE else header[3] for header in store.bulk.headers)
     store.bulk.headers.clear()
     return indexes
 
@@ -76,6 +77,8 @@ def test_a_range_takes_only_the_fragments_that_cover_it() -> None:
         await stored(stores)
         for (wanted, indexes), through in itertools.product(cases.items(), (1, 6)):
             assert await read(stores[through], wanted) == DATA[wanted.start : wanted.stop]
+            if through not in indexes:
+                assert sum(stop - start for *_, start, stop in stores[through].bulk.headers) == len(wanted)
             assert fetched(stores[through]) == [index for index in indexes if index != through]
 
     simulate_coded(scenario)

@@ -1,0 +1,100 @@
+"""The bulk transfer of a range of a copy or a fragment, from format level 7 on.
+
+The holder checks the blocks that it reads (`peer.storage.blocks`), or the whole record if that has no sums. It sends only
+the wanted bytes, with one sum of them, which the receiver checks. So the receiver need not know the kind of the record.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Annotated, Any, NamedTuple
+
+from peer.base.buffers import Lease
+from peer.base.erasure import fragment_bytes
+from peer.errors import AtollError, Corrupt, ProtocolError, Refused
+from peer.replication import fields as f
+from peer.replication.agreement.levels import SEEKS_LEVEL
+from peer.replication.chunks.shared import Shared, error_of
+from peer.replication.env import Cancellable
+from peer.replication.messages import OK
+from peer.storage.blocks import sums_of
+from peer.storage.records import FRAGMENT_NAME_BYTES, NAME_BYTES, TRAILER_BYTES, unpack_trailer
+
+GET_RANGE = "get-range"
+_Offset = Annotated[int, f.whole(0, 2**31 - 1)]
+
+
+class GetRange(NamedTuple):
+    """Send bytes [start, stop) of a copy or a fragment, as far as it has them. Answered with (OK, the chunk's length, sum)
+    and the payload, or as the get of a chunk."""
+
+    tag: f.Tag
+    name: Annotated[bytes, f.data(NAME_BYTES, FRAGMENT_NAME_BYTES)]
+    start: _Offset
+    stop: _Offset
+
+
+_decode = f.Decoder(GET_RANGE, GetRange, grows=False)
+
+
+def decode_range(header: list[Any]) -> tuple[bytes, range]:
+    """The record's name and the wanted bytes. Raises ProtocolError."""
+    _, name, start, stop = _decode(header)
+    if len(name) not in (NAME_BYTES, FRAGMENT_NAME_BYTES) or start >= stop:
+        raise ProtocolError(f"{GET_RANGE}: no range of a chunk or of a fragment")
+    return name, range(start, stop)
+
+
+def partial_range(shared: Shared, length: int, wanted: range | None) -> range | None:
+    """`wanted`, if it is less than the chunk of `length` bytes, and the ring's members can be asked for ranges."""
+    return (
+        wanted if wanted and len(wanted) < length and shared.ring.epoch.format_level >= SEEKS_LEVEL else None
+    )
+
+
+def cut(lease: Lease, name: bytes, size: int, wanted: range) -> int:
+    """Make the `wanted` bytes of a payload of `size` bytes, which were read, the lease's data. Return the chunk's length."""
+    length = size
+    if len(name) > NAME_BYTES:
+        length, size = unpack_trailer(lease.select(size)).length, size - TRAILER_BYTES
+    lease.select(min(wanted.stop, size), start=min(wanted.start, size))
+    return length
+
+
+def answer_range(lease: Lease, name: bytes, size: int, wanted: range) -> tuple[Any, ...]:
+    """As `cut`, but return the answer to the request."""
+    length = cut(lease, name, size, wanted)
+    return OK, length, _sum(name, length, lease.data, wanted)
+
+
+def fetch_range(
+    shared: Shared, member: str, name: bytes, wanted: range, place: memoryview | None, lease: Lease, silence_s: float,
+    done: Callable[[Lease, int | AtollError], None],
+) -> Cancellable:  # fmt: skip
+    """Take over `lease`, and receive the `wanted` bytes of a record into its buffer: a fragment's into `place`, a copy's
+    where they lie in the chunk. `done` gets the chunk's length. Unless that is the expected one, bytes may be missing."""
+
+    def received(lease: Lease, result: Any) -> None:
+        if isinstance(result, AtollError):
+            return done(lease, result)
+        reply, size = result
+        if reply[0] != OK:
+            return done(lease, error_of(reply) or Refused("refused"))
+        data = lease.buffer.payload(size) if place is None else place[:size]
+        match list(reply):
+            case [_, int(length), total] if total == _sum(name, length, data, wanted):
+                held = length if len(name) == NAME_BYTES else fragment_bytes(length, name[0])
+                if size == len(range(wanted.start, min(wanted.stop, held))):
+                    if place is None and wanted.start:
+                        lease.select(wanted.start + size, start=wanted.start)[:] = data
+                    return done(lease, length)
+        shared.counts["corrupt"] += 1
+        return done(lease, Corrupt(f"{member} sent bytes that are not the range"))
+
+    header = (GET_RANGE, shared.ring.tag, name, wanted.start, wanted.stop)
+    into = lease.buffer if place is None else place
+    return shared.bulk.call(member, header, None, into, silence_s, lease.until(received))
+
+
+def _sum(name: bytes, length: int, data: memoryview, wanted: range) -> bytes:
+    return sums_of(name + b"%d" % length, data, wanted.start, len(wanted))

@@ -1,0 +1,202 @@
+"""What a range costs the disks of real peers, and what happens when its bytes are damaged."""
+
+from __future__ import annotations
+
+import ctypes
+import mmap
+import os
+import shutil
+from collections.abc import Callable, Iterable
+from pathlib import Path
+
+import pytest
+
+from peer.base.buffers import HEADER_BYTES, PAGE_BYTES
+from peer.storage.offline import OfflineSegments
+from peer.storage.records import GAP_BYTES, Extent
+from tests.support.cluster_steps import command, fragments_stored, storage, told
+from tests.support.cluster_tools import MIB, content
+from tests.support.cluster_world import ClusterWorld
+from tests.support.earlier import BEFORE_SEEKS, earlier_code, replace_code
+from tests.support.machine_world import MachineWorld
+from tests.support.s3_world import boto
+from tests.support.waiting import wait_until
+
+KIB = 1024
+DATA = content(7, 12 * MIB + 300_000)
+SPANS = [
+    (0, 1), (MIB + 77, 4 * KIB), (2 * MIB - 1, 2), (4 * MIB - 1, 128 * KIB), (5 * MIB + 1, 3 * MIB - 2),
+    (4 * MIB, 4 * MIB), (3 * MIB + 9, 6 * MIB), (len(DATA) - 8, 8),
+]  # fmt: skip
+"""(start, length): within a block, across fragments and chunks, most of a chunk, whole ones, the footer."""
+Read = Callable[[int, int], bytes]
+
+
+def files(disks: Iterable[Path]) -> list[Path]:
+    return [path for disk in disks for path in (disk / "segments").glob("0*") if path.stat().st_size]
+
+
+def cached_bytes(path: Path) -> int:
+    """How much of a file the kernel has read, whether for a system call or ahead of one."""
+    with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY) as mapped:
+        pages = ctypes.create_string_buffer(-(-len(mapped) // mmap.PAGESIZE))
+        start = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(mapped)))
+        assert ctypes.CDLL(None).mincore(start, ctypes.c_size_t(len(mapped)), pages) == 0
+        return sum(page & 1 for page in pages.raw) * mmap.PAGESIZE
+
+
+def cost(disks: list[Path], read: Read, start: int, length: int, data: bytes = DATA) -> int:
+    """The bytes that cold disks read for a range, beyond its length."""
+    for path in files(disks):
+        with path.open("rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    if sum(map(cached_bytes, files(disks))) > MIB:
+        pytest.skip("this file system keeps its files in memory")
+    assert read(start, length) == data[start : start + length]
+    return sum(map(cached_bytes, files(disks))) - length
+
+
+def assert_cheap(disks: list[Path], read: Read) -> None:
+    for start, length in SPANS:
+        # Again, if a holder was so late on a busy machine that others were asked, too.
+        wait_until(lambda: cost(disks, read, start, length) <= 128 * KIB, f"{length} at {start} are cheap")  # noqa: B023
+
+
+def by_api(world: ClusterWorld | MachineWorld, peer: int, key: str = "key") -> Read:
+    def read(start: int, length: int) -> bytes:
+        with world.client(peer, pin=True) as client:
+            return client.get("bucket", key, span=(start, start + length)).read()
+
+    return read
+
+
+def by_s3(world: ClusterWorld, peer: int) -> Read:
+    client = boto(world, peer)
+
+    def read(start: int, length: int) -> bytes:
+        answer = client.get_object(Bucket="bucket", Key="key", Range=f"bytes={start}-{start + length - 1}")
+        return bytes(answer["Body"].read())
+
+    return read
+
+
+def disks_of(world: ClusterWorld) -> list[Path]:
+    return [place.directory for place in world.layout.places]
+
+
+def records(disk: Path) -> list[tuple[bytes, Extent]]:
+    return list(OfflineSegments(disk / "segments").scan())
+
+
+def store(world: ClusterWorld, data: bytes, count: int, key: str = "key") -> None:
+    """Put an object, and wait until the peers have `count` records."""
+    world.call("PUT", "/v1/buckets/bucket")
+    assert world.call("PUT", f"/v1/buckets/bucket/objects/{key}", data).status == 200
+    peers = range(world.layout.peers)
+    wait_until(lambda: sum(storage(world, one)["live_count"] for one in peers) == count, "all is stored")
+
+
+def flip(disk: Path, extent: Extent, at: int) -> None:
+    (path,) = (disk / "segments").glob(f"{extent.segment:08d}.*")
+    with path.open("r+b", buffering=0) as file:
+        (byte,) = os.pread(file.fileno(), 1, extent.offset + HEADER_BYTES + at)
+        os.pwrite(file.fileno(), bytes([byte ^ 1]), extent.offset + HEADER_BYTES + at)
+        os.fsync(file.fileno())
+
+
+def test_a_range_of_a_copy_costs_its_bytes_from_the_own_disk_and_from_another(tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path, 2, replicas=1) as world:
+        store(world, DATA, 4)
+        assert_cheap(disks_of(world), by_s3(world, 0))
+        assert_cheap(disks_of(world), by_api(world, 1))
+
+
+@pytest.mark.full
+def test_a_range_of_fragments_costs_its_bytes_and_a_damaged_one_is_rebuilt(tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path, 3) as world:
+        world.set_code("2+1")
+        store(world, DATA, 12)
+        wait_until(lambda: fragments_stored(world) == 12, "all is coded")
+        disks = disks_of(world)
+        for peer in range(3):
+            assert_cheap(disks, by_api(world, peer))
+        for disk in disks:
+            for name, extent in records(disk):
+                if name[1] == 0 and extent.length > MIB:
+                    flip(disk, extent, 5)
+        for chunk in range(3):
+            read, at = by_api(world, chunk), chunk * 4 * MIB
+            wait_until(lambda: cost(disks, read, at, 9) <= 128 * KIB, "it is rebuilt")  # noqa: B023
+        assert fragments_stored(world) == 15
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("options", [("--replicas", "1"), ("--code", "2+1")], ids=["copies", "fragments"])
+def test_a_range_costs_its_bytes_from_another_disk_of_the_machine(
+    tmp_path: Path, options: tuple[str, str]
+) -> None:
+    with MachineWorld(tmp_path, disks=3, start=False) as world:
+        world.machines[0].start(*options)
+        world.wait_healthy()
+        with world.client() as client:
+            client.create_bucket("bucket")
+            client.put("bucket", "key", DATA)
+        for _ in range(3):  # the kernel chooses the disk that takes a connection
+            assert_cheap(world.machines[0].disks, by_api(world, 0))
+
+
+@pytest.mark.full
+def test_a_damaged_block_of_a_copy_is_healed_by_the_range_that_meets_it(tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path, 3) as world:
+        store(world, DATA[: 4 * MIB], 3)
+        disk = disks_of(world)[0]
+        ((name, damaged),) = records(disk)
+        flip(disk, damaged, MIB)
+        assert by_s3(world, 0)(MIB - 3, 9) == DATA[MIB - 3 : MIB + 6]
+        wait_until(lambda: [one for one, _ in records(disk)] == [name], "a good copy is fetched")
+        wait_until(lambda: told(world) == ("healthy", []), "healthy")
+        assert cost([disk], by_s3(world, 0), MIB - 3, 9) <= 128 * KIB
+
+
+def test_scrub_renews_damaged_sums_of_the_only_copy(tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path, 1, replicas=1, environment={"ATOLL_SCRUB_RATE": "1GiB"}) as world:
+        store(world, DATA[:MIB], 1)
+        disks, read, live = disks_of(world), by_api(world, 0), storage(world, 0)["live_bytes"]
+        ((_, extent),) = records(disks[0])
+        flip(disks[0], extent, extent.length + GAP_BYTES)
+        assert cost(disks, read, 0, 1) >= MIB - PAGE_BYTES
+        command(world, "scrub/start")
+        wait_until(lambda: cost(disks, read, 0, 1) <= 128 * KIB, "the record is written anew")
+        wait_until(lambda: storage(world, 0)["live_bytes"] == live, "the first record is released")
+        world.restart(0)
+        assert cost(disks, read, 0, 1) <= 128 * KIB
+
+
+@pytest.mark.full
+def test_sums_begin_with_the_upgrade_and_both_kinds_are_exported_and_adopted(tmp_path: Path) -> None:
+    old, new = DATA[: 4 * MIB], DATA[4 * MIB : 8 * MIB]
+    with ClusterWorld(tmp_path / "peers", 3, code=earlier_code(tmp_path / "earlier", BEFORE_SEEKS)) as world:
+        disks = disks_of(world)
+        replace_code(world, 0, None)
+        store(world, old, 3, "old")
+        for peer in (1, 2):
+            assert by_api(world, 0, "old")(77, 9) == by_api(world, peer, "old")(77, 9) == old[77:86]
+            replace_code(world, peer, None)
+        wait_until(lambda: world.atoll("ring", "upgrade", "--yes").returncode == 0, "the ring is upgraded")
+        wait_until(lambda: {world.json_of("/v1/cluster/ring", peer=one)["format_level"] for one in range(3)} != {6}
+                   and told(world) == ("healthy", []), "all know it")  # fmt: skip
+        store(world, new, 6, "new")
+        kinds = records(disks[0])
+        assert [extent.summed for _, extent in kinds] == [False, True]
+        assert cost(disks, by_api(world, 0, "old"), 77, 9, old) > 3 * MIB
+
+        world.stop(0)
+        done = world.atoll("recover", "export", "--data", str(disks[0]), str(tmp_path / "out"))
+        assert done.returncode == 0, done.stderr
+        assert [(tmp_path / "out" / "bucket" / key).read_bytes() for key in ("old", "new")] == [old, new]
+
+        shutil.rmtree(disks[0] / "rows")
+        world.restart(0)
+        wait_until(lambda: storage(world, 0)["live_count"] == 2 and told(world) == ("healthy", []), "adopted")
+        assert records(disks[0]) == kinds, "nothing was fetched again"
+        assert 0 < cost(disks[:1], by_api(world, 0, "new"), 77, 9, new) <= 128 * KIB
