@@ -57,6 +57,7 @@ from peer.objects.writes import Writes
 from peer.replication.ballot import counter_of
 from peer.replication.chunks.rows import split_names
 from peer.replication.keys import escaped, first_column, unescaped
+from peer.replication.registers.seek import FOLDER
 
 log = logging.getLogger(__name__)
 
@@ -313,7 +314,7 @@ class Multipart:
 
     async def uploads(
         self, bucket: str, *, prefix: bytes = b"", delimiter: bytes = b"", after_key: bytes = b"", after_upload: str = "",
-        limit: int = MAX_LIMIT, user: bytes | None = None, shows: Callable[[bytes], bool] = lambda key: True,
+        limit: int = MAX_LIMIT, user: bytes | None = None, shows: Callable[[bytes], bool] | None = None,
     ) -> UploadsPage:  # fmt: skip
         """Return a page of a bucket's unfinished uploads; `limit` is capped at MAX_LIMIT. It begins after the upload
         `after_upload` of `after_key`, or after all uploads of that key if `after_upload` is "". With `user`, it has
@@ -336,7 +337,7 @@ class Multipart:
         after_key: bytes,
         after_upload: str,
         user: bytes | None,
-        shows: Callable[[bytes], bool],
+        shows: Callable[[bytes], bool] | None,
     ) -> None:
         """Add uploads to the page until it is full, its time is up, or there are no more. Begin after the upload
         `after_upload` of `after_key`. Skip keys that `shows` refuses and, with `user`, the uploads of others."""
@@ -346,14 +347,19 @@ class Multipart:
         if after_upload and page.lists(after_key):
             start = escaped(after_key) + _place_of(after_upload) + b"\0"
         hidden = 0  # each read asks for this many more rows, so that few reads pass many hidden keys
+        view = page.view(markers=True, folders=user is None and shows is None)  # a witness must be shown
         while start is not None:
             found = await self._replica.scans.page(
-                space, start, first_column(page.end), page.left + 1 + hidden, known.generation
+                space, start, first_column(page.end), page.left + 1 + hidden, known.generation, view=view
             )
             for column, payload in found.entries:
                 key, upload = unescaped(column)
-                if not shows(key):
+                if shows and not shows(key):
                     hidden += 1
+                    continue
+                if payload == FOLDER:
+                    if not page.add(key, None):
+                        return
                     continue
                 record = UploadRecord.decode(payload)
                 one = UnfinishedUpload(key, version_at(upload), counter_of(upload), more=record.more)
@@ -368,7 +374,7 @@ class Multipart:
             key, upload = unescaped(found.bound)
             if key < page.behind:
                 start = first_column(page.behind)
-            elif shows(key) and page.late_at((key, version_at(upload))):
+            elif (not shows or shows(key)) and page.late_at((key, version_at(upload))):
                 return
             else:
                 start = found.bound + b"\0"

@@ -291,12 +291,12 @@ class Nemesis(Striking):
         slow = [peer for peer in self.cluster.peers if self.rng.random() < 0.7]
         self.note("slow disks", None, " ".join(peer.name for peer in slow))
         for peer in slow:
-            peer.traits.stall, peer.traits.stall_s = 0.7, 0.5
+            peer.traits.stall, peer.traits.stall_s, peer.traits.cold = 0.7, 0.5, 0.7
         await asyncio.sleep(0.2 + self.short_s(3))
         if self.rng.random() < 0.5:
             await self.power_loss()
         for peer in slow:
-            peer.traits.stall, peer.traits.stall_s = 0.01, 0.2
+            peer.traits.stall, peer.traits.stall_s, peer.traits.cold = 0.01, 0.2, 0.0
 
     async def full_disk(self) -> None:
         """Make a random peer's disk full for a short time."""

@@ -1,0 +1,82 @@
+"""How many pages of a real database a listing reads when none is cached."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+from types import SimpleNamespace
+
+from peer.objects.heads import INLINE, Head
+from peer.replication.keys import OBJECT, Space
+from peer.replication.messages import Scan, Seek
+from peer.replication.registers.index import LIVE, entry_of
+from peer.replication.registers.scan import ROWS, read_shards
+from peer.replication.registers.seek import walk
+from peer.replication.value import encode_row, wrap
+from peer.storage import sqlite_connections as connections
+from peer.storage.rows import INDEX_TABLE
+from tests.support.effort import few
+
+KEYS = few(30_000, 10_000_000)
+SPACE = Space(OBJECT, b"ten mill", 64, 12)
+PREFIXES = tuple(map(SPACE.prefix, range(64)))
+OPTIONS = connections.SqliteOptions(synchronous="OFF")
+
+
+def name(number: int) -> bytes:
+    """Ten folders, with folders of a hundred files."""
+    return b"%d/%06d/IMG_%02d.jpg" % (number * 10 // KEYS, number // 100, number % 100)
+
+
+def fill(path: Path) -> None:
+    writer, ballot = connections.Writer(path, OPTIONS), b"b" * 20
+    value = wrap(
+        Head(200, "e" * 32, 2**50, "image/jpeg", None, ballot, INLINE, b"").encode(), b"", b"12345678"
+    )
+    for first in range(0, KEYS, 10_000):
+        keys = [SPACE.row_key(name(number)) for number in range(first, first + 10_000)]
+        rows = [("rows", key, encode_row(key, ballot, 1, value)) for key in keys]
+        writer.write([rows, [(INDEX_TABLE, *entry_of(key, ballot, LIVE)) for key in keys]])
+        writer.finish_checkpoint()
+    writer.close()
+
+
+def reads_so_far() -> int:
+    return int(Path("/proc/thread-self/io").read_text().split("syscr:")[1].split()[0])
+
+
+def pages_read(path: Path, read, *arguments):
+    """(pages, result) of `read(rows, *arguments)` on a new connection."""
+    with closing(connections.reader(path, OPTIONS)) as db:
+        db.execute("begin")
+        db.execute("select id from commits").fetchall()
+        rows = SimpleNamespace(
+            scan=lambda table, *bounds: db.execute(connections.SCAN[table], bounds).fetchall()
+        )
+        idle, before = reads_so_far(), reads_so_far()
+        result = read(rows, *arguments)
+        return reads_so_far() - before - (before - idle), result
+
+
+def test_a_listing_reads_about_what_it_returns(tmp_path: Path, record_property) -> None:
+    """Goal: 8 reads, and 4 for each key or folder that the owner sends; and never many more than from the rows."""
+    path, folder = tmp_path / "rows.db", name(KEYS // 2)[:9]
+    fill(path)
+    for what, prefix, delimiter, limit, expected in [
+        ("nothing", folder + b"none/", b"/", 2, 0),
+        ("a probe", folder, b"", 2, 2),  # a client's max-keys=1, and the key that says that more follow
+        ("ten folders", b"", b"/", 1001, 10),
+        ("many folders", b"5/", b"/", 1001, min(1001, KEYS // 1000)),
+        ("a folder of 100 keys", folder, b"/", 1001, 100),
+        ("a full page", b"5/", b"", 1001, 1001),
+    ]:
+        end = prefix + b"\xff"
+        ask = Seek(0, PREFIXES, 64, prefix, end, limit, limit, 0, len(prefix), delimiter, False)
+        pages, answer = pages_read(path, walk, ask, lambda: False)
+        by_rows, _ = pages_read(
+            path, read_shards, Scan(0, PREFIXES, prefix, end, min(limit, 31), 0, ROWS, 125)
+        )
+        record_property("figures", f"{KEYS:,} keys, {what}: {pages} reads; one step from the rows: {by_rows}")
+        assert len(answer.entries) == expected
+        assert 0 < pages <= 8 + 4 * expected, what
+        assert pages <= 1.3 * by_rows or what == "many folders", what  # the rows give one folder in a step
