@@ -21,6 +21,7 @@ from peer.objects.callers import as_system
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.agreement.levels import READS
 from peer.replication.agreement.proposals import renumbered
+from peer.replication.clocks import Trusted
 from peer.replication.hints import Hints
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.messages import ACCEPT, BALLOT, NO_GATE, PREPARE, READ, SCAN
@@ -266,6 +267,13 @@ class World:
     def holding(self, payload: bytes | None, key: bytes = KEY) -> int:
         """The number of disks on which the register has this payload."""
         return sum(peer.holds(key) == payload for peer in self.peers)
+
+    def leap(self) -> None:
+        """Set all clocks 400 days ahead. The time follows, but not the cautious time (CLOCK-3)."""
+        for peer in self.peers:
+            peer.env.clocks.begin(Trusted(peer.env.own_us()))
+            peer.env.clocks.known = True
+            peer.env.skew_s += 400 * 86_400
 
     def task_failed(self, name: str, error: BaseException) -> None:
         if not isinstance(error, AtollError):

@@ -84,6 +84,23 @@ def test_keys_sessions_and_audit_entries_are_deleted_only_when_due() -> None:
     simulate(scenario)
 
 
+def test_a_leap_of_the_clock_deletes_nothing() -> None:
+    """Goal: CLOCK-2."""
+
+    async def scenario(world: World, *peers: Peer) -> None:
+        cluster = Cluster(*peers)
+        one = cluster.all[0]
+        user = await one.users.create(NewUser("ann", "ann@example.org"))
+        await one.keys.create(user.id, until_us=peers[0].env.wall_us() + DAY_S * 1_000_000)
+        await one.sessions.begin(user)
+        await one.audit.note("user.create", "root", user.name)
+        whole = await left(one)
+        world.leap()
+        assert await cluster.sweep(PASSES) == 0 and await left(one) == whole
+
+    simulate(scenario)
+
+
 def test_policies_and_groups_are_deleted_once_their_tenant_is_gone() -> None:
     async def scenario(world: World, *peers: Peer) -> None:
         cluster = Cluster(*peers)

@@ -443,6 +443,24 @@ def test_locks_come_back_and_never_get_weaker() -> None:
     simulate(scenario)
 
 
+def test_a_restore_after_a_leap_of_the_clock_drops_no_lock() -> None:
+    """Goal (CLOCK-2): neither in a bucket without locks, nor by replacing compliance mode with a longer governance."""
+
+    async def scenario(it: Site) -> None:
+        await configure(it.a, table.LOCK, table.Retention())
+        until_us = it.a._replica.env.wall_us() + DAY_US
+        await it.store(b"locked", lock=Lock(GOVERNANCE, until_us + 1))
+        (saved,) = await it.backup()
+        await it.a.lock("bucket", KEY, lambda _: Lock(COMPLIANCE, until_us), bypass=True)
+        await it.a.buckets.create("other", 1)
+        it.world.leap()
+        assert "object lock" in (await it.restore_one(saved, current=True, bucket="other")).why
+        await it.restore_one(saved, current=True, sends=False)
+        assert Lock.of((await it.c.find("bucket", KEY)).head.more) == Lock(COMPLIANCE, until_us)
+
+    simulate(scenario)
+
+
 def test_what_was_encrypted_goes_only_into_an_encrypted_bucket() -> None:
     """Goal: also through a peer whose record of the bucket is outdated. ACL and origin stay with their name."""
 

@@ -4,6 +4,7 @@ are in the order of its changes."""
 from __future__ import annotations
 
 import asyncio
+import random
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from types import SimpleNamespace
@@ -12,6 +13,7 @@ import pytest
 
 from peer.bucketsettings.table import NOTIFICATIONS
 from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable, UnknownOutcome
+from peer.notifications.sender import Sender
 from peer.notifications.settling import happened
 from peer.objects.callers import CALLER, ROOT, SYSTEM
 from peer.objects.conditions import Conditions
@@ -24,6 +26,7 @@ from tests.support.objects_told import ALL, KEY, Told
 from tests.support.objects_world import configure
 from tests.support.replication_chunks import LARGE, Store, simulate_stores
 from tests.support.replication_world import World, error_of
+from tools.sim.notified import Receiver
 
 HOOKS = Rule("all", "hooks", ALL)
 
@@ -61,6 +64,25 @@ def test_each_change_has_an_event_and_a_request_without_effect_has_none() -> Non
         assert (first.bucket, first.key, first.size, first.rule) == ("bucket", KEY, 3, "all")
         assert (large.size, large.content_type, large.version) == (len(LARGE) * 3, "text/plain", "")
         assert (deleted.size, deleted.etag) == (0, "")
+
+    simulate(scenario)
+
+
+def test_a_leap_of_the_clock_drops_no_event() -> None:
+    """Goal: CLOCK-2."""
+
+    async def scenario(world: World, it: Told) -> None:
+        await it.put(it.a)
+        await it.settled()
+        world.leap()
+        receiver = Receiver(random.Random(0))
+        senders = [
+            Sender(peer.replica, peer.rows, objects, receiver)
+            for peer, objects in zip(world.peers, it.all, strict=True)
+        ]
+        while await it.rows():
+            await asyncio.gather(*(sender.step() for sender in senders), asyncio.sleep(1))
+        assert [sum(sender.detail[what] for sender in senders) for what in ("sent", "dropped")] == [1, 0]
 
     simulate(scenario)
 

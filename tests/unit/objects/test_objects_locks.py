@@ -66,6 +66,19 @@ def test_a_new_default_retention_applies_despite_a_cached_bucket() -> None:
     simulate(scenario)
 
 
+def test_a_leap_of_the_clock_ends_no_retention() -> None:
+    """Goal (CLOCK-2): the version can be neither removed nor unlocked."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        await configure(it.a, table.LOCK, table.Retention(GOVERNANCE, days=3))
+        version = await it.put(it.a, b"one")
+        world.leap()
+        assert (await error_of(it.b.lock("bucket", KEY, lambda _: Lock(), version))).code == LOCKED
+        assert (await error_of(it.b.delete("bucket", KEY, version=version))).code == LOCKED
+
+    simulate(scenario)
+
+
 def test_lifecycle_rules_do_not_remove_locked_versions() -> None:
     """Goal: lifecycle rules remove old versions, except for locked ones."""
 

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from peer.base.times import DAY_US
 from peer.errors import AtollError, Conflict, NotFound, UnknownOutcome
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Moved
@@ -423,6 +424,31 @@ def test_a_locked_version_is_refused_with_the_reason_and_one_that_is_locked_too_
             assert await it.intents() == 0
 
         await it.at_each_step(hold, then)
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("during", [False, True], ids=["locked before", "locked after the copy"])
+def test_a_leap_of_the_clock_lets_no_locked_version_leave(during: bool) -> None:
+    """Goal: CLOCK-2."""
+
+    async def scenario(it: Renaming) -> None:
+        known = await it.a.buckets.find("bucket", fresh=True)
+        await it.a.buckets.set_more(known, LOCK, list(Default()), obeyed=True)
+        head = await it.store(b"a", "file")
+
+        async def lock() -> None:
+            await it.b.lock("bucket", b"a", lambda _: Lock(COMPLIANCE, head.modified_us + DAY_US))
+            it.world.leap()
+
+        if during:
+            ended = await it.stopped(2, lock)
+            assert isinstance(ended, Moved) and not ended.removed
+            assert await it.held() == ["a=file", "b=file"]
+        else:
+            await lock()
+            assert (await error_of(it.rename())).code == "ObjectLocked"
+            assert await it.held() == ["a=file"]
 
     simulate(scenario)
 
