@@ -67,7 +67,7 @@ from peer.objects.store import Objects
 from peer.objects.versionlist import VersionLister
 from peer.replication import meta
 from peer.replication.ballot import counter_of
-from peer.replication.env import RowStore
+from peer.replication.env import RowStore, read_rows, warm_rows
 from peer.replication.keys import (
     GATE,
     OBJECT,
@@ -244,6 +244,7 @@ class Upkeep(PassWorker):
         if epoch.previous is not None or self.env.now() < self._next_s:
             return False  # while owners change, a new one may lack rows
         if self._partition < 1 << epoch.partition_power:
+            await warm_rows(self.env, self._rows, partial(self._touch_strays, self._partition))
             self._find_strays()
             return True
         if self._patient_until_s is None:
@@ -258,7 +259,9 @@ class Upkeep(PassWorker):
             await self._end()
             return False
         mark, self._mark = self._mark, None  # it stays so if this step raises
-        jobs, row = self._examine(visit) if self._heads is None else self._examine_keys(visit, self._heads)
+        jobs, row = await (
+            self._examine(visit) if self._heads is None else self._examine_keys(visit, self._heads)
+        )
         await self._replica.throttle.each(jobs, self._do, AT_ONCE)
         self._mark = mark
         if row:
@@ -362,7 +365,7 @@ class Upkeep(PassWorker):
 
     # --- rows of a bucket
 
-    def _examine(self, visit: ExaminedBucket) -> tuple[list[Job], bytes]:
+    async def _examine(self, visit: ExaminedBucket) -> tuple[list[Job], bytes]:
         """Examine this peer's next rows of a bucket, in the shards for which it is responsible. Return the jobs that they
         may need, and the row to go on with, b"" at the end."""
         bucket, tables = visit.bucket, visit.tables
@@ -370,7 +373,7 @@ class Upkeep(PassWorker):
         row = self._at.row if _bucket_of(self._at.row) == bucket.id else self._shard(bucket, tables[0], 0)
         for _ in range(SHARDS_A_STEP):
             if self._own.is_mine(row):
-                page = self._rows.scan("rows", row, prefix_end(row[:PREFIX_BYTES]), ROWS_A_PAGE)
+                page = await self._page(bucket, row, prefix_end(row[:PREFIX_BYTES]))
                 passed = self._judge(visit, page, jobs)
                 if len(page) == ROWS_A_PAGE:
                     return jobs, max(page[-1][0] + b"\0", passed)
@@ -383,7 +386,7 @@ class Upkeep(PassWorker):
             row = self._shard(bucket, after[0], shard) if after else self._shard(bucket, tables[0], shard + 1)
         return jobs, row
 
-    def _examine_keys(self, visit: ExaminedBucket, heads: list[bytes]) -> tuple[list[Job], bytes]:
+    async def _examine_keys(self, visit: ExaminedBucket, heads: list[bytes]) -> tuple[list[Job], bytes]:
         """As `_examine`, for the next changed keys, which are taken out of `heads`."""
         jobs: list[Job] = []
         enough = self.detail["rows"] + ROWS_A_PAGE
@@ -393,12 +396,24 @@ class Upkeep(PassWorker):
                 start = bytes((table,)) + head[1:PREFIX_BYTES] + escaped(head[PREFIX_BYTES:])
                 start, end = (head, head + b"\0") if table == OBJECT else (start, prefix_end(start))
                 while start:
-                    page = self._rows.scan("rows", start, end, ROWS_A_PAGE)
+                    page = await self._page(visit.bucket, start, end)
                     passed = self._judge(visit, page, jobs)
                     start = max(page[-1][0] + b"\0", passed) if len(page) == ROWS_A_PAGE else b""
             if self.detail["rows"] >= enough:
                 break
         return jobs, b""
+
+    async def _page(self, bucket: Bucket, start: bytes, end: bytes) -> list[tuple[bytes, bytes]]:
+        """The next rows. If they are cold, the history that `_is_untidy` compares with them is fetched, too."""
+        scan = partial(self._rows.scan, "rows", start, end, ROWS_A_PAGE)
+
+        def touch() -> None:
+            for row, _ in scan():
+                if row[0] == OBJECT and bucket.versioning != NEVER:
+                    first = bucket.history(self._power).row_key(row[PREFIX_BYTES:], b"")
+                    self._rows.scan("rows", first, prefix_end(first), 1)
+
+        return await read_rows(self.env, self._rows, scan, touch=touch)
 
     def _shard(self, bucket: Bucket, table: int, shard: int) -> bytes:
         """Return the prefix of the rows in a shard."""
@@ -594,6 +609,14 @@ class Upkeep(PassWorker):
                     self._note(self._behind_closed_gates(place), STRAYS_MOST)
                     if mark is not None and len(self._strays) == before < STRAYS_MOST:
                         self._no_strays[partition] = mark
+
+    def _touch_strays(self, first: int) -> None:
+        """Read the gates and settings that `_find_strays` looks at next (COLD-2)."""
+        prefixes = [bytes((GATE,)) + at.to_bytes(2, "big") for at in range(first, first + PARTITIONS_A_STEP)]
+        for space in () if first else (settings_space(self._power), keys_space(self._power)):
+            prefixes += map(space.prefix, range(space.shards))
+        for prefix in prefixes:
+            next(self._own.live(prefix), None)
 
     def _note(self, rows: Iterator[tuple[bytes, int]], most: int) -> None:
         """Add pairs (row key, `gate` for its deletion) to `_strays`, until that has `most` entries in all."""

@@ -18,6 +18,7 @@ MSG-4  In a new generation (after an operator's override) a peer answers for no 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
@@ -187,6 +188,19 @@ class Replica:
         """Say which rows the handler of this kind reads. While the rows are cold, and after the handler has raised Cold,
         `read(message)` runs in a thread first (COLD-2). The message then passes all checks, as if it had arrived late."""
         self._reads[kind] = read, lane
+
+    def serve_touching(
+        self, kind: type[M], handler: Handler[M], touch: Callable[[M], object], lane: Lane
+    ) -> None:
+        """`serve` and `reads`, for a handler that changes things while it reads many rows. `touch` reads the same rows."""
+
+        def handle(message: M, reply: Reply) -> None:
+            with suppress(AtollError):  # the handler meets it again
+                self._cache.impatiently(partial(touch, message))
+            handler(message, reply)
+
+        self.serve(kind, handle)
+        self.reads(kind, touch, lane)
 
     def serve_reading(
         self, kind: type[M], handler: Handler[M], lane: Lane = Lane.BACKGROUND, *, votes: bool = True

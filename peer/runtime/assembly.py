@@ -171,6 +171,9 @@ class Assembly:
         self.replica = Replica(self.env, self.network, self.rows, self.me, listeners)
         epochs = self.replica.epochs
         self.files.may_sum = lambda: epochs.current is not None and epochs.current.format_level >= SEEKS_LEVEL
+        self.replica.throttle.disk_waits = lambda: (
+            self.vitals.rows.waited_for or self.vitals.segments.waited_for
+        )
         self.timekeeper = Timekeeper(self.replica, self.rows)
         self.stats = Stats()
         hello, address_of = self.network.hello, self.network.address_of

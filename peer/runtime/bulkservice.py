@@ -160,6 +160,9 @@ class BulkService:
     ) -> tuple[Any, ...]:
         if not self._replica.identity.confirmed:
             return (ABSTAIN, "its identity is not confirmed yet")
+        if self._store.cold:
+            with contextlib.suppress(AtollError):  # the commit reports it
+                self._store.of(name).touch(name, put.attempt)
         stored: Future[AtollError | None] = Future()
         self._store.of(name).put(
             payload,

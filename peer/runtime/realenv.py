@@ -83,16 +83,17 @@ class DiskThreads:
     """Chunk files for callers on the event loop. Each operation runs in one of a few threads, and its `done` on the
     loop. Small hashes and small cached reads run on the loop, and call `done` before they return.
 
-    Appends have threads of their own. On a slow disk all of these may be waiting; hashes, and reads from the page cache,
-    do not queue behind them.
+    Appends have threads of their own, and so have reads that wait for the disk. On a slow disk all of these may be
+    waiting; hashes, and reads from the page cache, do not queue behind them.
     """
 
     def __init__(self, files: ChunkFiles, loop: asyncio.AbstractEventLoop, threads: int = 8) -> None:
-        """Make two pools of up to `threads` threads: one for appends, one for the rest. The methods that are taken over
-        from `files`, such as `named` and `scan`, run in the caller's thread."""
+        """Make three pools of up to `threads` threads. The methods that are taken over from `files`,
+        such as `named` and `scan`, run in the caller's thread."""
         self._files = files
         self._loop = loop
         self._threads = ThreadPoolExecutor(threads, thread_name_prefix="disk")
+        self._reading = ThreadPoolExecutor(threads, thread_name_prefix="read")
         self._appending = ThreadPoolExecutor(threads, thread_name_prefix="append")
         self._small: deque[_Append] = deque()
         self._small_running = False
@@ -170,11 +171,8 @@ class DiskThreads:
     ) -> None:
         """Read the record at `extent` into `buffer`, and verify it against `name`. `done` gets the payload's length, or
         NotFound, Corrupt or Unavailable. Up to SMALL_BYTES, `done` may be called before this returns."""
-        if extent.length <= SMALL_BYTES:
-            cached = _outcome(partial(self._files.read_cached, extent, name, buffer))
-            if cached is not None:
-                return done(cached)
-        return self._run(lambda: self._files.read(extent, name, buffer), done)
+        files, record = self._files, (extent, name, buffer)
+        self._read(extent.length, partial(files.read_cached, *record), partial(files.read, *record), done)
 
     def read_range(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None], wanted: range
@@ -182,17 +180,33 @@ class DiskThreads:
         """As `read`, by `ChunkFiles.read_range`."""
         if not extent.summed:
             return self.read(extent, name, buffer, done)
-        if len(wanted) <= SMALL_BYTES:
-            cached = _outcome(partial(self._files.read_blocks, extent, name, buffer, wanted, cached=True))
-            if cached is True:
-                return done(extent.length)
-        return self._run(lambda: self._files.read_range(extent, name, buffer, wanted), done)
+
+        def cached() -> int | None:
+            return (
+                extent.length if self._files.read_blocks(extent, name, buffer, wanted, cached=True) else None
+            )
+
+        return self._read(
+            len(wanted), cached, partial(self._files.read_range, extent, name, buffer, wanted), done
+        )
 
     def read_unverified(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
     ) -> None:
         """As `read`, by `ChunkFiles.read_unverified`."""
-        self._run(lambda: self._files.read_unverified(extent, name, buffer), done)
+        cached = partial(self._files.read_cached, extent, name, buffer, verify=False)
+        self._read(extent.length, cached, partial(self._files.read_unverified, extent, name, buffer), done)
+
+    def _read(
+        self, size: int, cached: Callable[[], int | None], waiting: Callable[[], int],
+        done: Callable[[int | AtollError], None],
+    ) -> None:  # fmt: skip
+        """Read from the page cache, up to SMALL_BYTES on the loop. If that gives None, wait for the disk in a thread."""
+
+        def tried(result: int | AtollError | None) -> None:
+            self._run(waiting, done, self._reading) if result is None else done(result)
+
+        tried(_outcome(cached)) if size <= SMALL_BYTES else self._run(cached, tried)
 
     def verify(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
@@ -200,7 +214,7 @@ class DiskThreads:
         """Read the record at `extent` into `buffer` and verify it against `name`, always in a thread, and bypassing the
         page cache where the file system supports O_DIRECT. `done` gets the payload's length, or NotFound, Corrupt or
         Unavailable."""
-        self._run(lambda: self._files.read(extent, name, buffer, direct=True), done)
+        self._run(lambda: self._files.read(extent, name, buffer, direct=True), done, self._reading)
 
     def some(
         self, records: Iterator[tuple[bytes, Extent]], most: int,
@@ -216,12 +230,12 @@ class DiskThreads:
             except OSError as error:
                 raise Unavailable(f"cannot read a segment: {error}") from error
 
-        self._run(work, done)
+        self._run(work, done, self._reading)
 
     def waste(self, done: Callable[[dict[int, int] | AtollError], None]) -> None:
         """Pass the result of `ChunkFiles.waste` to `done`, or an AtollError if that fails. The result maps ids of
         adopted segments of earlier starts to an estimate of the bytes that no row names."""
-        self._run(self._files.waste, done)
+        self._run(self._files.waste, done, self._reading)
 
     def reclaim(
         self, segment: int, buffer: Buffer, named: Callable[[bytes, Extent], bool],
@@ -240,18 +254,18 @@ class DiskThreads:
                 raise Unavailable(f"cannot read segment {segment}: {error}") from error
             return sum(files.stray(extent) for extent in found)
 
-        self._run(work, done)
+        self._run(work, done, self._reading)
 
     def _run(
         self, work: Callable[[], Any], done: Callable[[Any], None], threads: ThreadPoolExecutor | None = None
     ) -> None:
         """Run `work` in a thread, and pass its result, or an AtollError, to `done` on the loop. `threads` is the pool;
-        by default the one that does no appends."""
+        by default the one that does not wait for the disk."""
         (threads or self._threads).submit(lambda: self._loop.call_soon_threadsafe(done, _outcome(work)))
 
     def close(self) -> None:
         """Block until all running and queued operations have ended, and end the threads."""
-        for threads in (self._threads, self._appending):
+        for threads in (self._threads, self._reading, self._appending):
             threads.shutdown(wait=True)
 
 

@@ -27,7 +27,7 @@ from peer.base.buffers import HEADER_BYTES, Buffer
 from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, StartupError, Unavailable
 from peer.storage.blocks import BLOCK_BYTES, blocks_of
 from peer.storage.durable import end_process
-from peer.storage.monitor import DiskMonitor
+from peer.storage.monitor import SEEK_BYTES, DiskMonitor
 from peer.storage.records import (
     Extent,
     any_header,
@@ -430,17 +430,18 @@ class ChunkFiles:
         assert length is not None, "only a cached read may have to wait"
         return length
 
-    def read_cached(self, extent: Extent, name: bytes, buffer: Buffer) -> int | None:
+    def read_cached(self, extent: Extent, name: bytes, buffer: Buffer, *, verify: bool = True) -> int | None:
         """Read and verify a record from the page cache alone, and return the payload's length. Return None if part of
         the record is not there, or the system call fails; then use `read`. Opening the segment's file may still wait
         for the disk. Raises NotFound and Corrupt, as `read`."""
-        return self._read(extent, name, buffer, direct=False, cached=True)
+        return self._read(extent, name, buffer, direct=False, cached=True, verify=verify)
 
     def read_range(self, extent: Extent, name: bytes, buffer: Buffer, wanted: range) -> int:
         """As `read`, but afterwards only the `wanted` bytes of the payload, and a fragment's trailer, are sure to be at
         their places in `buffer`. Reads the whole record if it has no sums, or they do not fit (BLOCK-2)."""
-        if self.read_blocks(extent, name, buffer, wanted):
-            return extent.length
+        with self._monitor.reading(SEEK_BYTES):
+            if self.read_blocks(extent, name, buffer, wanted):
+                return extent.length
         return self.read(extent, name, buffer)
 
     def read_blocks(
@@ -518,7 +519,8 @@ class ChunkFiles:
             with self._files.readable(extent.segment, direct) as fd:
                 if cached:
                     return system.read_cached(fd, buffer.record[:size], extent.offset) == size
-                got = os.preadv(fd, [buffer.record[:size]], extent.offset)
+                with self._monitor.reading(SEEK_BYTES):
+                    got = os.preadv(fd, [buffer.record[:size]], extent.offset)
         except OSError as error:
             if cached:  # the error comes again in the read that waits
                 return False

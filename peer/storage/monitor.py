@@ -40,8 +40,8 @@ WINDOW_S = 10.0
 RISE_S = 2.0
 SILENT_S = 5.0
 """If operations are running and none has ended for this long, the disk hangs or its file system is frozen."""
-SEEK_S = 0.02
-"""The most that a healthy hard disk takes for a read of up to 1 MiB."""
+SEEK_S, SEEK_BYTES = 0.02, 1 << 20
+"""The most that a healthy hard disk takes for a read of up to so many bytes."""
 WAITS_S, WAITS_FOR_S = 0.004, 2.0
 """If a read takes WAITS_S for each seek, the disk is a hard disk or overloaded. It then counts as `waited_for` for
 WAITS_FOR_S."""

@@ -191,21 +191,20 @@ class SimCache:
     """The `RowCache` of a simulated disk. With the trait `cold`, rows are cold at times, and a fetch takes as long as a seek
     or many."""
 
-    def __init__(self, env: SimEnv, rng: random.Random, share: float) -> None:
-        self._env, self._rng, self._share = env, rng, share
+    def __init__(self, env: SimEnv, rng: random.Random, traits: DiskTraits) -> None:
+        self._env, self._rng, self._traits = env, rng, traits
 
     @property
     def cold(self) -> bool:
-        return self._share > 0 and self._rng.random() < self._share
+        return self._traits.cold > 0 and self._rng.random() < self._traits.cold
 
     def impatiently(self, read: Callable[[], T]) -> T:
-        result = read()
         if self.cold and self._rng.random() < 0.1:
             raise Cold
-        return result
+        return read()
 
     def fetch(self, read: Callable[[], object], lane: Lane, done: Done) -> None:
-        with suppress(AtollError):
+        with suppress(Exception):  # as in a real thread
             read()
         self._env.call_later(self._rng.choice((0.0001, 0.008, 0.05)), lambda: done(None))
 
@@ -223,7 +222,7 @@ class SimRows:
         self.rng = rng
         self.story = story
         self.traits = traits or DiskTraits()
-        self.cache = SimCache(env, rng, self.traits.cold)
+        self.cache = SimCache(env, rng, self.traits)
         self.sequence = disk.sequence
         self.commits = 0
         self._queue: Group = []

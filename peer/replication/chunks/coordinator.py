@@ -18,6 +18,7 @@ import contextlib
 from collections.abc import Callable, Collection, Iterable, Sequence
 
 from peer.base.buffers import BufferPool, Lease
+from peer.base.lanes import Lane
 from peer.errors import AtollError, Corrupt, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.get import HEDGE_READ_S, Get
@@ -75,6 +76,13 @@ class Chunks:
         holder = Holder(store)
         ring.serve(messages.AddFragmentRefs, holder.on_add_refs)
         ring.serve(messages.Locate, holder.on_locate)
+        for kind in (messages.AddRef, messages.StoreChunk):
+            ring.reads(kind, lambda one: store.touch(one.name, one.attempt), Lane.KEY)
+        ring.reads(
+            messages.AddRefs, lambda some: [store.touch(one, some.attempt) for one in some.names], Lane.KEY
+        )
+        ring.reads(messages.AddFragmentRefs, holder.touch_refs, Lane.KEY)
+        ring.reads(messages.Locate, lambda one: store.touch(one.name), Lane.KEY)
 
     async def put(self, lease: Lease, attempt: bytes, back: bytes) -> bytes:
         """Take over `lease`, store its data, and return the chunk's name once a majority of the copies is durable, each
@@ -106,6 +114,10 @@ class Chunks:
         """Take over `lease`, and store a chunk as fragments, or else as copies. If these meet a newer epoch, which
         may have another code, begin once more."""
         ring = self._ring
+        if self.store.cold and (ring.epoch.seats is not None or self._me in self.owners_of(name)):
+            with lease:
+                await self.store.warm([name], attempt)
+                lease = lease.hand_on()
         if ring.epoch.seats is None and lease.length <= LEAST_BYTES:
             return await Put(self._shared, name, attempt, back).run(lease)
         with lease:
@@ -130,6 +142,7 @@ class Chunks:
         towards the majority. For each owner that lacks the chunk a hint is kept, within the limits of HINT-3. Raises
         Corrupt if no member holds the chunk, Unavailable or Full.
         """
+        await self.store.warm([name], attempt)
         for fragments in (await self.fragments.refer([name], attempt, back)).values():
             await self._refer_to_copies(name, attempt, back, fragments)
 
@@ -166,6 +179,7 @@ class Chunks:
         """
         self.counts["gets"] += 1
         if self._may_be_fragments(length):
+            await self.store.warm([name])
             return await self.fragments.read(name, self._pool, HEDGE_READ_S).run(length, wanted)
         part = partial_range(self._shared, length, wanted)
         with await self._copy(name, self._places(name), self._pool, HEDGE_READ_S, part) as lease:
@@ -184,6 +198,7 @@ class Chunks:
         Repairs do not hedge: no client is waiting, and a second request would add load.
         """
         if self._may_be_fragments(0):
+            await self.store.warm([name], lane=Lane.BACKGROUND)
             return await self.fragments.read(name, self._replica_pool, None, also).run()
         places = [member for member in self._places(name, also) if member != self._me]
         return await self._copy(name, places, self._replica_pool, None)

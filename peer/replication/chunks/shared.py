@@ -7,6 +7,7 @@ from typing import Any, Protocol
 
 from peer.base.buffers import Buffer, BufferPool
 from peer.base.etag import DEFAULT_CHUNK_BYTES
+from peer.base.lanes import Lane
 from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused, Unavailable
 from peer.replication.chunks.store import ChunkStore, OtherEpoch
 from peer.replication.env import Cancellable, Cluster, Done, Env, Reply, Work, here
@@ -39,6 +40,9 @@ class ChunkRing(Cluster, Protocol):
 
     def serve(self, kind: type[Any], handler: Callable[[Any, Reply], None]) -> None:
         """Set the handler for messages of this kind."""
+
+    def reads(self, kind: type[Any], read: Callable[[Any], object], lane: Lane) -> None:
+        """Say which rows that handler reads."""
 
 
 class Bulk(Protocol):

@@ -22,6 +22,7 @@ CHUNK-7  The commit that deletes a chunk's row is queued only if, in the same tu
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import logging
 from collections import Counter
@@ -32,6 +33,7 @@ from typing import Any, Protocol
 from blake3 import blake3
 
 from peer.base.buffers import Buffer, BufferPool, Lease
+from peer.base.lanes import Lane
 from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.rows import (
@@ -48,7 +50,7 @@ from peer.replication.chunks.rows import (
     encode_chunk_row,
     encode_reference,
 )
-from peer.replication.env import Env, Reply, Ring, RowStore, Write, answer_later
+from peer.replication.env import Env, Reply, Ring, RowStore, Write, answer_later, warm_rows
 from peer.replication.hints import Hints
 from peer.replication.messages import BUSY, FAILED, IS_FULL, MISSING, OK, READ_ONLY, STALE
 from peer.storage.records import NAME_BYTES, Extent, described, sum_in
@@ -56,6 +58,7 @@ from peer.storage.records import NAME_BYTES, Extent, described, sum_in
 log = logging.getLogger(__name__)
 
 TAKE_S = 5.0
+WARM_S = 20.0
 SMALL_BYTES = 256 * 1024
 """Chunks up to this size are sent in a message. For so few bytes a bulk transfer, with a thread at each end, would cost
 more."""
@@ -139,7 +142,7 @@ def answer_to(error: AtollError | None) -> tuple[Any, ...]:
 class ChunkStore:
     """The chunks of one peer. Methods take a chunk's name (`name`) or its row key (`chunk`), which is partition and name.
 
-    All methods run on the event loop, except `find` and `put` with `append`, which any thread may call.
+    All methods run on the event loop, except `find`, `touch` and `put` with `append`, which any thread may call.
 
     `fragments` is a second instance on the same disk. For it a "chunk" is a fragment with its trailer, and a name has 34
     bytes (`peer.replication.fragments.names`).
@@ -525,6 +528,34 @@ class ChunkStore:
         state, extent = self._row(name)
         return extent if state == LIVE else None
 
+    def touch(self, name: bytes, attempt: bytes = b"") -> None:
+        """Read the rows of a chunk's copy and fragments, and of their references for `attempt` (COLD-2). Of a fragment's
+        store: those of that fragment."""
+        key = self.key_of(name)
+        self._rows.get(self.tables.chunks, key)
+        if attempt:
+            self._rows.get(self.tables.refs, key + attempt)
+        for seated in self.in_seats(key) if self.tables is COPIES else ():
+            self.fragments.touch(seated[2:], attempt)
+
+    @property
+    def cold(self) -> bool:
+        """Whether rows should be fetched before the loop reads them."""
+        return self._rows.cache.cold
+
+    async def warm(self, names: Sequence[bytes], attempt: bytes = b"", lane: Lane = Lane.KEY) -> None:
+        """Have a thread `touch` these chunks, if the rows are cold. Raises Unavailable, at the latest after WARM_S."""
+        if self.cold:
+            try:
+                async with asyncio.timeout(WARM_S):
+                    await warm_rows(
+                        self._env, self._rows, lambda: [self.touch(one, attempt) for one in names], lane
+                    )
+            except TimeoutError:
+                raise Unavailable(
+                    f"this peer's disk did not answer within {WARM_S:g} s; try another peer"
+                ) from None
+
     def fragments_of(self, name: bytes) -> list[tuple[int, int]]:
         """(k, index) of each fragment of a chunk that this peer holds, in whichever seat. Raises as `find`."""
         seats = self._seats(FRAGMENTS.chunks, self.key_of(name)[:2])
@@ -564,6 +595,18 @@ class ChunkStore:
         NotFound, Unavailable or Corrupt. A damaged chunk is quarantined, unless its row cannot be read again. Without
         `verify`, the caller must check a fragment's bytes. With `wanted`, the caller may use only these bytes, and a
         fragment's trailer."""
+        if not self.cold:
+            return self._read(name, lease, done, verify, wanted)
+
+        def fetched(lease: Lease, error: AtollError | None) -> None:
+            self._read(name, lease, done, verify, wanted) if error is None else done(lease, error)
+
+        return self._rows.cache.fetch(partial(self.find, name), Lane.KEY, lease.until(fetched))
+
+    def _read(
+        self, name: bytes, lease: Lease, done: Callable[[Lease, int | AtollError], None], verify: bool,
+        wanted: range | None,
+    ) -> None:  # fmt: skip
         try:
             extent = self.find(name)
         except (Corrupt, Unavailable) as error:

@@ -95,6 +95,10 @@ class Holder:
         references = [(self._name(*one[:3]), *one[3:]) for one in message.references]
         return self._store.fragments.confirm(references, done)
 
+    def touch_refs(self, message: messages.AddFragmentRefs) -> None:
+        for k, index, name, attempt, _ in message.references[:REFERENCES_MOST]:
+            self._store.fragments.touch(fragment_name(k, index, name), attempt)
+
     def on_locate(self, message: messages.Locate, reply: Reply) -> None:
         """Say which fragments of a chunk this peer holds, and whether it has a copy."""
         copy = [] if self._store.find(message.name) is None else [COPY]

@@ -28,7 +28,7 @@ from peer.replication import messages
 from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.chunks.rows import NAME_END, chunk_key
 from peer.replication.chunks.store import ChunkStore
-from peer.replication.env import Cluster, Env, Reply
+from peer.replication.env import Cluster, Env, Reply, RowStore, read_rows
 from peer.replication.garbage.attempt_state import AttemptStates, Pair
 from peer.replication.garbage.orphans import holders_of, live_sets
 from peer.replication.garbage.survey import survey
@@ -55,8 +55,10 @@ class Audit:
     """One peer's token, and the replacements that it has yet to check. `after_s`: how long a report may take."""
 
     def __init__(
-        self, env: Env, cluster: Cluster, store: ChunkStore, states: AttemptStates, after_s: float
-    ) -> None:
+        self, env: Env, cluster: Cluster, store: ChunkStore, states: AttemptStates, after_s: float,
+        rows: RowStore,
+    ) -> None:  # fmt: skip
+        self._rows = rows
         self._env = env
         self._cluster = cluster
         self._store = store
@@ -132,6 +134,9 @@ class Audit:
         now = self._env.now()
         notes = list(takewhile(lambda note: note.due_s <= now, islice(self._notes, NOTES_A_STEP)))
         try:
+            await read_rows(
+                self._env, self._rows, lambda: [self._rows.get("rows", note.row) for note in notes]
+            )
             left = await self._still_there([key for note in notes if (key := self._witness(note))])
         except Unavailable:
             self._notes.extend(note._replace(due_s=self._env.now() + self._after_s) for note in notes)

@@ -149,7 +149,7 @@ class Garbage(Worker):
         self._began: bytes | None = None
         """The survey when the last pass over all rows began; None if the next pass must read them all."""
         self._settled_s = min(SETTLED_S, pass_every_s / 2)
-        self.audit = Audit(env, cluster, chunks.store, states, self._settled_s)
+        self.audit = Audit(env, cluster, chunks.store, states, self._settled_s, rows)
         self._noted: OrderedDict[tuple[str, bytes], float] = OrderedDict()  # (table, key) -> when to check it
         self._again: dict[tuple[str, bytes], None] = {}  # doubted rows, for the next pass
         self._dropping = 0  # calls of `_drop` that have not ended well
@@ -234,6 +234,10 @@ class Garbage(Worker):
 
     def _orphans_in(self, store: ChunkStore) -> Orphans:
         return self.orphans if store is self._store else self.fragment_orphans
+
+    def touch_drop(self, message: messages.Drop) -> None:
+        for key in message.references[:KEYS_A_MESSAGE]:
+            self._store.touch(key[2:NAME_END], key[NAME_END:])
 
     def on_drop(self, message: messages.Drop, reply: Reply) -> None:
         """(DROP, tag, [key of a reference]) -> OK, once the first KEYS_A_MESSAGE of these references, whose attempts

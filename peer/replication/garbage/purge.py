@@ -17,8 +17,8 @@ PURGE-2  A partition is searched once. From then on its tombstones are noted as 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -27,7 +27,7 @@ from peer.errors import AtollError, Corrupt
 from peer.replication import messages
 from peer.replication.ballot import NONE, ceiling
 from peer.replication.copying.digests import Digests
-from peer.replication.env import Cluster, Env, Reply, RowStore, answer_later
+from peer.replication.env import Cluster, Env, Reply, RowStore, answer_later, read_rows
 from peer.replication.keys import partition_in, ranges_of
 from peer.replication.messages import COPY_DIGESTS, FAILED, OK, PURGE, PURGE_PROMISE, REGISTERS, status_of
 from peer.replication.quorum import Poll
@@ -161,7 +161,12 @@ class Purge(Worker):
         agree: dict[tuple[tuple[str, ...], bytes], list[int]] = {}
         again: dict[tuple[str, ...], list[tuple[int, bytes]]] = {}
         for partition in some:
-            for _ in self._digests.build(partition):  # without other owners nothing else builds it
+            while not self._digests.ready(partition):  # without other owners nothing else builds it
+                advance, touch = (
+                    partial(self._digests.advance, partition),
+                    partial(self._digests.touch, partition),
+                )
+                await read_rows(self.env, self._rows, advance, touch=touch)
                 await self.env.sleep(0)
             if self._early and not await self._is_crowded(partition):
                 continue
@@ -207,11 +212,12 @@ class Purge(Worker):
         and sets `Acceptor.tombstones` to that count. The acceptor only knows how many were written since the start,
         including those that were replaced."""
         count = 0
-        for found in self._tombstones(partition):
-            count += len(found)
-            if count > CROWDED:
-                break
-            await self.env.sleep(0)
+        async with aclosing(self._tombstones(partition)) as slices:
+            async for found in slices:
+                count += len(found)
+                if count > CROWDED:
+                    break
+                await self.env.sleep(0)
         self._acceptor.tombstones[partition] = count
         return count > CROWDED
 
@@ -224,13 +230,14 @@ class Purge(Worker):
         ahead = (self._next_early if self._early else self._next).ahead
         floor = max(self._floor, ahead.pop(partition, NONE))
         newest, count, old = NONE, 0, False
-        for found in self._tombstones(partition):
-            ballots = [ballot for _, ballot in found]
-            newest, count = max(newest, *ballots, NONE), count + len(ballots)
-            old = old or any(ballot <= floor for ballot in ballots)
-            if old and count >= ROWS_A_COMMIT:
-                break
-            await self.env.sleep(0)
+        async with aclosing(self._tombstones(partition)) as slices:
+            async for found in slices:
+                ballots = [ballot for _, ballot in found]
+                newest, count = max(newest, *ballots, NONE), count + len(ballots)
+                old = old or any(ballot <= floor for ballot in ballots)
+                if old and count >= ROWS_A_COMMIT:
+                    break
+                await self.env.sleep(0)
         if newest > self._began:
             ahead[partition] = newest
         return floor if old else NONE
@@ -279,7 +286,7 @@ class Purge(Worker):
         self.last_error = f"not all owners agree on what may be purged: {one.summary()}"
         return None
 
-    def _tombstones(self, partition: int) -> Iterator[list[tuple[bytes, bytes]]]:
+    async def _tombstones(self, partition: int) -> AsyncGenerator[list[tuple[bytes, bytes]], None]:
         """Yield the tombstones of a partition as lists of (row key, ballot), one list, possibly empty, for each
         ROWS_A_SLICE rows. Damaged rows are left out. The caller must let other tasks run in between."""
         noted = self._noted.setdefault(partition, _Noted())
@@ -287,7 +294,7 @@ class Purge(Worker):
             keys = sorted(noted.keys)
             for at in range(0, len(keys), ROWS_A_SLICE):
                 some = keys[at : at + ROWS_A_SLICE]
-                found = _tombstones_in([(key, row) for key in some if (row := self._rows.get("rows", key))])
+                found = _tombstones_in(await read_rows(self.env, self._rows, partial(self._rows_at, some)))
                 if self._noted.get(partition) is noted:
                     gone = noted.keys.intersection(some).difference(key for key, _ in found)
                     noted.keys -= gone
@@ -296,12 +303,17 @@ class Purge(Worker):
             return
         for start, end in ranges_of(partition):
             while start:
-                page = self._rows.scan("rows", start, end, ROWS_A_SLICE)
+                page = await read_rows(
+                    self.env, self._rows, partial(self._rows.scan, "rows", start, end, ROWS_A_SLICE)
+                )
                 found = _tombstones_in(page)
                 self._note(partition, [key for key, _ in found])
                 yield found
                 start = page[-1][0] + b"\0" if len(page) == ROWS_A_SLICE else b""
         noted.whole = True
+
+    def _rows_at(self, keys: list[bytes]) -> list[tuple[bytes, bytes]]:
+        return [(key, row) for key in keys if (row := self._rows.get("rows", key))]
 
     # --- answers of an owner
 
@@ -344,14 +356,15 @@ class Purge(Worker):
         may no longer own the partition. Raises the error of a failed commit."""
         keys: list[tuple[bytes, bytes]] = []
         adopted = False
-        for found in self._tombstones(partition):
-            if self._cluster.tag != tag:
-                return False
-            keys += [(key, ballot) for key, ballot in found if ballot <= floor]
-            if len(keys) >= ROWS_A_COMMIT:
-                await self._remove(partition, floor, keys)
-                keys, adopted = [], True
-            await self.env.sleep(0)
+        async with aclosing(self._tombstones(partition)) as slices:
+            async for found in slices:
+                if self._cluster.tag != tag:
+                    return False
+                keys += [(key, ballot) for key, ballot in found if ballot <= floor]
+                if len(keys) >= ROWS_A_COMMIT:
+                    await self._remove(partition, floor, keys)
+                    keys, adopted = [], True
+                await self.env.sleep(0)
         if self._cluster.tag != tag:
             return False
         if keys or not adopted:

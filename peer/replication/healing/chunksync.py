@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any
 
+from peer.base.lanes import Lane
 from peer.errors import AtollError, Corrupt, Full, ReadOnly, Unavailable
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import KEYS_END, NAME_END, chunk_partition, copy_key
@@ -234,6 +235,7 @@ class ChunkDataset:
         if row_key is None:
             raise Unavailable("the ring changed while a fragment was to be rebuilt; trying again")
         name, attempt = row_key[2 : self._store.name_end], key[NAME_END:]
+        await self._store.warm([name], attempt, Lane.BACKGROUND)
         while name in self._coming:  # another worker is fetching it
             await asyncio.wait([self._coming[name]])
         self._missing.pop(key[2:NAME_END], None)  # it is requested again

@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
+from peer.base.lanes import Lane
 from peer.base.pace import Pace
 from peer.replication import messages
 from peer.replication.chunks.coordinator import Chunks
@@ -119,15 +120,16 @@ class Healing:
     def _serve(self) -> None:
         """Register the handlers for messages of other peers' workers. (`Transition` registers its own.)"""
         serve, chunks, orphans = self._replica.serve, self._chunks, self.garbage.orphans
-        serve(messages.Hints, chunks.hints.on_hints)
-        serve(messages.Hinted, chunks.hints.on_hinted)
-        serve(messages.HintKeep, chunks.hints.on_keep)
+        reading, touching = self._replica.serve_reading, self._replica.serve_touching
+        reading(messages.Hints, chunks.hints.on_hints)
+        touching(messages.Hinted, chunks.hints.on_hinted, chunks.hints.touch_items, Lane.BACKGROUND)
+        touching(messages.HintKeep, chunks.hints.on_keep, chunks.hints.touch_items, Lane.BACKGROUND)
         serve(messages.Repair, chunks.on_repair)
-        serve(messages.Named, self.attempts.on_named)
-        serve(messages.Drop, self.garbage.on_drop)
+        reading(messages.Named, self.attempts.on_named)
+        touching(messages.Drop, self.garbage.on_drop, self.garbage.touch_drop, Lane.BACKGROUND)
         serve(messages.Audit, self.garbage.audit.on_audit)
-        serve(messages.References, orphans.on_references)
-        serve(messages.Held, orphans.on_held)
+        reading(messages.References, orphans.on_references)
+        reading(messages.Held, orphans.on_held)
         serve(messages.PurgePromise, self.purge.on_promise)
         serve(messages.Purge, self.purge.on_purge)
 
