@@ -9,6 +9,9 @@ GUEST-3  Each request for a whole object is a download. A request with a Range h
     began a download of the same version within CONTINUED_S: it continues that one. Otherwise it is a download, too.
 GUEST-4  For a link without a limit, downloads are only counted to inform its user. The count is written COUNTED_S later,
     and leaves out requests with a Range header. A peer that dies loses its last counts.
+GUEST-7  From SEEKS_LEVEL on, a user is entered in a bucket's **makers** before a link of that user leads there. Older links
+    are entered by one scan of all links, after which a mark says that the makers are complete. The mark names the ring's
+    generation, because an override may have lost entries.
 
 `peer.api.following` says how links follow a rename.
 """
@@ -23,13 +26,13 @@ import hashlib
 import hmac
 import secrets
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
 from typing import Final, NamedTuple
 
 from peer.accounts.fresh import Fresh
 from peer.accounts.passwords import Hasher, check_password
-from peer.accounts.records import UNNARROWED, Download, Link, Moving, Narrowing
+from peer.accounts.records import ROOT_USER, UNNARROWED, Download, Link, Moving, Narrowing, Reference
 from peer.accounts.sealing import Sealer
 from peer.accounts.tables import READS_AT_ONCE, Change, Tables
 from peer.accounts.throttles import Throttles
@@ -39,6 +42,7 @@ from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
 from peer.objects.callers import ID_BYTES
 from peer.objects.heads import Bucket
+from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.env import Env
 
 SECRET_BYTES: Final = 16
@@ -59,8 +63,9 @@ TRIES: Final = 10
 PROVEN_MOST: Final = 10_000
 INTO_MOST: Final = 20_000
 """Links into one bucket, of all users."""
+MAKERS_MOST: Final = 1_000_000
 MAKERS_S: Final = 30.0
-"""How long a peer remembers which users have links into which bucket. Learning that takes a scan of all links."""
+"""Below SEEKS_LEVEL: how long a peer remembers which users have links into which bucket, which takes a scan of all."""
 
 
 class LinkTarget(NamedTuple):
@@ -88,6 +93,8 @@ class Links:
         self._env = env
         self._throttles = throttles
         self._table = tables.links
+        self._index = tables.makers
+        self._mark = b""  # the last one that was found (GUEST-7)
         self._sealer = sealer
         self._hasher = hasher
         self.fresh = Fresh(env, self._table.get)
@@ -122,8 +129,8 @@ class Links:
             user, row[ID_BYTES:], self._sealer.seal(secret, row), target.bucket.name, target.bucket.id, target.key,
             target.is_prefix, target.version, self._env.wall_us(), until_us, hashed, most, more=narrowing.into(None),
         )  # fmt: skip
-        await self._table.change(row, lambda _: link)
-        self._makers.setdefault(link.bucket_id, set()).add(user)
+        async with self.entering(link):
+            await self._table.change(row, lambda _: link)
         return link
 
     async def change(self, user: bytes, named: str, *, until_us: int | None, password: str | None) -> Link:
@@ -199,14 +206,17 @@ class Links:
     # --- for those who move or delete what is shared
 
     async def into(self, bucket: Bucket, user: bytes, *, fresh: bool) -> list[Link]:
-        """The links of all users that lead into a bucket, or are on their way to it. Unless `fresh`, those of another
-        user than `user` may be missing for MAKERS_S after that user's first."""
-        wanted_s = self._env.now() - (0 if fresh else MAKERS_S)
-        if self._makers_s <= wanted_s:
+        """The links of all users that lead into a bucket, or are on their way to it. Below SEEKS_LEVEL and unless `fresh`,
+        those of another user than `user` may be missing for MAKERS_S after that user's first."""
+        if self._is_indexed:
+            await self._complete_index()
+            users = [maker.id for maker in await self._index.all(bucket.id, MAKERS_MOST)]
+        else:
+            wanted_s = self._env.now() - (0 if fresh else MAKERS_S)
             async with self._scanning:
                 if self._makers_s <= wanted_s:
                     await self._scan()
-        users = list({user, *self._makers.get(bucket.id, ())})
+            users = list({user, *self._makers.get(bucket.id, ())})
         found: list[Link] = []
         for at in range(0, len(users), READS_AT_ONCE):
             for links in await asyncio.gather(*map(self.of, users[at : at + READS_AT_ONCE])):
@@ -217,6 +227,41 @@ class Links:
                     code="TooManyLinks", status=409,
                 )  # fmt: skip
         return found
+
+    @property
+    def _is_indexed(self) -> bool:
+        return self._index.epoch.format_level >= SEEKS_LEVEL
+
+    @contextlib.asynccontextmanager
+    async def entering(self, link: Link) -> AsyncIterator[None]:
+        """Store a link that may lead into another bucket than before in this block (GUEST-7)."""
+        entries = [(bucket, link.user) for bucket in _buckets_of(link)]
+        was_indexed = self._is_indexed
+        await self._enter(entries)
+        yield
+        if not was_indexed:  # the level may have been raised meanwhile
+            await self._enter(entries)
+
+    async def _enter(self, entries: list[tuple[bytes, bytes]]) -> None:
+        async def enter(bucket: bytes, user: bytes) -> None:
+            if not self._is_indexed:
+                self._makers.setdefault(bucket, set()).add(user)
+            elif await self._index.get(bucket + user) is None:
+                await self._index.change(bucket + user, lambda _: Reference(user))
+
+        for at in range(0, len(entries), READS_AT_ONCE):
+            await asyncio.gather(*(enter(*entry) for entry in entries[at : at + READS_AT_ONCE]))
+
+    async def _complete_index(self) -> None:
+        mark = bytes(ID_BYTES) + self._index.epoch.generation.to_bytes(8, "big")
+        async with self._scanning:
+            if self._mark != mark and await self._index.get(mark) is None:
+                await self._scan()
+                await self._enter(
+                    [(bucket, user) for bucket, users in self._makers.items() for user in users]
+                )
+                await self._index.change(mark, lambda _: Reference(ROOT_USER))
+            self._mark, self._makers = mark, {}
 
     async def _scan(self) -> None:
         makers: dict[bytes, set[bytes]] = {}
@@ -231,12 +276,12 @@ class Links:
 
     async def announce(self, link: Link, moving: Moving) -> None:
         """Note that the link's files are about to go (GUEST-5)."""
-        if (await self.relocate(link, link.noting(moving))).moving != moving:
+        async with self.entering(link.noting(moving)):
+            now = await self.relocate(link, link.noting(moving))
+        if now.moving != moving:
             raise Conflict(
                 "somebody else moves or deletes these files; try again", code="LinkChanged", status=409
             )
-        if moving.bucket:
-            self._makers.setdefault(moving.bucket_id, set()).add(link.user)
 
     async def relocate(self, link: Link, to: Link) -> Link:
         """Give a link the target and note of `to`, unless these have changed since `link` was read. Return it as it is

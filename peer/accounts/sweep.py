@@ -103,6 +103,7 @@ def rules(accounts: Accounts, buckets: Buckets) -> Sequence[Rule[Any]]:
         Rule(table=accounts.providers.subjects, owner=user_of),
         Rule(table=tables.keys, owner=user_of, over=lambda now_us, key: not key.is_given and expired(now_us, key)),
         Rule(table=tables.links, owner=user_of, over=ended(links.KEPT_S)),
+        Rule(table=tables.makers, owner=user_of),
         Rule(table=tables.proofs, owner=user_of, over=ended()),
         Rule(table=tables.tries, over=ended()),
         Rule(table=tables.sessions, owner=user_of, over=lambda now_us, one: accounts.sessions.is_over(one, now_us)),

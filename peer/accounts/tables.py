@@ -17,6 +17,7 @@
 | 22 | tenant 8, name | Group |
 | 23 | name | Provider (`peer.accounts.providers`) |
 | 24 | hash of issuer and subject 32 | Reference to a user |
+| 26 | bucket 8, user 8 | Reference to a user who has made a link into the bucket (GUEST-7) |
 
 ACCOUNT-1  The first field of a key decides the row's shard. So a scan of one shard finds all records of a kind that
     belong to a user.
@@ -50,10 +51,12 @@ from peer.accounts.records import (
 from peer.errors import AtollError
 from peer.objects.callers import ID_BYTES
 from peer.objects.levels import need
+from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.keys import SYSTEM, Space, prefix_end
 from peer.replication.messages import NO_GATE
 from peer.replication.registers.coordinator import Assign, Current, Keep
 from peer.replication.replica import Replica
+from ring.epoch import Epoch
 
 SHARDS: Final = 64
 READS_AT_ONCE: Final = 16
@@ -168,6 +171,10 @@ class Table(Generic[R]):
             for record in records:
                 yield record
 
+    @property
+    def epoch(self) -> Epoch:
+        return self._replica.epoch
+
     def decode(self, payload: bytes) -> R:
         """The record that a row holds. Raises Corrupt."""
         return decode(self.kind, payload)
@@ -202,3 +209,4 @@ class Tables:
         self.applied = Table(replica, 18, Applied, None, GIVEN_LEVEL)
         self.policies = Table(replica, 21, Policy, level=IDENTITY_LEVEL)
         self.groups = Table(replica, 22, Group, level=IDENTITY_LEVEL)
+        self.makers = Table(replica, 26, Reference, level=SEEKS_LEVEL)

@@ -31,6 +31,7 @@ LEFT_OUT: Final = {
     19: "intents of renames",
     20: "the backups' own rows",
     25: "the list of damaged objects",
+    26: "index of the users who have links into a bucket: rebuilt",
 }
 """The system spaces that no backup carries. A test fails for a space that is neither here nor in `areas.CARRIED`."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from functools import partial
 from typing import Any, Final
 
@@ -53,6 +54,7 @@ class AccountsRestore:
         self._keys = objects.keys
         self._tables = accounts.tables
         self._sealer = accounts.sealer
+        self._links = accounts.links
         self._need_masters = need_masters
 
     async def put(self, key: bytes, state: State, *, dry: bool) -> Outcome:
@@ -122,7 +124,10 @@ class AccountsRestore:
         replaces = isinstance(record, Tenant) and record.id == OPERATORS  # every cluster has this one
         if kind is SUBJECTS:  # who has signed in here before the restore returns to the former account
             replaces = await self._tables.users.get(record.id) is not None
-        stands = await table.change(column, lambda now: record if now is None or replaces else now)
+        async with (
+            self._links.entering(record) if before is None and isinstance(record, Link) else nullcontext()
+        ):
+            stands = await table.change(column, lambda now: record if now is None or replaces else now)
         if isinstance(record, Target) and stands is not None and stands.created_us != record.created_us:
             return Outcome("left", f"this cluster has its own webhook target {record.name!r}, which stays")
         if isinstance(record, Provider) and stands is not None and stands.created_us != record.created_us:

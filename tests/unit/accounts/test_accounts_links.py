@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 
 from peer.accounts.fresh import TRUSTED_S
-from peer.accounts.links import CONTINUED_S, COUNTED_S, TRIES, LinkTarget, PasswordNeeded, id_text
-from peer.accounts.records import DISABLED, ROOT_USER
+from peer.accounts.links import CONTINUED_S, COUNTED_S, TRIES, Links, LinkTarget, PasswordNeeded, id_text
+from peer.accounts.records import DISABLED, ROOT_USER, Moving
 from peer.accounts.users import NewUser
 from peer.errors import NotFound
 from peer.objects.heads import Bucket
+from peer.replication.agreement.levels import SEEKS_LEVEL
+from ring.changes import upgraded
 from tests.support.accounts_world import PASSWORD, accounts_of, outcomes
 from tests.support.replication_world import Peer, World, error_of, simulate
 
@@ -31,6 +35,34 @@ def test_concurrent_downloads_do_not_exceed_the_limit_of_a_link() -> None:
         assert (now.used, now.most) == (5, 5)
 
     simulate(scenario)
+
+
+def test_a_move_reads_only_the_links_of_those_who_share_from_its_bucket() -> None:
+    """Goal (GUEST-7): links from before `ring upgrade` are found by one scan. Later ones, and those on their way from
+    another bucket, are found through every peer at once."""
+    other = SHARED._replace(bucket=Bucket(b"o" * 8, "other", 1, 64, 1))
+
+    async def scenario(world: World, *peers: Peer) -> None:
+        await world.found(level=SEEKS_LEVEL - 1)
+        here, there, third = (accounts_of(peer).links for peer in peers)
+
+        async def makers(links: Links) -> list[bytes]:
+            return sorted(link.user[:1] for link in await links.into(SHARED.bucket, ROOT_USER, fresh=True))
+
+        await here.create(b"1" * 8, SHARED)
+        far = await here.create(b"3" * 8, other)
+        assert await makers(there) == [b"1"]
+        await peers[0].replica.change_ring(partial(upgraded, level=SEEKS_LEVEL))
+        assert await makers(there) == [b"1"]
+        read: list[bytes] = []
+        entries = third._table.entries
+        third._table.entries = lambda prefix, *more: read.append(prefix) or entries(prefix, *more)
+        await here.create(b"2" * 8, SHARED)
+        assert await makers(third) == [b"1", b"2"] and sorted(read) == [b"1" * 8, b"2" * 8]
+        await here.announce(far, Moving(1, b"", "photos", SHARED.bucket.id, b"k"))
+        assert await makers(third) == [b"1", b"2", b"3"]
+
+    simulate(scenario, founded=False)
 
 
 def test_a_download_that_is_continued_counts_once() -> None:
