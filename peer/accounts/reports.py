@@ -24,6 +24,8 @@ class UsageLine(NamedTuple):
     name: str
     held: Amount
     limits: Limits
+    old_and_parts: tuple[Amount, Amount] | None = None
+    """Of a bucket: how much of `held` is old versions, and parts of uploads."""
 
 
 class Report(NamedTuple):
@@ -99,11 +101,15 @@ class Reports:
         whose names `knows` accepts. The report has no tenants and users."""
         found, rest = await self._buckets.list(after, limit, knows)
         held, complete = await self._held(found)
+        details, whole = await self._usage.old_and_parts([bucket.id for bucket in found])
         lines = [
-            (bucket.tenant, UsageLine(bucket.name, amount, limits_of(bucket)))
-            for bucket, amount in zip(found, held, strict=True)
+            (
+                bucket.tenant,
+                UsageLine(bucket.name, held[at], limits_of(bucket), details[at] if details else None),
+            )
+            for at, bucket in enumerate(found)
         ]
-        return Report((), (), lines, rest, complete)
+        return Report((), (), lines, rest, complete and whole)
 
     async def _walk(self) -> AsyncIterator[tuple[list[tuple[Bucket, Amount]], bool]]:
         """Yield the active buckets of the caller's tenant, page by page: pairs (bucket, usage), and whether the count

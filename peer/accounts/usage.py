@@ -20,7 +20,9 @@ from peer.accounts.tables import LEVEL
 from peer.errors import Unavailable
 from peer.objects.heads import BUCKET_ID_BYTES
 from peer.objects.levels import need
+from peer.objects.weights import detail_labels
 from peer.replication import messages
+from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.env import Reply
 from peer.replication.healing.service import Healing
 from peer.replication.messages import OK, STALE, USAGE
@@ -138,6 +140,19 @@ class Usage:
             found += told.held
             complete = complete and told.complete
         return found, complete
+
+    async def old_and_parts(
+        self, buckets: Sequence[bytes]
+    ) -> tuple[list[tuple[Amount, Amount]] | None, bool]:
+        """As `of`: for each bucket's id, what its old versions and the parts of its uploads hold. None below SEEKS_LEVEL,
+        where not every peer counts them."""
+        if self._replica.epoch.format_level < SEEKS_LEVEL:
+            return None, True
+        held, complete = await self.of([label for bucket in buckets for label in detail_labels(bucket)])
+        return [
+            (Amount(*(max(0, one - other) for one, other in zip(history, kept, strict=True))), parts)
+            for history, kept, parts in zip(held[::3], held[1::3], held[2::3], strict=True)
+        ], complete
 
     async def total(self, labels: Sequence[bytes], account: bytes, *, tight: bool) -> Totals:
         """Return what these labels hold together, and what is reserved for an account. `held` and `reserved` of the

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from peer.access.actions import Action
 from peer.accounts.reports import UsageLine
@@ -34,6 +34,12 @@ class UsedBucket(Used):
 
     tenant: str
     """Whose it is."""
+    old_bytes: int | UnsetType = UNSET
+    """How many of `bytes` are in versions that were replaced or deleted. From format level 7 on, as are the next two."""
+    old_objects: int | UnsetType = UNSET
+    """How many of `objects` are such versions."""
+    part_bytes: int | UnsetType = UNSET
+    """How many of `bytes` are in the parts of unfinished uploads."""
 
 
 class Usage(Struct):
@@ -74,10 +80,17 @@ async def get_usage(
     return Usage(
         tenants=[Used(*_figures(line)) for line in report.tenants],
         users=[Used(*_figures(line)) for line in report.users],
-        buckets=[UsedBucket(*_figures(line), names[tenant]) for tenant, line in report.buckets],
+        buckets=[_bucket(line, names[tenant]) for tenant, line in report.buckets],
         next=report.next,
         complete=report.complete,
     )
+
+
+def _bucket(line: UsageLine, tenant: str) -> UsedBucket:
+    if line.old_and_parts is None:
+        return UsedBucket(*_figures(line), tenant)
+    old, parts = line.old_and_parts
+    return UsedBucket(*_figures(line), tenant, old.bytes, old.objects, parts.bytes)
 
 
 def _figures(line: UsageLine) -> tuple[str, int, int, int | None, int | None]:

@@ -458,6 +458,12 @@ class UsageInfo:
     """The tenant that owns the bucket."""
     complete: bool = True
     """False while some peers are still counting after their start: the numbers are too low then."""
+    old_bytes: int | None = None
+    """Of a bucket's `bytes`, those in old versions. None before format level 7, as are the next two."""
+    old_objects: int | None = None
+    """Of a bucket's `objects`, the old versions."""
+    part_bytes: int | None = None
+    """Of a bucket's `bytes`, those in the parts of unfinished uploads."""
 
     @property
     def used(self) -> float | None:
@@ -472,6 +478,7 @@ class UsageInfo:
         return cls(
             kind, str(entry["name"]), int(entry["bytes"]), int(entry["objects"]), entry.get("max_bytes"),
             entry.get("max_objects"), str(entry.get("tenant") or ""), complete,
+            entry.get("old_bytes"), entry.get("old_objects"), entry.get("part_bytes"),
         )  # fmt: skip
 
     def to_json(self) -> dict[str, Any]:

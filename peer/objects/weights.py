@@ -3,6 +3,8 @@
 Versions of objects and parts of unfinished uploads count with all their bytes. They are added to the sums of their
 bucket and of the user who stored them. A version counts as an object, a part does not. Delete markers weigh nothing,
 nor does a version in the head that history holds as well.
+
+Rows other than plain heads also count under one of `detail_labels`, so that current and old versions can be told apart.
 """
 
 from __future__ import annotations
@@ -27,6 +29,11 @@ def bucket_label(bucket: bytes) -> bytes:
     return bucket
 
 
+def detail_labels(bucket: bytes) -> tuple[bytes, bytes, bytes]:
+    """Return the labels of a bucket's versions in history, of those among them that are current, and of its parts."""
+    return b"h" + bucket, b"k" + bucket, b"p" + bucket
+
+
 def user_label(user: bytes) -> bytes:
     """Return the label of the sums for all that a user has stored."""
     return b"u" + user
@@ -48,20 +55,25 @@ def weigh(row: bytes, value: bytes) -> Weight | None:
         return None
     try:
         fields = msgpack.unpackb(payload)
+        history, kept, parts = detail_labels(bucket)
         if table == PART:
-            return _weight(bucket, fields[_SIZE], 0, fields[_MORE_OF_PART])
-        if fields[_FLAGS] & (DELETE_MARKER | (KEPT if table == OBJECT else 0)):
+            return _weight((bucket, parts), fields[_SIZE], 0, fields[_MORE_OF_PART])
+        if fields[_FLAGS] & DELETE_MARKER:
             return None
-        return _weight(bucket, fields[_SIZE], 1, fields[_MORE_OF_HEAD])
+        if table == OBJECT and fields[_FLAGS] & KEPT:
+            return Weight((kept,), fields[_SIZE], 1)
+        return _weight(
+            (bucket,) if table == OBJECT else (bucket, history), fields[_SIZE], 1, fields[_MORE_OF_HEAD]
+        )
     except (ValueError, TypeError, LookupError):
         return None
 
 
-def _weight(bucket: bytes, size: int, count: int, more: dict[str, Any] | None) -> Weight:
-    """The weight of `size` bytes and `count` objects. It is charged to the bucket, and to the user if `more`, the
+def _weight(labels: tuple[bytes, ...], size: int, count: int, more: dict[str, Any] | None) -> Weight:
+    """The weight of `size` bytes and `count` objects. It is charged to `labels`, and to the user if `more`, the
     record's optional fields, names one."""
     user = (more or {}).get(USER)
-    return Weight((bucket,) if user is None else (bucket, user_label(user)), size, count)
+    return Weight(labels if user is None else (*labels, user_label(user)), size, count)
 
 
 def _integer(packed: bytes, at: int) -> int:

@@ -337,6 +337,31 @@ def test_a_deletion_in_a_full_drive_without_versions_lifts_the_warning(
 
 
 @pytest.mark.full
+def test_the_first_screens_of_a_large_drive_wait_for_no_listing(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    """Goal: the usage is made to say that there are a million more files, and listings of versions are never answered."""
+
+    def enlarge(route: Route) -> None:
+        told = route.fetch().json()
+        for line in told["buckets"]:
+            line.update(objects=line["objects"] + 1_000_000, bytes=line["bytes"] + 2_000_000 * KB)
+        route.fulfill(json=told)
+
+    with keeper(cluster, browser, "tidy-large") as jo:
+        jo.put("a.txt", 3)
+        jo.counted(3)
+        jo.page.route("**/v1/usage", enlarge)
+        jo.page.route("**/versions?*", lambda _: None)
+        jo.page.reload()
+        jo.go("~deleted", "Nothing here")
+        assert "2.0 GB" in jo.go("~storage", "1,000,001 files")
+        jo.page.unroute("**/versions?*")
+        jo.delete("a.txt")
+        wait_until(lambda: jo.call("GET", "/v1/usage").json["buckets"][0]["old_objects"] == 1, "it is old")
+        jo.go("~deleted", "1 file, 3.0 KB")
+
+
 def test_the_sums_of_all_drives_are_what_the_quota_counts(cluster: ClusterWorld, browser: Browser) -> None:
     """Goal: also after both kinds of moves, a completed upload, a part sent twice, and null versions. What a policy
     keeps is named."""

@@ -10,7 +10,7 @@ import click
 
 from peer.client.model import BucketInfo, ObjectInfo, Prefix, VersionInfo
 from peer.client.sync import Client
-from peer.errors import NotFound
+from peer.errors import AtollError, NotFound
 from tools.cli.candidates import objects
 from tools.cli.common_options import connects, current, lists
 from tools.cli.output import Records, clean, count_text, size_text
@@ -22,6 +22,8 @@ from tools.cli.session import connect
 
 PAGE = 1000
 """How many objects are counted between two updates of the progress."""
+LISTED_MOST = 5000
+"""A bucket with more versions is summed up from the peers' running totals, which may lag behind a write for a moment."""
 
 
 @dataclass(slots=True)
@@ -64,18 +66,53 @@ def du(target: str | None, depth: int) -> None:
     """Count objects and bytes: in each bucket, or below BUCKET/PREFIX for each folder and in total.
 
     Sizes are those of the objects. On the disks, each object takes that size once for each replica. Old versions are
-    counted separately.
+    counted separately. The total of a bucket comes at once, however large it is; for folders, every key is read.
     """
     with terminable(), connect() as client, Steps("counted") as steps:
         client.on_trouble(steps.say)
-        found = _below(client, below(target), depth, steps) if target else _buckets(client, steps)
+        found = _place(client, below(target), depth, steps) if target else _buckets(client, steps)
         _print(found, steps)
 
 
 def _buckets(client: Client, steps: Steps) -> Iterator[Sum]:
     """One sum for each bucket."""
+    totals = _totals(client)
     for bucket in client.buckets():
-        yield from _below(client, Below(bucket.name, ""), 0, steps, bucket)
+        place = Below(bucket.name, "")
+        yield from [totals[place]] if place in totals else _below(client, place, 0, steps, bucket)
+
+
+def _place(client: Client, place: Below, depth: int, steps: Steps) -> Iterable[Sum]:
+    total = None if place.prefix else _totals(client).get(place)
+    if total is not None:
+        if not depth:
+            return [total]
+        steps.say(
+            f"{place} holds {size_text(total.size)} in {count_text(total.objects, 'object')}. Reading every key to count"
+            " its folders; --depth 0 skips that."
+        )
+    return _below(client, place, depth, steps)
+
+
+def _totals(client: Client) -> dict[Below, Sum]:
+    """The sums of the large buckets that need no listing. There are none for a key that may see only a part of them."""
+    try:
+        lines = client.usage()
+    except AtollError:  # a listing gives the answer, or the better error
+        return {}
+    found = {}
+    for line in lines if any(line.kind == "tenant" for line in lines) else ():
+        old_size, old, parts = line.old_bytes, line.old_objects, line.part_bytes
+        if (
+            old_size is not None
+            and old is not None
+            and parts is not None
+            and line.complete
+            and line.objects > LISTED_MOST
+        ):
+            place = Below(line.name, "")
+            found[place] = Sum(str(place), line.bytes - old_size - parts, line.objects - old, old_size, old)
+    return found
 
 
 def _below(

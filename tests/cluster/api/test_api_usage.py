@@ -43,7 +43,9 @@ def test_usage_is_shown_only_to_its_user_and_to_operators(cluster: ClusterWorld)
     held = {"bytes": 300_010, "objects": 2, "max_bytes": None, "max_objects": None}
     for peer in range(3):
         found = told(ann, peer)
-        assert found["buckets"] == [held | {"name": ann, "tenant": ann}]
+        assert found["buckets"] == [
+            held | {"name": ann, "tenant": ann, "old_bytes": 0, "old_objects": 0, "part_bytes": 0}
+        ]
         assert found["tenants"] == found["users"] == [held | {"name": ann}]
         assert told(bob, peer)["buckets"] == []
     refused = cluster.call("GET", "/v1/usage?all=true", headers=headers)

@@ -14,7 +14,8 @@ from peer.client.sync import Client
 from peer.errors import Conflict, Denied, NotFound, UnknownOutcome
 from tests.support.cli_runner import Atoll
 from tests.support.cluster_world import ClusterWorld
-from tools.cli import versions
+from tests.support.waiting import wait_until
+from tools.cli import du, versions
 from tools.cli.profiles import write_profile
 from tools.cli.versions import TRIES, _bring_back
 
@@ -86,6 +87,32 @@ def test_du_counts_old_versions_apart_and_delete_markers_cannot_be_read(atoll: A
     for command in ("restore", "cat", "stat"):
         refused = atoll(command, f"{bucket}/e", "--version", marker)
         assert refused.code == 2 and "is a delete marker" in refused.err, refused
+
+
+def test_du_of_a_large_bucket_lists_no_key(
+    atoll: Atoll, cluster: ClusterWorld, bucket: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: the peers' totals say what a listing says, also with a version that is current again, and an upload."""
+    atoll("put", "-", f"{bucket}/null", stdin=b"55555")
+    atoll("bucket", "versioning", bucket, "--enable")
+    for key, body in (("d/k", b"1"), ("d/k", b"22"), ("d/k", b"333"), ("e", b"4444")):
+        atoll("put", "-", f"{bucket}/{key}", stdin=body)
+    atoll("rm", f"{bucket}/e")
+    newest = atoll("versions", f"{bucket}/d/k", "-o", "json").json[0]["version"]
+    assert atoll("rm", f"{bucket}/d/k", "--version", newest).code == 0
+    listed = atoll("du", bucket, "--depth", "0", "-o", "json").json
+    assert listed == [{"name": f"{bucket}/", "size": 7, "objects": 2, "old_size": 5, "old_versions": 2}]
+    path = f"/v1/buckets/{bucket}/uploads/unfinished"
+    upload = cluster.call("POST", path).json["upload"]
+    assert cluster.call("PUT", f"{path}?upload={upload}&part=1", b"a part").status == 200
+
+    monkeypatch.setattr(du, "LISTED_MOST", 0)
+    wait_until(
+        lambda: "holds 7 B in 2 objects" in atoll("du", bucket).err, "the total comes before the folders"
+    )
+    monkeypatch.setattr(du, "_below", lambda *_: iter(()))
+    assert atoll("du", bucket, "--depth", "0", "-o", "json").json == listed
+    assert listed[0] in atoll("du", "-o", "json").json
 
 
 def test_a_version_under_retention_cannot_be_deleted(atoll: Atoll, bucket: str) -> None:

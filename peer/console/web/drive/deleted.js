@@ -17,6 +17,7 @@ import { Pasts } from "./pasts.js";
 import { empty, forever, frees, pastsOf, removing } from "./purge.js";
 import { act, line, once, settled } from "./sized.js";
 import { nameOf, survey, where } from "./survey.js";
+import { askUsage, totals } from "./usage.js";
 
 /** @typedef {import("./drives.js").Drive} Drive */
 /** @typedef {import("./deletions.js").Deletion & {drive: Drive}} Gone */
@@ -33,8 +34,11 @@ function reader(words) {
   const wanted = (/** @type {string} */ key) => all.every((word) => plain(key).includes(word));
   /** @type {{drive: Drive, pasts: Pasts, deletions: Deletions}[]} */
   const read = [];
+  /** @type {Promise<boolean> | undefined} */
+  let asked;
   return {
     async *read(drive, ended) {
+      if (await (asked ??= askUsage()) && totals([drive])?.old === 0) return;
       const [pasts, deletions] = [new Pasts(), new Deletions(words ? wanted : undefined)];
       read.push({ drive, pasts, deletions });
       for await (const page of pastsOf({ bucket: drive.name, prefix: "" }, ended, pasts)) {

@@ -19,7 +19,7 @@ import { empty, forever, frees, pastsOf } from "./purge.js";
 import { act, line, once, settled } from "./sized.js";
 import { nameOf, survey, where } from "./survey.js";
 import { largest, Tally } from "./tally.js";
-import { askUsage, gauge, quotas, usage } from "./usage.js";
+import { askUsage, gauge, quotas, totals, usage } from "./usage.js";
 
 /** @typedef {import("../core/dom.js").Child} Child */
 /** @typedef {import("./drives.js").Drive} Drive */
@@ -106,8 +106,10 @@ const bar = (bytes, most) =>
     ),
   );
 
-/** The four kinds, each with the button that frees all of it. @param {View} view */
-function kinds({ tally, prefix, busy, again }) {
+/** The four kinds, each with the button that frees all of it. `known`: the totals, while the tally is incomplete.
+ * @param {View} view @param {ReturnType<typeof totals>} known */
+function kinds({ tally, prefix, busy, again }, known) {
+  const sums = { ...tally.sums, files: known?.files ?? tally.sums.files };
   const { old, deleted } = tally.sums;
   const idle = tally.uploads.filter((one) => !isRunning(one));
   const allOld = () =>
@@ -134,11 +136,14 @@ function kinds({ tally, prefix, busy, again }) {
       "li",
       { class: `of-${kind}` },
       h("h3", {}, kind === "deleted" ? h("a", { href: to("~deleted") }, name) : name),
-      h("b", {}, size(tally.sums[kind].bytes)),
-      h("span", { class: "soft" }, counted(tally.sums[kind].count, noun)),
+      h("b", {}, size(sums[kind].bytes)),
+      h("span", { class: "soft" }, counted(sums[kind].count, noun)),
       buttons[kind],
     );
-  return [bar((kind) => tally.sums[kind].bytes, tally.bytes), h("ul", { class: "kinds" }, ...KINDS.map(card))];
+  return [
+    bar((kind) => sums[kind].bytes, known?.bytes ?? tally.bytes),
+    h("ul", { class: "kinds" }, ...KINDS.map(card)),
+  ];
 }
 
 /** @param {string} title @param {HTMLElement[]} lines */
@@ -264,13 +269,15 @@ export function storage() {
     };
   });
   follow((_, __, work) => void work.then(again, again));
+  const known = () => (busy.value && !prefix ? totals(scope) : null);
   const body = () => {
-    const tally = found.value?.tally;
+    const early = known();
+    const tally = found.value?.tally ?? (early && new Tally(null));
     if (!tally) return [];
     const view = { tally, prefix, busy: () => busy.value, again };
     const note = () => (busy.value || prefix ? "" : difference(scope, tally));
     return untracked(() => [
-      ...kinds(view),
+      ...kinds(view, early),
       h("p", { class: "soft", hidden: () => !note() }, note),
       h(
         "div",
@@ -289,7 +296,7 @@ export function storage() {
       "div",
       { class: "summed" },
       path(drive, names),
-      h("b", {}, () => found.value && size(found.value.tally.bytes)),
+      h("b", {}, () => (known() ?? found.value) && size(known()?.bytes ?? found.value?.tally.bytes ?? 0)),
       drive ? h("a", { class: "button", href: to(drive.name, ...names, "") }, icon("folder"), "Open") : "",
     ),
     state,

@@ -7,18 +7,21 @@ import { signal } from "../core/signal.js";
 import { ask } from "../link/api.js";
 import { toStorage } from "../ui/to-storage.js";
 
-/** @typedef {{name: string, bytes: number, objects: number, max_bytes: number | null, max_objects: number | null}} Line */
+/** @typedef {{name: string, bytes: number, objects: number, max_bytes: number | null, max_objects: number | null,
+ *   old_bytes?: number, old_objects?: number, part_bytes?: number}} Line */
 /** `part`: how much of it is used, from 0 to 1 or more. @typedef {{of: string, part: number, told: string}} Quota */
 
 const NEARLY = 0.9;
 const REST_MS = 3_000;
+/** A drive with more versions takes seconds to read. */
+const LARGE = 5_000;
 /** Usage and quotas of the tenant, the user and the drives.
- * @type {import("../core/signal.js").Signal<{tenants: Line[], users: Line[], buckets: Line[]} | null>} */
+ * @type {import("../core/signal.js").Signal<{tenants: Line[], users: Line[], buckets: Line[], complete: boolean} | null>} */
 export const usage = signal(null);
 let timer = 0;
 
-/** Updates `usage` now. After an error the last known usage stays. */
-export const askUsage = () => ask("/v1/usage").then((told) => void (usage.value = told), () => {});
+/** Updates `usage` now, and tells whether it could. After an error the last known usage stays. */
+export const askUsage = () => ask("/v1/usage").then((told) => Boolean(usage.value = told), () => false);
 
 /** Updates `usage`: at once if it is not known yet, otherwise in 3 s. Calls in the meantime add no request. */
 export function learnUsage() {
@@ -26,6 +29,19 @@ export function learnUsage() {
     timer = 0;
     askUsage();
   }, usage.value ? REST_MS : 0);
+}
+
+/** What the peers' running totals say of these drives together; null unless they are large, fully counted, and open to
+ * the user as a whole. `old` includes deleted files. @param {{name: string}[]} drives */
+export function totals(drives) {
+  const { tenants = [], buckets = [], complete = false } = usage.value ?? {};
+  const lines = buckets.filter((one) => one.old_bytes !== undefined && drives.some(({ name }) => name === one.name));
+  const sum = (/** @type {(line: Line) => number | undefined} */ of) =>
+    lines.reduce((sum, one) => sum + (of(one) ?? 0), 0);
+  const [bytes, objects, old] = [sum((one) => one.bytes), sum((one) => one.objects), sum((one) => one.old_objects)];
+  if (!complete || !tenants.length || lines.length !== drives.length || objects <= LARGE) return null;
+  const others = sum((one) => one.old_bytes) + sum((one) => one.part_bytes);
+  return { bytes, old, files: { count: objects - old, bytes: bytes - others } };
 }
 
 /** The quotas of the tenant, the user and these drives, the fullest first.
