@@ -11,10 +11,10 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from peer.errors import Corrupt
-from peer.replication.ballot import BALLOT_BYTES
 from peer.replication.env import RowStore, Write, durable, read_rows
 from peer.replication.keys import OBJECT, PREFIX_BYTES, UPLOAD, prefix_end, shard_prefix
 from peer.replication.registers.index import (
+    NO_BALLOT,
     SHARD_IN_ENTRY,
     SHARD_IN_ROW_KEY,
     SPACE_BYTES,
@@ -32,7 +32,6 @@ from peer.storage.rows import INDEX_FORMAT, INDEX_TABLE
 ROWS_A_STEP = 2_048
 SHARDS_A_STEP = 256
 _FIRST, _END = bytes((OBJECT,)), bytes((UPLOAD + 1,))
-_NO_BALLOT = b"\xff" * BALLOT_BYTES
 
 Differences = tuple[dict[bytes, bytes | None], bytes | None, int]
 """Key -> the right entry, for those that are wrong; the key at which to go on, None at the end; the rows read."""
@@ -170,7 +169,7 @@ def differences(
                 ballot, value, _ = decode_row(row_key, row)
                 right[key] = entry_of(row_key, ballot, kind_of(value))[1]
             except Corrupt:  # its entry knows more, if it has one
-                right[key] = intact.get(key) or entry_of(row_key, _NO_BALLOT, UNCLEAR)[1]
+                right[key] = intact.get(key) or entry_of(row_key, NO_BALLOT, UNCLEAR)[1]
     return (
         {key: entry for key, entry in right.items() if entry is None or entry != intact.get(key)},
         end,

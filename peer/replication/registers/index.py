@@ -39,6 +39,10 @@ BALLOT_IN_ENTRY, SHARD_IN_ENTRY = slice(KIND_AT), slice(KIND_AT + 1, KIND_AT + 3
 SPACE_BYTES = 9
 """A key begins with so many bytes that name its table and bucket."""
 SHARD_IN_ROW_KEY = slice(PREFIX_BYTES - 2, PREFIX_BYTES)
+NO_BALLOT = b"\xff" * BALLOT_BYTES
+"""In an UNCLEAR entry whose ballot is not known. It is newer than all."""
+INTACT = 0x2144DF1C
+"""The CRC-32 of any bytes that end with their own, lowest byte first."""
 _STATE = b"index"
 
 
@@ -63,7 +67,7 @@ def entry_of(row_key: bytes, ballot: bytes, kind: int) -> tuple[bytes, bytes]:
 
 def is_intact(key: bytes, entry: bytes) -> bool:
     """Whether an entry matches its checksum."""
-    return crc32(key + entry) == 0x2144DF1C  # the sum of any bytes that end with their own, lowest byte first
+    return crc32(key + entry) == INTACT
 
 
 class Index:

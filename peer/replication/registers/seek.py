@@ -18,12 +18,13 @@ SEEK-4  An object is listed from a row that is intact and has the ballot of its 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import chain
 from typing import NamedTuple
+from zlib import crc32
 
 from peer.base.lanes import Cold, Lane
 from peer.errors import AtollError, Corrupt
@@ -36,16 +37,17 @@ from peer.replication.registers.coordinator import Ring
 from peer.replication.registers.index import (
     BALLOT_IN_ENTRY,
     GONE,
+    INTACT,
     KIND_AT,
     LIVE,
     MARKER,
+    NO_BALLOT,
     SHARD_IN_ENTRY,
     SHARD_IN_ROW_KEY,
     SPACE_BYTES,
     UNCLEAR,
     Index,
     index_key,
-    is_intact,
 )
 from peer.replication.value import BALLOT_SLICE, payload_in
 from peer.storage.rows import INDEX_TABLE
@@ -143,7 +145,7 @@ def walk(rows: RowStore, ask: messages.Seek, is_late: Callable[[], bool]) -> Ans
         for key, entry in found:
             if key < behind:
                 continue
-            if not is_intact(key, entry):
+            if crc32(key + entry) != INTACT:
                 return None
             used, bound = used + 1, key
             if entry[SHARD_IN_ENTRY] not in shards:
@@ -317,42 +319,38 @@ def judge(
 ) -> Proven | None:
     """Compare the answers (SEEK-2 to SEEK-4), until `limit` keys are listed. `groups` maps the two bytes of each shard's
     number to its prefix and group, which has the answers of a majority. None if a doubtful folder leaves the page empty."""
-    shown, bound = view.shown, min((one.bound for one in answers if one.bound is not None), default=None)
-    held: dict[bytes, bytes | None] = {}  # the entry that a majority has; None: read the register
-    witnesses: list[bytes] = []
-    shards: dict[bytes, bytes] = {}
-    for (key, entry), count in Counter(chain.from_iterable(one.entries.items() for one in answers)).items():
-        if bound is not None and key > bound:
-            continue
-        kind, (prefix, group) = entry[KIND_AT], groups[entry[SHARD_IN_ENTRY]]
-        agreed = entry if count == len(group.answers) else _newest(key, group)
-        if view.delimiter and kind in shown:
-            witnesses.append(key)
-        if agreed is None or agreed[KIND_AT] == UNCLEAR:
-            held[key], shards[key] = None, prefix
-        elif agreed[KIND_AT] in shown:
-            held[key], shards[key] = agreed, prefix
-    ends = {key: view.folder_end(key) for key in witnesses}
-    folders = {end: key for key, end in ends.items() if end and held.get(key)}
+    bound, shown = min((one.bound for one in answers if one.bound is not None), default=None), view.shown
+    held, skips = _compare(answers, groups, shown)
+    ends = (
+        {key: view.folder_end(key) for key in skips if bound is None or key <= bound}
+        if view.delimiter
+        else {}
+    )
+    folders = {
+        end: True for key, end in ends.items() if end and held[key][KIND_AT] in shown
+    }  # True: yet to be listed
     doubted = min((key for key, end in ends.items() if end and end not in folders), default=None)
     bound = doubted or bound
     rows = {(key, row[BALLOT_SLICE]): row for one in answers for key, row in one.rows.items()}
     entries: list[tuple[bytes, bytes]] = []
     unsure: list[bytes] = []
-    for key in sorted(held):
+    there = (*shown, UNCLEAR)
+    for key in sorted([key for key, entry in held.items() if entry[KIND_AT] in there]):
         if bound is not None and key > bound:
             break
-        agreed, column = held[key], key[SPACE_BYTES:]
-        end = view.delimiter and (ends.get(key) or view.folder_end(key))
-        if end in folders:
-            if not (agreed and folders[end]):
+        entry, column = held[key], key[SPACE_BYTES:]
+        if folders and (end := ends[key] if key in ends else view.folder_end(key)) in folders:
+            if not folders[end] or entry[KIND_AT] == UNCLEAR:
                 continue
-            folders[end] = b""  # listed
+            folders[end] = False
             entries.append((column, FOLDER))
-        elif agreed and (payload := _payload(shards[key] + column, rows.get((key, agreed[BALLOT_IN_ENTRY])))):
-            entries.append((column, payload))
         else:
-            unsure.append(shards[key] + column)
+            row_key = groups[entry[SHARD_IN_ENTRY]][0] + column
+            try:
+                payload = payload_in(row_key, rows[key, entry[BALLOT_IN_ENTRY]])
+            except (KeyError, Corrupt):
+                payload = None
+            entries.append((column, payload)) if payload else unsure.append(row_key)
         if len(entries) >= limit or len(unsure) >= UNSURE_MOST:
             bound = key
             break
@@ -361,23 +359,32 @@ def judge(
     return Proven(entries, unsure, None if bound is None else bound[SPACE_BYTES:])
 
 
-def _newest(key: bytes, group: Group) -> bytes | None:
-    """The newest entry of a key on which owners differ, if it decides the key; else None. It does if a majority holds
-    it (REG-2). A tombstone also does if a majority lacks the key: it was purged there, or never chosen."""
+def _compare(
+    answers: Sequence[Answer], groups: Mapping[bytes, tuple[bytes, Group]], shown: tuple[int, ...]
+) -> tuple[dict[bytes, bytes], Iterable[bytes]]:
+    """The entry that decides each key, UNCLEAR if none does; and the keys that any owner shows."""
+    held = answers[0].entries
+    if not all(one.entries == held for one in answers[1:]) or any(
+        len(group.answers) != len(answers) for _, group in groups.values()
+    ):
+        held = {}
+        for (key, entry), count in Counter(
+            chain.from_iterable(one.entries.items() for one in answers)
+        ).items():
+            group = groups[entry[SHARD_IN_ENTRY]][1]
+            held[key] = entry if count == len(group.answers) else _newest(key, group)
+    else:
+        answers = answers[:1]
+    return held, (key for one in answers for key, entry in one.entries.items() if entry[KIND_AT] in shown)
+
+
+def _newest(key: bytes, group: Group) -> bytes:
+    """The newest entry of a key on which owners differ, if a majority holds it (REG-2); a tombstone also if a majority lacks
+    the key, as it was purged there or never chosen. Otherwise an UNCLEAR one without a ballot."""
     copies = {member: one.entries[key] for member, one in group.answers.items() if key in one.entries}
-    best = max(copies.values())
-    if group.owners.majority([member for member, entry in copies.items() if entry == best]):
+    best, majority = max(copies.values()), group.owners.majority
+    if majority([member for member, entry in copies.items() if entry == best]) or (
+        best[KIND_AT] == GONE and majority(group.answers.keys() - copies.keys())
+    ):
         return best
-    return (
-        best
-        if best[KIND_AT] == GONE and group.owners.majority(group.answers.keys() - copies.keys())
-        else None
-    )
-
-
-def _payload(row_key: bytes, row: bytes | None) -> bytes | None:
-    """The payload of a row; None if there is no row, or it is damaged."""
-    try:
-        return None if row is None else payload_in(row_key, row)
-    except Corrupt:
-        return None
+    return NO_BALLOT + bytes((UNCLEAR,)) + best[SHARD_IN_ENTRY]
