@@ -77,7 +77,7 @@ async def send_object(
     call: Call[Context], found: Found, start: int, stop: int, status: int, headers: dict[str, str],
     before: BeforeSending | None = None,
 ) -> web.StreamResponse:  # fmt: skip
-    """Answer with bytes [start, stop) of an object. Each chunk is verified whole before its first byte is sent.
+    """Answer with bytes [start, stop) of an object. What a chunk contributes is verified before any of it is sent.
 
     Nothing is sent until the first chunk is read and `before`, if given, has returned. So an error of either is raised,
     and can be answered. A later error aborts the connection before it is raised. Up to SMALL_BYTES from one chunk are
