@@ -362,6 +362,7 @@ def test_the_first_screens_of_a_large_drive_wait_for_no_listing(
         jo.go("~deleted", "1 file, 3.0 KB")
 
 
+@pytest.mark.full
 def test_the_sums_of_all_drives_are_what_the_quota_counts(cluster: ClusterWorld, browser: Browser) -> None:
     """Goal: also after both kinds of moves, a completed upload, a part sent twice, and null versions. What a policy
     keeps is named."""

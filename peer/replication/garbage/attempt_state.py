@@ -118,18 +118,19 @@ class AttemptStates:
         names the attempt. A damaged row does not count; an intact one whose payload cannot be decoded does."""
         for row in (self._first_row(back), *self._elsewhere(back, attempt)):
             with contextlib.suppress(Corrupt):
-                if self._named_in(row, payload_of(self._stored(row)[0].value), attempt):
+                if self._named_in(row, payload_of(self._stored(row)[0].value), attempt, own=True):
                     return True
         return False
 
-    def _named_in(self, row: bytes, payload: bytes | None, attempt: bytes) -> bool:
-        """Whether this payload of a row names the attempt. False for None (no value); True if it cannot be decoded."""
+    def _named_in(self, row: bytes, payload: bytes | None, attempt: bytes, own: bool = False) -> bool:
+        """Whether this payload of a row names the attempt. False for None (no value); True if it cannot be decoded.
+        `own`: it is this peer's copy."""
         if payload is None:
             return False
         try:
             return self._attempt_in(row, payload) == attempt
         except Corrupt:
-            if len(self.guessed) < GUESSED_MOST:
+            if own and len(self.guessed) < GUESSED_MOST:
                 self.guessed.add(row)
             return True  # perhaps of a newer format, so assume that it does
 

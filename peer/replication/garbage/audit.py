@@ -129,7 +129,7 @@ class Audit:
         return self._notes[0].due_s if self._notes else inf
 
     async def step(self) -> bool:
-        """Check some replacements that are due, and return whether there were any. They are checked again later if a
+        """Check some replacements that are due, and return whether more may be. They are checked again later if a
         living member does not answer."""
         now = self._env.now()
         notes = list(takewhile(lambda note: note.due_s <= now, islice(self._notes, NOTES_A_STEP)))
@@ -145,7 +145,7 @@ class Audit:
                 self.lapse()
         for _ in notes:
             self._notes.popleft()
-        return bool(notes)
+        return len(notes) == NOTES_A_STEP
 
     def _witness(self, note: _Note) -> bytes | None:
         """The key of the reference to look for; None if this peer can tell without asking."""

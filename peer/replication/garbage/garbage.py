@@ -472,7 +472,7 @@ class Garbage(Worker):
             self.forget()
 
     async def _check_noted(self) -> bool:
-        """Check some noted rows that are due, and return whether there were any."""
+        """Check some noted rows that are due, and return whether more may be. Few are left to add up to a batch."""
         now = self.env.now()
         due = list(takewhile(lambda one: one[1] <= now, islice(self._noted.items(), NOTED_A_STEP)))
         for row, _ in due:
@@ -481,7 +481,7 @@ class Garbage(Worker):
         for table in _TABLES:
             if keys := [key for (its_table, key), _ in due if its_table == table]:
                 await self._check_page(table, keys)
-        return bool(due)
+        return len(due) == NOTED_A_STEP
 
     # --- the walk
 

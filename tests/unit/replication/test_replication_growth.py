@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from functools import cache
+from operator import gt
 from typing import Any
 
 import msgpack
@@ -14,7 +16,7 @@ from peer.accounts.counting import Counting
 from peer.accounts.sweep import Sweep, rules
 from peer.objects import upkeep
 from peer.objects.damage_search import DamageSearch
-from peer.objects.heads import ENABLED
+from peer.objects.heads import ENABLED, Unsettled
 from peer.objects.lifecycle import SETTING, Lifecycle
 from peer.objects.naming import NAMING
 from peer.objects.store import Objects
@@ -26,6 +28,7 @@ from peer.replication.healing.service import Healing, HealingOptions
 from peer.replication.healing.storage import Storage
 from peer.replication.keys import OBJECT
 from peer.replication.messages import AUDIT, DROP
+from peer.replication.registers.coordinator import Assign
 from tests.support.accounts_world import accounts_of
 from tests.support.objects_world import Body
 from tests.support.replication_chunks import CHUNK_BYTES, Store, simulate_stores
@@ -164,7 +167,7 @@ def test_one_change_costs_the_same_in_a_small_and_in_a_large_store(keys: int) ->
 MANY_CHUNKS = b"".join(bytes([number]) * CHUNK_BYTES for number in range(4))
 
 
-@pytest.mark.parametrize("level", [SEEKS_LEVEL - 1, SEEKS_LEVEL])
+@pytest.mark.parametrize("level", [pytest.param(SEEKS_LEVEL - 1, marks=pytest.mark.full), SEEKS_LEVEL])
 def test_garbage_that_nobody_reports_goes_from_all_peers(level: int) -> None:
     """Goal (AUDIT-2): also from those that own neither the head nor the witness. Older rings are never sent AUDIT."""
 
@@ -194,6 +197,37 @@ def test_a_report_that_reaches_no_other_owner_brings_a_walk() -> None:
     simulate(scenario)
 
 
+def test_garbage_goes_that_a_walk_took_for_live_because_a_head_was_unsettled() -> None:
+    """Goal (AUDIT-2): the value that replaces such a head names no witness."""
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.put(b"key", b"some bytes")
+        await cluster.rests()
+        peer = cluster.peers[0].store.peer
+        row = next(key for key in peer.disk.tables["rows"] if key[0] == OBJECT)
+        gate = (await cluster.objects.buckets.find("plain")).generation
+        unsettled = Unsettled(b"t" * 20, b"t" * 20, False).encode()
+        await peer.replica.registers.change(row, lambda _: Assign(unsettled), gate=gate)
+        await cluster.rests()
+        assert cluster.rows("chunks") == 3
+        await peer.replica.registers.change(row, lambda _: Assign(None), gate=gate)
+        await until(lambda: cluster.rows("chunks") == 0, 3 * HOUR_S)
+
+    simulate(scenario)
+
+
+def test_a_change_of_the_ring_brings_a_walk() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.put(b"key", b"some bytes")
+        await cluster.rests()
+        walked, replica = cluster.walked(), cluster.peers[0].store.peer.replica
+        following = replace(replica.epoch, number=replica.epoch.number + 1)
+        await replica.change_ring(lambda now: now if now.number >= following.number else following)
+        await until(lambda: all(map(gt, cluster.walked(), walked)), 2 * HOUR_S)
+
+    simulate(scenario)
+
+
 def test_reported_garbage_brings_no_walk_in_a_ring_of_many() -> None:
     """Goal: owners of heads that get no report themselves find that it has arrived."""
 
@@ -217,8 +251,7 @@ def test_a_crash_of_one_peer_brings_a_walk_on_all_and_a_stop_does_not(clean: boo
         await cluster.rests()
         walked, peer = cluster.walked(), cluster.peers[1]
         summary = msgpack.unpackb(msgpack.packb(peer.garbage.summary()), use_list=False)
-        replica = peer.store.peer.replica
-        peer.garbage.audit.__init__(replica.env, replica, peer.store.chunks.store, peer.healing.attempts, 1.0)
+        peer.garbage.audit.resume((None, (), ()))  # as in a new process
         if clean:
             peer.garbage.resume(summary)
         await asyncio.sleep(2 * HOUR_S)

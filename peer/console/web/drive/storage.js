@@ -137,7 +137,7 @@ function kinds({ tally, prefix, busy, again }, known) {
       { class: `of-${kind}` },
       h("h3", {}, kind === "deleted" ? h("a", { href: to("~deleted") }, name) : name),
       h("b", {}, size(sums[kind].bytes)),
-      h("span", { class: "soft" }, counted(sums[kind].count, noun)),
+      h("span", { class: "soft" }, counted(sums[kind].count, noun), known && kind !== "files" ? " so far" : ""),
       buttons[kind],
     );
   return [
@@ -267,7 +267,7 @@ export function storage() {
       },
       found: () => ({ tally }),
     };
-  });
+  }, () => Boolean(!prefix && totals(scope)));
   follow((_, __, work) => void work.then(again, again));
   const known = () => (busy.value && !prefix ? totals(scope) : null);
   const body = () => {

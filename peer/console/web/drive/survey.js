@@ -28,8 +28,9 @@ export function where(drive, folder) {
 
 /** Reads the drives until the page closes; after an error it begins again by itself. A drive that refuses is named and
  * left out. `again` starts over, and `state` is the line that says how far it is.
- * @template T @param {() => Drive[]} drives @param {() => Reader<T>} reader */
-export function survey(drives, reader) {
+ * `shows`: whether the page has something to show before the first result.
+ * @template T @param {() => Drive[]} drives @param {() => Reader<T>} reader @param {() => boolean} [shows] */
+export function survey(drives, reader, shows = () => false) {
   const found = signal(/** @type {T | null} */ (null));
   const [looked, busy, wrong] = [signal(0), signal(true), signal("")];
   const refused = signal(/** @type {string[]} */ ([]));
@@ -80,7 +81,8 @@ export function survey(drives, reader) {
     if (wrong.value) return warning(h("p", {}, wrong.value), h("button", { onclick: again }, "Try again"));
     if (!busy.value) return refused.value.map((text) => warning(h("p", {}, text)));
     if (looked.value) return h("p", { class: "soft" }, `${count(looked.value)} names read…`);
-    return found.value ? "" : waiting();
+    if (found.value) return "";
+    return shows() ? h("p", { class: "soft" }, "Reading names…") : waiting();
   });
   return { found, busy, again, state };
 }
