@@ -24,6 +24,7 @@ from typing import Final
 
 import msgpack
 
+from peer.base.lanes import Lane
 from peer.errors import Abstained, AtollError, Corrupt
 from peer.objects.damage import AT_ONCE, Damage, Entry, Unsure, damaged_space
 from peer.objects.heads import INLINE, NAME_BYTES
@@ -125,8 +126,24 @@ class _Count:
         self._sequence, self._start, self._so_far = -1, b"", 0
         self.is_owner, self.total = False, 0
         self.first: Entry | None = None
+        self._fetching = False
 
     def advance(self) -> None:
+        """Count the next page; if the rows are cold, once a thread has fetched it."""
+        if not self._rows.cache.cold:
+            self._advance()
+        elif not self._fetching and (self._start or self._sequence != self._rows.sequence):
+            self._fetching = True
+            prefix = damaged_space(self._replica.epoch.partition_power).prefix(0)
+            page = partial(self._rows.scan, "rows", self._start or prefix, prefix_end(prefix), ROWS_A_PAGE)
+            self._rows.cache.fetch(page, Lane.BACKGROUND, self._fetched)
+
+    def _fetched(self, error: AtollError | None) -> None:
+        self._fetching = False
+        if error is None:
+            self._advance()
+
+    def _advance(self) -> None:
         replica = self._replica
         prefix = damaged_space(replica.epoch.partition_power).prefix(0)
         self.is_owner = replica.me in replica.owners_of_row(prefix).everyone

@@ -102,7 +102,10 @@ class Audit:
         """(AUDIT, tag, [key of a reference]) -> OK, token, [back pointer | None, for each of the first NOTES_A_STEP]."""
         if self._token is None:
             self._token = self._env.rng.getrandbits(63)
-        reply((OK, self._token, [self._back_of(key) for key in message.references[:NOTES_A_STEP]]))
+        reply((OK, self._token, self.backs(message)))
+
+    def backs(self, message: messages.Audit) -> list[bytes | None]:
+        return [self._back_of(key) for key in message.references[:NOTES_A_STEP]]
 
     def _back_of(self, key: bytes) -> bytes | None:
         seated = filter(None, map(self._store.fragments.back_of, self._store.in_seats(key)))

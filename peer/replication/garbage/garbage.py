@@ -527,7 +527,9 @@ class Garbage(Worker):
     async def _is_needless(self) -> bool:
         """Whether the pass that is due need not read all rows (GARBAGE-3). If it must, note on what it begins."""
         requested, self._requested = self._requested, False
-        if all(self._rows.last(table) is None for table in self._tables):
+        if await read_rows(
+            self.env, self._rows, lambda: all(self._rows.last(one) is None for one in self._tables)
+        ):
             return True
         found = await self.audit.survey()
         before, self._began = self._began, found

@@ -127,7 +127,7 @@ class Healing:
         serve(messages.Repair, chunks.on_repair)
         reading(messages.Named, self.attempts.on_named)
         touching(messages.Drop, self.garbage.on_drop, self.garbage.touch_drop, Lane.BACKGROUND)
-        serve(messages.Audit, self.garbage.audit.on_audit)
+        touching(messages.Audit, self.garbage.audit.on_audit, self.garbage.audit.backs, Lane.BACKGROUND)
         reading(messages.References, orphans.on_references)
         reading(messages.Held, orphans.on_held)
         serve(messages.PurgePromise, self.purge.on_promise)

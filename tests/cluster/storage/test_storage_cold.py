@@ -6,6 +6,8 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -24,7 +26,9 @@ FINDS_OUT = 12
 
 
 @contextmanager
-def filled(home: Path, peers: int, objects: int) -> Iterator[tuple[ClusterWorld, list[SlowDisk]]]:
+def filled(
+    home: Path, peers: int, objects: int, chunks: int = 0
+) -> Iterator[tuple[ClusterWorld, list[SlowDisk]]]:
     """Peers with so many objects besides `hot`, and paused workers. Their disks are still fast."""
     slow = SlowDisks(home)
     with ClusterWorld(home, peers, replicas=peers, under=lambda _: slow.command) as world:
@@ -36,7 +40,7 @@ def filled(home: Path, peers: int, objects: int) -> Iterator[tuple[ClusterWorld,
         command(world, "all/pause")
         for index in range(peers):
             world.stop(index)
-            enlarge(world.place(index).directory, 0, objects, 64, 8)
+            enlarge(world.place(index).directory, chunks, objects, 64, 8)
         world.start_again()
         try:
             yield world, disks
@@ -93,6 +97,87 @@ def test_cached_gets_are_answered_while_a_listing_and_other_gets_wait_for_the_di
         wait_until(stays_on_the_loop, "warm reads need no threads")
 
 
+def test_a_cached_large_object_is_read_while_others_wait_for_the_disk(tmp_path: Path) -> None:
+    slow = SlowDisks(tmp_path)
+    with (
+        ClusterWorld(tmp_path, 1, replicas=1, under=lambda _: slow.command) as world,
+        ThreadPoolExecutor(10) as clients,
+    ):
+        disk, bodies = (
+            slow.add(world.place(0).directory / "segments"),
+            [content(at, 300_000) for at in range(11)],
+        )
+        world.call("PUT", "/v1/buckets/bucket")
+        for at, body in enumerate(bodies):
+            world.call("PUT", f"{OBJECT}{at}", body)
+        disk.chill()
+        assert world.call("GET", OBJECT + "10").body == bodies[10]
+        disk.hold()
+        disk.reset()
+        waiting = [clients.submit(world.call, "GET", f"{OBJECT}{at}") for at in range(10)]
+        try:
+            wait_until(lambda: disk.counted.reads >= 8, "all threads for reads wait")
+            assert world.call("GET", OBJECT + "10").body == bodies[10]
+        finally:
+            disk.limit(None)
+        assert [one.result().body for one in waiting] == bodies[:10]
+        assert disk.counted.on_loop == 0
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("code", ["", "2+1"])
+def test_once_the_rows_are_known_to_be_cold_no_request_and_no_worker_reads_them_on_the_loop(
+    tmp_path: Path, code: str
+) -> None:
+    with filled(tmp_path, 3, 20_000, 20_000) as (world, disks), world.client(0, pin=True) as client:
+
+        def chill() -> list[int]:
+            """Return how often each loop has waited since the last call."""
+            waited = [disk.counted.on_loop for disk in disks]
+            for disk in disks:
+                disk.limit(300)
+                disk.chill()
+            return waited
+
+        def find_out() -> None:
+            chill()
+            for peer in range(3):
+                for at in range(5):
+                    world.call("HEAD", OBJECT + f"copy-{at * 3001 + peer * 997:09}", peer=peer)
+            chill()
+
+        wait_until(lambda: all(storage(world, index)["live_count"] > 20_000 for index in range(3)), "counted")
+        if code:
+            world.set_code(code)
+        find_out()
+        waited = []
+        for number, size in enumerate((100, 30_000, 600_000) * 3):
+            key, body = f"copy-{number * 2003:09}", content(number + 2, size)
+            for step in (
+                partial(client.put, "bucket", key, body),
+                partial(world.call, "GET", OBJECT + key, peer=1),
+                partial(world.call, "GET", OBJECT + key, headers={"Range": "bytes=50-60"}, peer=2),
+                partial(client.copy, "bucket", key, "bucket", key + "+"),
+                partial(client.list_page, "bucket", key[:-2]),
+                partial(client.delete, "bucket", key),
+            ):
+                step()
+                waited.append(sum(chill()))
+        # Not zero: the third owner of a write may lose its pages to `chill` between its fetch and its read.
+        assert sum(map(bool, waited)) <= len(waited) // 6, waited
+
+        world.kill(2)  # so that there are hints, and differences
+        for number in range(20):
+            client.put("bucket", f"copy-{number * 991:09}", content(number + 20, 30_000))
+        world.restart(2)
+        find_out()
+        for name in ("hints", "anti-entropy", "usage", "upkeep", "garbage", "tombstones", "index"):
+            command(world, f"{name}/resume")
+            command(world, f"{name}/start")
+        wait_until(lambda: all(disk.counted.reads > 150 for disk in disks), "the workers have read", 120)
+        assert max(disk.counted.on_loop for disk in disks) <= FINDS_OUT
+
+
 @pytest.mark.full
 @pytest.mark.parametrize("workers", [False, True])
 def test_three_peers_stay_healthy_while_a_client_lists_a_cold_bucket(tmp_path: Path, workers: bool) -> None:
@@ -128,3 +213,35 @@ def test_three_peers_stay_healthy_while_a_client_lists_a_cold_bucket(tmp_path: P
             )
         assert disks[0].counted.reads > 100
         assert all(disk.counted.on_loop <= 2 * FINDS_OUT for disk in disks)
+
+
+@pytest.mark.full
+def test_a_disk_whose_commits_queue_behind_reads_is_not_slow(tmp_path: Path) -> None:
+    objects = 200_000
+    with filled(tmp_path, 1, objects) as (world, (disk,)), ThreadPoolExecutor(64) as clients:
+        disk.limit(60, syncs=True)
+        disk.chill()
+        keys = [f"copy-{at * 7919 % objects:09}" for at in range(700)]
+        heads = [clients.submit(world.call, "HEAD", OBJECT + key) for key in keys]
+        while not heads[-1].done():
+            assert world.call("PUT", OBJECT + "small", b"x").status in (200, 503)
+            assert faults(world) == []
+        seconds = 'disk_operation_duration_seconds_bucket{disk="rows",le="%s",operation="commit"}'
+        assert metric(world, 0, seconds % "+Inf") - metric(world, 0, seconds % "0.5") >= 3, "no commit waited"
+
+
+@pytest.mark.full
+def test_scrub_gives_way_to_a_single_client_that_waits_for_the_same_disk(tmp_path: Path) -> None:
+    objects, numbers = 200_000, count()
+    with filled(tmp_path, 1, objects) as (world, (disk,)):
+        disk.limit(10)  # so that the client makes too few requests to count as load
+        disk.chill()
+        command(world, "scrub/resume")
+        command(world, "scrub/start")
+
+        def gives_way() -> bool:
+            world.call("HEAD", OBJECT + f"copy-{next(numbers) * 7919 % objects:09}")
+            workers = world.json_of("/v1/cluster/workers")["workers"]
+            return any(one["worker"] == "scrub" and one["slowed_by"].startswith("clients") for one in workers)
+
+        wait_until(gives_way)
