@@ -26,6 +26,9 @@ from peer.http.ranges import parse_range
 from peer.objects.heads import Found
 
 SLICE_BYTES = 256 * 1024
+QUICK_SLICE_BYTES = 1024 * 1024
+QUICK_AFTER_BYTES, QUICK_S = 8 * 1024 * 1024, 0.05
+"""A client gets larger slices, which cost less CPU time, once it has promptly taken more than the sockets hold."""
 COPIED_BYTES = 512 * 1024
 SMALL_BYTES = 256 * 1024
 SLOW_S = 0.5
@@ -134,6 +137,7 @@ class _Sender:
         self._stop = stop
         self._at = 0
         self._slow = False
+        self._quick_bytes = 0  # sent since a slice last took longer than QUICK_S
         self._response: web.StreamResponse
         self.transfer = Transfer(call.request, call.context.transfers)
 
@@ -169,12 +173,15 @@ class _Sender:
         transfer = self.transfer
         transfer.lent = True
         try:
-            for at in range(0, len(view), SLICE_BYTES):
-                part = view[at : at + SLICE_BYTES]
+            while view:
+                size = QUICK_SLICE_BYTES if self._quick_bytes >= QUICK_AFTER_BYTES else SLICE_BYTES
+                part, view = view[:size], view[size:]
                 transfer.waits()
                 await self._response.write(part if len(part) > 65536 else bytes(part))
                 self._moved(len(part))
-                if transfer.waited_s() > SLOW_S:
+                waited_s = transfer.waited_s()
+                self._quick_bytes = self._quick_bytes + len(part) if waited_s < QUICK_S else 0
+                if waited_s > SLOW_S:
                     self._slow = True
                     return
         finally:
