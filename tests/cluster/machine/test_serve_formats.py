@@ -7,6 +7,8 @@ tests/data/level-5.tar.xz has the three disks of a machine with the code 2+1, wi
 
 tests/data/level-6.tar.xz is one disk of 0.12.0. LIMITED was applied to it, "ann/a" and "bob/a" were put, and the root key
 was replaced by "second" with the secret GIVEN.
+
+`tests.support.level_fixture` describes and makes tests/data/level-7.tar.xz.
 """
 
 from __future__ import annotations
@@ -19,7 +21,10 @@ import pytest
 from peer.client import Client
 from peer.errors import Denied
 from peer.storage.offline import OfflineSegments
+from peer.storage.records import sums_fit
 from tests import FIXTURES
+from tests.support import level_fixture
+from tests.support.cluster_tools import listing
 from tests.support.cluster_world import PATIENCE_S
 from tests.support.machine_world import MachineWorld
 
@@ -102,3 +107,28 @@ def test_a_disk_of_format_level_6_keeps_its_policies_provider_and_root_key(tmp_p
                 ann.get("kept", "bob/a")
             with pytest.raises(Denied):
                 ann.put("kept", "ann/b", b"")
+
+
+def test_disks_of_format_level_7_have_fitting_sums_and_list_their_keys(tmp_path: Path) -> None:
+    """Goal: the sums of blocks and the index of keys are stored formats. A get would not show sums that no longer fit."""
+    with MachineWorld(tmp_path, disks=3, start=False) as world:
+        machine = world.machines[0]
+        with tarfile.open(level_fixture.FIXTURE) as archive:
+            archive.extractall(machine.place, filter="data")
+        for segments in (disk / "segments" for disk in machine.disks):
+            records = list(OfflineSegments(segments).scan())
+            assert len(records) == level_fixture.RECORDS
+            for name, extent in records:
+                record = memoryview((segments / f"{extent.segment:08d}.seg").read_bytes())[extent.offset :]
+                assert extent.summed and sums_fit(record, name, extent.length, range(extent.length))
+        machine.start()
+        world.wait_healthy()
+        with world.client() as client:
+            assert {
+                one.key: client.get("kept", one.key).read() for one in listing(client, "kept")
+            } == level_fixture.OBJECTS
+            for key in ("a/coded", "a/copied"):
+                assert (
+                    client.get("kept", key, span=(70_000, 80_000)).read()
+                    == level_fixture.OBJECTS[key][70_000:80_000]
+                )
