@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import threading
@@ -398,8 +399,9 @@ def test_free_space_is_measured_again_after_each_new_segment(
     free = limits.floor + 5 * limits.least
 
     def free_bytes() -> int:
-        segments = sum(entry.stat().st_size for entry in files._files.path.iterdir())
-        return free - segments
+        while True:
+            with contextlib.suppress(FileNotFoundError):  # a seal has renamed a segment
+                return free - sum(entry.stat().st_size for entry in files._files.path.iterdir())
 
     monkeypatch.setattr(files._files, "free_bytes", free_bytes)
     stored = 0
