@@ -15,6 +15,7 @@ tools that work on stopped peers' disks use them, too. A running peer reads with
 from __future__ import annotations
 
 import struct
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterator
 from typing import NamedTuple, Protocol
 
@@ -38,6 +39,7 @@ PIECE = struct.Struct(">32sI16s")
 COVERED = struct.Struct(">32sQ")
 """Name of a manifest, and the number of the object's bytes that are in its chunks."""
 NO_SALT = bytes(16)
+RECENT_BYTES = 8 << 20
 
 
 PART_LISTS = "part_lists"
@@ -191,6 +193,25 @@ class Pieces:
             listed = await self._load(run.manifest) if run.manifest else run.listed
             self._here = run.pieces(listed, self._start, self._first)
         return piece
+
+
+class RecentManifests:
+    """The manifests that were used last, up to RECENT_BYTES, so that each range of a large object need not read its list
+    again. A manifest never changes, as its name is its hash."""
+
+    def __init__(self, load: Callable[[bytes], Awaitable[bytes]]) -> None:
+        self._load = load
+        self._kept: OrderedDict[bytes, bytes] = OrderedDict()
+        self._bytes = 0
+
+    async def load(self, name: bytes) -> bytes:
+        """Return the content of a manifest. Raises as `load` of the constructor."""
+        listed = self._kept.get(name) or await self._load(name)
+        self._bytes += len(listed) - len(self._kept.pop(name, b""))
+        self._kept[name] = listed
+        while self._bytes > RECENT_BYTES:
+            self._bytes -= len(self._kept.popitem(last=False)[1])
+        return listed
 
 
 class Lists:

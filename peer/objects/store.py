@@ -28,7 +28,7 @@ from peer.objects.copies import Copies
 from peer.objects.damage import Damage
 from peer.objects.heads import ACL, INLINE, NEVER, NULL, SUMS, USER, Bucket, Found, Head
 from peer.objects.history import GarbageCan, Version, is_current
-from peer.objects.layout import Pieces, too_large
+from peer.objects.layout import Pieces, RecentManifests, too_large
 from peer.objects.locks import UNLOCKED, Default, Lock, no_locks
 from peer.objects.masters import Masters
 from peer.objects.multipart import Multipart
@@ -110,6 +110,7 @@ class Objects:
         self.pool = pool
         self._env = replica.env
         self._replica = replica
+        self._manifests = RecentManifests(chunks.load)
         rekeying = Rekeying(self.uploads, self.keys, garbage)
         self._writes = Writes(replica, chunks, self.buckets, rekeying, garbage)
         self.copies = Copies(self._writes, self._admitted)
@@ -416,7 +417,8 @@ class Objects:
             with Lease(memoryview(found.inline or b"")[start:stop]) as lease:
                 yield lease
             return
-        pieces = Pieces(self.chunks.load, head, self.chunk_bytes, start)
+        load = self._manifests.load if stop - start < head.size else self.chunks.load
+        pieces = Pieces(load, head, self.chunk_bytes, start)
         coming: asyncio.Task[Lease] | None = None
         at = start
         try:

@@ -112,6 +112,14 @@ def test_a_range_of_a_copy_costs_its_bytes_from_the_own_disk_and_from_another(tm
 
 
 @pytest.mark.full
+def test_only_the_first_range_of_a_large_object_reads_its_list_of_chunks(tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path, 1, replicas=1, options=["--chunk-size", "64KiB"]) as world:
+        store(world, DATA, -(-len(DATA) // (64 * KIB)) + 1)
+        first, second = (cost(disks_of(world), by_api(world, 0), MIB, 9) for _ in range(2))
+        assert 0 < second < first <= 128 * KIB
+
+
+@pytest.mark.full
 def test_a_range_of_fragments_costs_its_bytes_and_a_damaged_one_is_rebuilt(tmp_path: Path) -> None:
     with ClusterWorld(tmp_path, 3) as world:
         world.set_code("2+1")

@@ -17,8 +17,10 @@ from peer.objects.layout import (
     COVERED,
     PIECE,
     PIECES_IN_HEAD,
+    RECENT_BYTES,
     Piece,
     Pieces,
+    RecentManifests,
     in_manifest,
     names_in_head,
     names_in_manifest,
@@ -147,3 +149,21 @@ def test_a_head_whose_chunk_list_is_truncated_raises_corrupt(sized: bool, count:
 def test_inline_bytes_have_no_chunks() -> None:
     one = Object(Head(5, "etag", 0, "x/y", None, b"", INLINE, b""), {}, [])
     assert one.pieces() == [] and names_in_head(one.head) == (b"", 0)
+
+
+def test_recent_manifests_are_loaded_once_and_the_least_used_gives_way() -> None:
+    loaded: list[bytes] = []
+
+    async def load(name: bytes) -> bytes:
+        loaded.append(name)
+        await asyncio.sleep(0)
+        return name * (RECENT_BYTES // 2)
+
+    async def use() -> None:
+        recent = RecentManifests(load)
+        await asyncio.gather(recent.load(b"a"), recent.load(b"a"))
+        for name in (b"b", b"a", b"c", b"a", b"b"):
+            assert (await recent.load(name))[:1] == name
+
+    asyncio.run(use())
+    assert loaded == [b"a", b"a", b"b", b"c", b"b"]
