@@ -72,10 +72,19 @@ def _minio_server(root: Account, *drives: str | Path) -> tuple[list[str | Path],
 @contextmanager
 def minio(home: Path) -> Iterator[Account]:
     """Start MinIO with one drive, `home`/drive; yield its root user."""
+    with minio_alone(home) as ((root,), _):
+        yield root
+
+
+@contextmanager
+def minio_alone(home: Path) -> Iterator[tuple[list[Account], list[int]]]:
+    """As `minio`; yield the root user and the pid, as `minio_cluster` does."""
     root = Account(f"http://127.0.0.1:{free_base(1)}", "root", secrets.token_hex(16))
     command, environment = _minio_server(root, home / "drive")
-    with _serving(home, root, *command, **environment):
-        yield root
+    home.mkdir(parents=True, exist_ok=True)
+    with _started(home, *command, **environment) as server:
+        _wait(server, home, root)
+        yield [root], [server.pid]
 
 
 @contextmanager
@@ -148,21 +157,42 @@ def garage(home: Path, database: str = "lmdb") -> Iterator[Account]:
 @contextmanager
 def seaweedfs(home: Path) -> Iterator[Account]:
     """Start master, volume server, filer and S3 gateway of SeaweedFS as one process; yield a key that may do all."""
+    with seaweedfs_cluster(home, 1) as ((key,), _):
+        yield key
+
+
+@contextmanager
+def seaweedfs_cluster(
+    home: Path, copies: int, volume_mb: int = 64
+) -> Iterator[tuple[list[Account], list[int]]]:
+    """As `seaweedfs`, with a further volume server for each further copy; yield the key, and the pids of all servers."""
     port = free_base(2)
     key = Account(f"http://127.0.0.1:{port}", "root", secrets.token_hex(16))
     pair = {"accessKey": key.access, "secretKey": key.secret}
     identity = {"name": "root", "credentials": [pair], "actions": ["Admin"]}
+    (home / "data").mkdir(parents=True)
     (home / "s3.json").write_text(json.dumps({"identities": [identity]}))
-    (home / "data").mkdir()
     ports = [f"{part}.port{kind}" for part in ("s3", "master", "volume", "filer") for kind in ("", ".grpc")]
-    with (
-        TemporaryDirectory() as sockets,  # their paths must be short
-        _serving(
-            home, key, _program("weed"), f"-logdir={home}", "server", f"-dir={home}/data", "-ip=127.0.0.1",
-            "-master.telemetry=false", "-master.peers=none", "-master.volumeSizeLimitMB=64", "-volume.max=1000",
-            "-s3", f"-s3.config={home}/s3.json", "-s3.port.iceberg=0",
+    with TemporaryDirectory() as sockets, ExitStack() as running:  # the paths of sockets must be short
+        first = running.enter_context(_started(
+            home, _program("weed"), f"-logdir={home}", "server", f"-dir={home}/data", "-ip=127.0.0.1",
+            "-master.telemetry=false", "-master.peers=none", f"-master.volumeSizeLimitMB={volume_mb}", "-volume.max=1000",
+            f"-master.defaultReplication=00{copies - 1}", "-s3", f"-s3.config={home}/s3.json", "-s3.port.iceberg=0",
             *(f"-{name}={port + at}" for at, name in enumerate(ports)),
             *(f"-{part}.localSocket={sockets}/{part}" for part in ("s3", "filer")),
-        ),
-    ):  # fmt: skip
-        yield key
+        ))  # fmt: skip
+        _wait(first, home, key)
+        pids = [first.pid]
+        for number in range(1, copies):
+            (its := home / f"volume{number}").mkdir()
+            own = port + len(ports) + 2 * number
+            pids.append(running.enter_context(_started(
+                its, _program("weed"), f"-logdir={its}", "volume", f"-dir={its}", "-ip=127.0.0.1", "-max=1000",
+                f"-port={own}", f"-port.grpc={own + 1}", f"-master=127.0.0.1:{port + 2}.{port + 3}",
+            )).pid)  # fmt: skip
+        master = Account(f"http://127.0.0.1:{port + 2}", "", "")
+        wait_until(
+            lambda: master.send("GET", "dir/status", signed=False).body.count(b'"Url"') == copies,
+            "all volume servers have joined", START_S,
+        )  # fmt: skip
+        yield [key], pids

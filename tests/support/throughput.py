@@ -8,9 +8,9 @@ import re
 import subprocess
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from itertools import count
+from itertools import count, cycle
 from pathlib import Path
 from statistics import median
 
@@ -24,9 +24,9 @@ from tools.bench.bodies import Bodies
 from tools.bench.load import Load
 from tools.bench.sources import Put, S3Heads
 from tools.bench.stats import Round
-from tools.bench.target import cpu_of_pid
+from tools.bench.target import Peer, Target
 from tools.bench.wire import Endpoint
-from tools.bench.workloads import LARGE, LARGE_CLIENTS
+from tools.bench.workloads import LARGE, LARGE_CLIENTS, Plan, Runner
 
 BUCKET = "bench"
 ROUNDS = 5
@@ -38,6 +38,20 @@ _NEW_NETWORK = 0x40000000
 def proc_sum(pids: Sequence[int], file: str, name: str) -> int:
     texts = (Path(f"/proc/{pid}/{file}").read_text() for pid in pids)
     return sum(int(number) for text in texts for number in re.findall(rf"(?m)^{name}:\s+(\d+)", text))
+
+
+def exact_cpu_s(pids: Iterable[int]) -> float:
+    """By the CPU clocks of these processes, as /proc counts only hundredths of a second. An ended one counts 0."""
+    used_s = 0.0
+    for pid in pids:
+        with suppress(OSError):
+            used_s += time.clock_gettime(~pid << 3 | 2)  # what clock_getcpuclockid returns
+    return used_s
+
+
+class _Local(Target):
+    async def cpu_s(self) -> float:
+        return exact_cpu_s(peer.pid for peer in self.peers if peer.pid)
 
 
 def store_small(world: ClusterWorld, bucket: str, keys: Iterable[str], size: int = 4096) -> Round:
@@ -72,7 +86,14 @@ class Servers:
         return len(self.names) * LARGE
 
     def cpu_s(self) -> float:
-        return sum(cpu_of_pid(pid) or 0.0 for pid in self.pids)
+        return exact_cpu_s(self.pids)
+
+    def runner(self, plan: Plan) -> Runner:
+        """Runs the S3 workloads of `atoll bench` on these servers, which need not be Atoll's."""
+        ends = [Endpoint.of(one.url) for one in self.accounts]
+        peers = [Peer(str(pid), end, pid, end) for pid, end in zip(self.pids, cycle(ends))]
+        heads = S3Heads(BUCKET, self.accounts[0].access, self.accounts[0].secret)
+        return Runner(_Local(peers, ends, heads, 4 << 20, ""), Bodies(BUCKET), plan, lambda _: None)
 
     def put(self) -> float:
         """Store one new object by each client. Returns MB per CPU-second."""

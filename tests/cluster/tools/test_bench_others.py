@@ -1,0 +1,204 @@
+"""The workloads of `atoll bench` beside MinIO and SeaweedFS, and beside an earlier version (docs/benchmarks.md)."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from statistics import mean, stdev
+
+import pytest
+import uvloop
+
+from tests.support.cluster_world import ClusterWorld
+from tests.support.earlier import BEFORE_INVENTORIES, earlier_code, runs
+from tests.support.other_stores import minio_alone, minio_cluster, seaweedfs_cluster
+from tests.support.throughput import BUCKET, LINGER_S, Servers, own_network, proc_sum
+from tools.bench.bodies import Bodies
+from tools.bench.figures import FIGURES
+from tools.bench.report import number
+from tools.bench.stats import Result, Round, summarise
+from tools.bench.workloads import BY_NAME, RANGED, Plan, Runner
+
+pytestmark = pytest.mark.full
+
+Figure = Callable[[str, object], None]
+
+HOSTS = ("198.18.0.1", "198.18.0.2", "198.18.0.3")
+ROWS = {
+    "s3-list-folder": "list a folder of three keys",
+    "s3-probe": "is there a key in this folder? (`max-keys=1`)",
+    "s3-list-top": "list the top, three folders",
+    "s3-list-folders": "list 1,000 folders",
+    "s3-list-deleted": "list a tree whose 3,000 keys were just deleted",
+    "s3-range-4k": "range of 4 KiB of a large object",
+    "s3-range-128k": "range of 128 KiB",
+    "s3-put-parts": "put 32 MiB in four parts",
+    "s3-delete-1000": "delete 1,000 keys with one request",
+}
+TURNS = 5
+QUIET_CORES, QUIET_S = 0.05, 20
+PAIRS = {"s3-get-4k": 36, "s3-head": 36, "s3-put-4k": 72}
+"""Reads come first, while both clusters hold the same. Puts vary most, by their checkpoints."""
+WARM_PAIRS = 8
+
+
+def turn(runner: Runner, name: str) -> Round:
+    one = uvloop.run(runner.turn(BY_NAME[name]))
+    assert one.ops and not one.errors, (name, one.errors)
+    return one
+
+
+def let_rest(stores: Mapping[str, Servers]) -> None:
+    """Give the servers up to QUIET_S for the work that the last requests have left."""
+    for _ in range(QUIET_S):
+        before = [one.cpu_s() for one in stores.values()]
+        time.sleep(1)
+        if all(one.cpu_s() - then < QUIET_CORES for one, then in zip(stores.values(), before, strict=True)):
+            return
+
+
+def measure(stores: Mapping[str, Servers], runners: Mapping[str, Runner], name: str) -> list[Result]:
+    """A turn that prepares and warms up, then TURNS that count. Each begins with another store."""
+    workload, order = BY_NAME[name], list(stores)
+    for runner in runners.values():
+        turn(runner, name)
+    let_rest(stores)
+    rounds: dict[str, list[Round]] = {store: [] for store in stores}
+    for _ in range(TURNS):
+        for store in (order := [*order[1:], order[0]]):
+            before_s = stores[store].cpu_s()
+            rounds[store].append(one := turn(runners[store], name))
+            if workload.kind == "parts":
+                time.sleep(LINGER_S)
+                one.cpu_s = stores[store].cpu_s() - before_s
+    return [summarise(name, workload.clients or 0, workload.size, its) for its in rounds.values()]
+
+
+def cold_range_kib(servers: Servers, directory: Path) -> float:
+    """What one range of 4 KiB fetches from the disk after the store's files were dropped from the page cache."""
+    for file in filter(Path.is_file, directory.rglob("*")):
+        with suppress(FileNotFoundError), file.open("rb") as opened:
+            os.fsync(opened.fileno())
+            os.posix_fadvise(opened.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    before = proc_sum(servers.pids, "io", "read_bytes")
+    servers.accounts[0].do("GET", f"{BUCKET}/{RANGED}", headers={"range": "bytes=30000000-30004095"})
+    return (proc_sum(servers.pids, "io", "read_bytes") - before) / 1024
+
+
+def check_what_was_written(stores: Mapping[str, Servers]) -> None:
+    """The workloads have compared each listing and range. Here, all stores have the same uploads and no deleted key."""
+    seen = []
+    for servers in stores.values():
+        account = servers.accounts[-1]
+        page = account.do("GET", BUCKET, {"prefix": "s3-"}).xml
+        seen.append([(one.findtext("Key", ""), one.findtext("ETag")) for one in page.iter("Contents")])
+        assert len(seen[-1]) == 1 + TURNS
+        for key, _ in seen[-1]:
+            body = account.do("GET", f"{BUCKET}/{key}").body
+            assert Bodies(BUCKET).matches(key, BY_NAME["s3-put-parts"].size, body)
+    assert all(one == seen[0] for one in seen), seen
+
+
+@contextmanager
+def three_stores(directory: Path, servers: int) -> Iterator[dict[str, Servers]]:
+    """Atoll, MinIO and SeaweedFS with one server or three, each in a directory of its name."""
+    with ExitStack() as running:
+        home = directory / "MinIO"
+        minio = running.enter_context(minio_cluster(home, HOSTS) if servers > 1 else minio_alone(home))
+        weed = running.enter_context(seaweedfs_cluster(directory / "SeaweedFS", servers, volume_mb=1024))
+        world = running.enter_context(
+            ClusterWorld(directory / "Atoll", servers, replicas=servers, executed=True)
+        )
+        yield {"Atoll": Servers.of(world), "MinIO": Servers(*minio), "SeaweedFS": Servers(*weed)}
+    shutil.rmtree(directory)
+
+
+def test_folders_ranges_parts_and_deletions_beside_minio_and_seaweedfs(
+    large_path: Path, record_property: Figure
+) -> None:
+    """Goal: all three give the right answers to the same requests. Prints what each request costs them."""
+    table = ["", "| | Atoll | MinIO | SeaweedFS | aim |", "|---|---|---|---|---|"]
+
+    def add(label: str, values: Iterable[float | None], aim: float | None = None) -> None:
+        table.append(f"| {label} | {' | '.join(map(number, values))} | {f'{aim:,g}' if aim else ''} |")
+
+    with own_network(*HOSTS):
+        with three_stores(large_path / "three", 3) as stores:
+            plan = Plan(seconds=0.6, deadline_s=300, verify=True)
+            runners = {store: servers.runner(plan) for store, servers in stores.items()}
+            for name, label in ROWS.items():
+                results = measure(stores, runners, name)
+                aim = next(
+                    one.aim for one in FIGURES if one.measure({name: results[0]}) and one.unit == "CPU ms"
+                )
+                add(f"{label}, CPU ms", (one.cpu_ms for one in results), aim)
+                if name == "s3-range-4k":
+                    add(
+                        "KiB read for it, from files and sockets",
+                        ((one.read_bytes or 0) / 1024 for one in results),
+                        128,
+                    )
+                    cold = [
+                        cold_range_kib(one, large_path / "three" / store) for store, one in stores.items()
+                    ]
+                    add("KiB from the disk, with a cold cache", cold)
+                    for servers in stores.values():  # warms it again
+                        servers.accounts[0].do("GET", f"{BUCKET}/{RANGED}")
+            check_what_was_written(stores)
+        with three_stores(large_path / "one", 1) as stores:
+            runners = {
+                store: servers.runner(Plan(deadline_s=300, verify=True)) for store, servers in stores.items()
+            }
+            for runner in runners.values():
+                turn(runner, "s3-get-64m")
+                runner.plan = Plan(
+                    deadline_s=300
+                )  # a client that compares is slow, which changes the servers' work
+            results = measure(stores, runners, "s3-get-64m")
+            add("one server: get 64 MiB, MB per CPU-second", (one.mb_per_cpu_s for one in results), 1000)
+    record_property("medians of all servers together", "\n".join(table))
+    record_property("load of the machine", os.getloadavg())
+
+
+def in_pairs(
+    clusters: Sequence[Servers], runners: Sequence[Runner], name: str, pairs: int
+) -> list[list[float]]:
+    """For every two pairs of turns, the requests per CPU-second of both clusters. A cluster's time includes the other's
+    turns, in which it finishes what it has put off."""
+    rates = []
+    for pair in range(0, pairs, 2):
+        before = [one.cpu_s() for one in clusters]
+        done = [0, 0]
+        for at in (0, 1, 1, 0) if pair % 4 else (1, 0, 0, 1):
+            done[at] += turn(runners[at], name).ops
+        rates.append(
+            [ops / (one.cpu_s() - then) for ops, one, then in zip(done, clusters, before, strict=True)]
+        )
+    return rates
+
+
+def test_small_requests_beside_an_earlier_version(large_path: Path, record_property: Figure) -> None:
+    """Prints the requests per CPU-second as a share of 0.12.0's, with twice the standard error of that share."""
+    earlier = earlier_code(large_path / "code", BEFORE_INVENTORIES)
+    with (
+        ClusterWorld(large_path / "old", code=earlier, executed=True) as old,
+        ClusterWorld(large_path / "new", executed=True) as new,
+    ):
+        assert runs(old, 0, earlier) and runs(new, 0, None)
+        clusters = [Servers.of(old), Servers.of(new)]
+        runners = [one.runner(Plan(seconds=0.3, deadline_s=300)) for one in clusters]
+        in_pairs(clusters, runners, "s3-get-4k", 2 * WARM_PAIRS)  # a start leaves work behind
+        for name, pairs in PAIRS.items():
+            in_pairs(clusters, runners, name, WARM_PAIRS)
+            rates = in_pairs(clusters, runners, name, pairs)
+            shares = [now / then for then, now in rates]
+            then, now = map(mean, zip(*rates, strict=True))
+            error = 2 * stdev(shares) / len(shares) ** 0.5
+            record_property(
+                name, f"0.12.0 {then:,.0f}, now {now:,.0f} per CPU-second: {now / then:.1%} ± {error:.1%}"
+            )
+    record_property("load of the machine", os.getloadavg())
