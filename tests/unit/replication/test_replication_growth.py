@@ -191,7 +191,7 @@ def test_a_report_that_reaches_no_other_owner_brings_a_walk() -> None:
             peer.store.peer.replica.acceptor.watchers.remove(peer.garbage.audit.watch)
         with cluster.world.lost(DROP):
             await cluster.objects.delete("plain", b"key")
-            await asyncio.sleep(1)
+            await until(lambda: not cluster.peers[0].store.peer.disk.tables["chunks"], 4 * HOUR_S)
         await until(lambda: cluster.rows("chunks") == 0, 3 * HOUR_S)
 
     simulate(scenario)
