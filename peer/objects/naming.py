@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import assert_never
 
 from peer.errors import Corrupt
-from peer.objects.bucketkeys import KEYS_ID, KeyRecord
+from peer.objects.bucketkeys import KeyRecord, chunk_in
 from peer.objects.heads import INLINE
 from peer.objects.history import NULL_COLUMN, column_of
 from peer.objects.keyrows import (
@@ -19,10 +19,10 @@ from peer.objects.keyrows import (
     read_row,
 )
 from peer.objects.layout import names_in_head, names_in_manifest
+from peer.replication.chunks.rows import split_names
 from peer.replication.garbage.attempt_state import Naming
 from peer.replication.garbage.attempts import place_of
 from peer.replication.keys import HISTORY, OBJECT, PART, SYSTEM
-from peer.storage.records import NAME_BYTES
 
 
 def attempt_named(row: bytes, payload: bytes) -> bytes:
@@ -43,9 +43,8 @@ def attempt_named(row: bytes, payload: bytes) -> bytes:
 
 def first_chunk(row: bytes, payload: bytes) -> tuple[bytes, bytes] | None:
     """Return the name of the first chunk that any row names, with the attempt; None if it names none. Raises Corrupt."""
-    if row[0] == SYSTEM and row[3:11] == KEYS_ID:
-        key = KeyRecord.decode(payload)
-        return key.name, key.attempt
+    if row[0] == SYSTEM and (name := chunk_in(row, payload)):
+        return name, KeyRecord.decode(payload).attempt
     match read_row(row, payload) if row[0] in (OBJECT, HISTORY, PART) else None:
         case HeadRow(head=head) | HistoryRow(head=head) if head.kind != INLINE:
             names, attempt = names_in_head(head)[0], head.holder
@@ -53,7 +52,7 @@ def first_chunk(row: bytes, payload: bytes) -> tuple[bytes, bytes] | None:
             names, attempt = names_in_head(record)[0], record.attempt
         case _:
             return None
-    return (names[:NAME_BYTES], attempt) if names else None
+    return (split_names(names)[0], attempt) if names else None
 
 
 def rows_naming(back: bytes, attempt: bytes) -> list[bytes]:

@@ -9,7 +9,7 @@ AUDIT-2  These are lapses: a report that this peer could not queue or deliver; a
     row names its attempt; a dead reference that was found and not reported; and the replacement of a row about which this
     peer may have misled a walk, because its copy was outdated or could not be decoded.
 
-Below SEEKS_LEVEL not every peer audits. Then any change of a register counts as a lapse.
+Below LEVEL not every peer audits. Then any change of a register counts as a lapse.
 """
 
 from __future__ import annotations
@@ -25,7 +25,6 @@ from blake3 import blake3
 
 from peer.errors import Corrupt, Unavailable
 from peer.replication import messages
-from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.chunks.rows import NAME_END, chunk_key
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Cluster, Env, Reply, RowStore, read_rows
@@ -37,6 +36,8 @@ from peer.replication.quorum import ask
 from peer.replication.registers.acceptor import Stored
 from peer.replication.value import payload_of
 
+LEVEL = 7
+"""The format level from which all members answer AUDIT."""
 NOTES_MOST = 20_000
 NOTES_A_STEP = 256
 ASK_S = 5.0
@@ -82,7 +83,7 @@ class Audit:
 
     @property
     def _all_audit(self) -> bool:
-        return self._cluster.epoch.format_level >= SEEKS_LEVEL
+        return self._cluster.epoch.format_level >= LEVEL
 
     async def survey(self) -> bytes | None:
         """A hash that stays the same while there is no lapse, and the epoch and the living members stay. None if the ring
@@ -143,11 +144,15 @@ class Audit:
             left = await self._still_there([key for note in notes if (key := self._witness(note))])
         except Unavailable:
             self._notes.extend(note._replace(due_s=self._env.now() + self._after_s) for note in notes)
+        except BaseException:
+            self.lapse()  # the notes are dropped, so that they cannot fail again and again
+            raise
         else:
             if not all(await self._states.named(left)):
                 self.lapse()
-        for _ in notes:
-            self._notes.popleft()
+        finally:
+            for _ in notes:
+                self._notes.popleft()
         return len(notes) == NOTES_A_STEP
 
     def _witness(self, note: _Note) -> bytes | None:

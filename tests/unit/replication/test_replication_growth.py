@@ -15,6 +15,7 @@ import pytest
 from peer.accounts.counting import Counting
 from peer.accounts.sweep import Sweep, rules
 from peer.objects import upkeep
+from peer.objects.bucketkeys import KeyId, KeyRecord, Policy, key_row, policy_row
 from peer.objects.damage_search import DamageSearch
 from peer.objects.heads import ENABLED, Unsettled
 from peer.objects.lifecycle import SETTING, Lifecycle
@@ -214,6 +215,13 @@ def test_garbage_goes_that_a_walk_took_for_live_because_a_head_was_unsettled() -
         await until(lambda: cluster.rows("chunks") == 0, 3 * HOUR_S)
 
     simulate(scenario)
+
+
+def test_the_policy_of_encryption_names_no_chunk() -> None:
+    """Goal: its row is among those of the buckets' keys, and has as many fields."""
+    assert NAMING.first_chunk(policy_row(8), Policy(True, b"master").encode()) is None
+    key = KeyRecord(b"a" * 20, b"n" * 32)
+    assert NAMING.first_chunk(key_row(KeyId(b"b" * 8, 1), 8), key.encode()) == (key.name, key.attempt)
 
 
 def test_a_change_of_the_ring_brings_a_walk() -> None:
