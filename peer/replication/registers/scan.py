@@ -44,11 +44,11 @@ from peer.replication import messages
 from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.env import Env, Reply, RowStore
 from peer.replication.keys import OBJECT, PREFIX_BYTES, Space, gate_key_of, prefix_end
-from peer.replication.messages import GATE_REFUSED, OK, SCAN, STALE
+from peer.replication.messages import EPOCH_GET, GATE_REFUSED, OK, SCAN, STALE
 from peer.replication.quorum import HEDGE_S, Owners, Round, Send
 from peer.replication.registers.coordinator import Current, Registers, Ring
 from peer.replication.registers.gates import GateRefused, Gates
-from peer.replication.registers.seek import SEEK_S, Seek, View
+from peer.replication.registers.seek import READING_S, Seek, View
 from peer.replication.value import (
     BALLOT_SLICE,
     KIND_SLICE,
@@ -74,7 +74,7 @@ WALK_ROWS = 8_000
 STEP_LEAST = 64
 """How many rows a walk reads at least in its second step and later, after the first found too few live ones."""
 SCAN_S = 2.0
-"""How long to wait for the answers that a page needs."""
+"""How long to wait for the answers that a page needs, without a sign of life from an owner that has yet to answer."""
 ALL_S = 0.03
 """How long to wait for all owners of a doubtful shard, before a majority is enough."""
 READS_AT_ONCE = 32
@@ -347,16 +347,14 @@ class Scans:
             for member in seek.awaited():
                 self._ring.was_late(member)
             seek.ask_the_others()
-            if not await self._until(
-                seek.rounds, seek.has_majorities, SEEK_S / 4 if seek.lacks_index() else SEEK_S
-            ):
+            if not await self._patiently(seek.rounds, seek.has_majorities):
                 if seek.lacks_index():
                     return None
                 raise _failure(seek.rounds)
         proven = seek.judge()
         if (proven is None or proven.unsure) and not seek.has_all():
             seek.ask_the_others()
-            await self._until(seek.rounds, seek.has_all, ALL_S + 2 * (self._env.now() - began_s))
+            await self._until(seek.rounds, seek.has_all, ALL_S + min(2 * (self._env.now() - began_s), SCAN_S))
             proven = seek.judge()
         if proven is None:
             return None
@@ -420,7 +418,7 @@ class Scans:
                     spares.setdefault((shard.order[shard.asked], one.mode), []).append(shard)
                     shard.asked += 1
         asked += self._ask_all(spares, ask)
-        await self._gather(asked, shards, self._complete, SCAN_S)
+        await self._gather(asked, shards, self._complete)
 
     async def _second_round(self, shards: list[_Shard], ask: _Range) -> None:
         """Ask every owner of the doubtful shards for rows, which go to `answers` of each shard; its `rows` are cleared.
@@ -434,9 +432,7 @@ class Scans:
         asked = self._ask_all(batches, ask, second=True)
         if await self._gather(
             asked, shards, lambda shard: len(shard.answers) == len(shard.owners.everyone), ALL_S
-        ) or await self._gather(
-            asked, shards, lambda shard: shard.owners.majority(shard.answers.keys()), SCAN_S
-        ):
+        ) or await self._gather(asked, shards, lambda shard: shard.owners.majority(shard.answers.keys())):
             return
         raise _failure([one.round for one in asked])
 
@@ -469,22 +465,43 @@ class Scans:
         )
         if walk:  # peers of format level 1 refuse a message with this field
             message = (*message, walk)
-        one = Round(self._env, self._send, message, 1, SCAN_S if mode == ROWS else SCAN_S / 2 + HEDGE_S)
+        one = Round(self._env, self._send, message, 1, READING_S)
         one.start([member])
         return _Asked(member, mode, batch, second, one)
 
     async def _gather(
-        self, asked: list[_Asked], shards: list[_Shard], enough: Callable[[_Shard], bool], most_s: float
+        self,
+        asked: list[_Asked],
+        shards: list[_Shard],
+        enough: Callable[[_Shard], bool],
+        most_s: float | None = None,
     ) -> bool:
-        """Take answers until `enough` holds for every shard, all requests have ended, or `most_s` seconds have passed.
-        Return whether `enough` holds for every shard."""
+        """Take answers until `enough` holds for every shard, all requests have ended, or `most_s` seconds have passed
+        (None: see `_patiently`). Return whether `enough` holds for every shard."""
 
         def taken() -> bool:
             for one in asked:
                 one.take()
             return all(map(enough, shards))
 
-        return await self._until([one.round for one in asked], taken, most_s)
+        rounds = [one.round for one in asked]
+        return await (
+            self._patiently(rounds, taken) if most_s is None else self._until(rounds, taken, most_s)
+        )
+
+    async def _patiently(self, rounds: list[Round], enough: Callable[[], bool]) -> bool:
+        """As `_until`, for SCAN_S; and on while an owner that is awaited answers a message that needs no disk."""
+        until_s = self._env.now() + READING_S  # a message to this peer itself has no deadline
+        if await self._until(rounds, enough, SCAN_S / 2):
+            return True
+        while awaited := [member for one in rounds for member in one.sent]:
+            alive = Round(self._env, self._send, (EPOCH_GET, self._ring.tag), len(awaited), SCAN_S / 2)
+            alive.start(awaited)
+            if await self._until(rounds, enough, SCAN_S / 2):
+                return True
+            if not alive.oks or self._env.now() >= until_s:
+                break
+        return False
 
     async def _until(self, rounds: list[Round], enough: Callable[[], bool], most_s: float) -> bool:
         """Wait until `enough()`, which is asked whenever a round ends; at most until all have, or for `most_s` seconds.

@@ -57,8 +57,8 @@ FOLDER = b""
 NO_INDEX = (ABSTAIN, "its index of keys is not ready")
 WALK_S = 0.5
 """After this time an owner answers with what it has."""
-SEEK_S = 4.0
-"""How long the coordinator waits for an answer."""
+READING_S = 12.0
+"""How long the coordinator waits for an owner that is alive. A cold and busy hard disk needs seconds."""
 PASSED_MOST = 8_000
 """Entries that an owner passes for one answer."""
 STEP_LEAST, STEP_MOST = 4, 1_001
@@ -270,7 +270,7 @@ class Seek:
         objects = min(limit, limit * 3 * len(prefixes) // (2 * self._space.shards) + 8)
         rows = sum(len(group.prefixes) for group in with_rows)
         message = (SEEK, tag, prefixes, rows, start, end, limit, objects, gate, *self._view)
-        one = Round(self._env, self._send, message, 1, SEEK_S)
+        one = Round(self._env, self._send, message, 1, READING_S)
         self.rounds.append(one)
         self._open.append((member, with_rows + without, one))
         one.start([member])

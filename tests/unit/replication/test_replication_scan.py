@@ -126,7 +126,7 @@ def test_a_listing_reads_no_single_keys_if_the_owners_agree() -> None:
         with world.lost(READ) as reads:
             assert await listing(b) == names[:3] + names[4:]
         assert reads.hits == 0
-        assert scan_counts(b) == {"pages": 1, "doubtful_shards": 0, "reads": 0}
+        assert scan_counts(b) == {"pages": 1, "doubtful_shards": 0, "reads": 0, "by_index": 0}
 
     simulate(scenario)
 

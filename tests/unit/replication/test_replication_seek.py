@@ -330,11 +330,25 @@ def test_one_silent_owner_is_passed_over_and_two_fail_the_listing_within_five_se
         for store in stores[1:]:
             with world.lost(SCAN), world.lost(SEEK, to=store.peer):
                 assert await listed(objects) == [b"a/"]
-        with world.lost(SEEK, SCAN):
+        with world.lost():
             began = world.now
             assert isinstance(await error_of(listed(objects)), Unavailable) and world.now - began < 5
 
     simulate_stores(scenario)
+
+
+@pytest.mark.parametrize("level", [SEEKS_LEVEL - 1, SEEKS_LEVEL])
+def test_owners_that_are_alive_get_time_for_their_disks_but_not_for_ever(level: int) -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        await world.found(level=level)
+        objects = await bucket(stores, [b"a/1"])
+        with world.late(8.0, SEEK, SCAN):
+            assert await listed(objects) == [b"a/"]
+        with world.lost(SEEK, SCAN):
+            began = world.now
+            assert isinstance(await error_of(listed(objects)), Unavailable) and world.now - began < 30
+
+    simulate_stores(scenario, founded=False)
 
 
 def test_a_page_names_a_folder_by_one_witness() -> None:
