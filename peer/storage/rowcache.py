@@ -4,20 +4,27 @@ SQLite cannot be asked whether a read would wait. So each read is timed. If it t
 thread has read from a disk, the rows count as **cold**. Callers on the loop then let a thread make the same read first
 (`fetch`), and read again themselves. The thread's result is dropped, so a read and the decision on it stay in one turn of
 the loop. Only the read that finds the rows cold waits on the loop.
+
+A walk over all rows, as after a crash, meets the pages in no order: a hard disk needs minutes for what it reads in seconds
+from end to end. So once misses have cost as much as that would, the file is **read through**, if the memory can hold it.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
+import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from pathlib import Path
 from time import monotonic
 from typing import TypeVar
 
 from peer.base.lanes import Cold, Lane
 from peer.errors import AtollError, Unavailable
 from peer.storage.monitor import bytes_read
+from peer.storage.sqlite_connections import PAGE_BYTES
 
 T = TypeVar("T")
 
@@ -29,16 +36,30 @@ THREADS = {Lane.KEY: 64, Lane.LISTING: 8, Lane.BACKGROUND: 2}
 """A fetch that needs no disk waits only while all threads of its lane wait for the disk. The disk's time is shared among the
 threads that wait, so background work has few."""
 WAITING_MOST = 1024  # in each lane; a hard disk needs longer for them than any caller waits
+PIECE_BYTES = 1 << 20
+"""A hard disk reads a piece of a file in about the time of one more seek."""
+MISSES_LEAST = 1_000
+"""Fewer are no walk."""
+MEMORY_PART = 4
+"""The file may take a quarter of the available memory."""
+
+
+def available_memory() -> int:
+    """Bytes that the kernel could use for its cache; 0 if it does not tell."""
+    with suppress(OSError, IndexError, ValueError):
+        return int(Path("/proc/meminfo").read_text().split("MemAvailable:")[1].split()[0]) << 10
+    return 0
 
 
 class PageCache:
     """The `RowCache` of a real peer. Call its methods on the event loop."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, file: int | None = None) -> None:
+        """`file`: a descriptor of the database that stays open until after `close`."""
         self.cold = False
         self.impatient = False
         """Whether `impatiently` runs. The reader then calls `check` between the parts of a read."""
-        self.counts = {"fetches": 0, "missed": 0, "missed_on_loop": 0}
+        self.counts = {"fetches": 0, "missed": 0, "missed_on_loop": 0, "read_through": 0}
         self._loop = loop
         self._threads = {
             lane: ThreadPoolExecutor(most, thread_name_prefix="rows-fetch") for lane, most in THREADS.items()
@@ -47,6 +68,9 @@ class PageCache:
         self._bytes = bytes_read()
         self._checked_s = self._missed_s = 0.0
         self._hits = 0
+        self._file = file
+        self._missed_pages = 0  # by fetches, since the file was last read through
+        self._reading_through = threading.Lock()
 
     def took_long(self) -> bool:
         """Report that reading on the loop has taken WAITED_S. Return whether the disk was the reason."""
@@ -89,9 +113,29 @@ class PageCache:
         begun_s, before = monotonic(), bytes_read()
         with suppress(Exception):  # the read on the loop meets it again
             read()
-        missed = monotonic() - begun_s >= WAITED_S and bytes_read() != before
+        pages = (bytes_read() - before) // PAGE_BYTES if monotonic() - begun_s >= WAITED_S else 0
         with suppress(RuntimeError):  # the loop is closed
-            self._loop.call_soon_threadsafe(self._fetched, lane, missed, done)
+            self._loop.call_soon_threadsafe(self._fetched, lane, pages > 0, done)
+        self._missed_pages += pages
+        if (
+            lane is Lane.BACKGROUND
+            and self._missed_pages >= MISSES_LEAST
+            and self._reading_through.acquire(blocking=False)
+        ):
+            with suppress(OSError):  # whoever needs the rows meets it again
+                self._read_through()
+            self._reading_through.release()
+
+    def _read_through(self) -> None:
+        """Bring the whole file into the kernel's cache, if that is worth it. Clients' reads pass between its pieces."""
+        size = 0 if self._file is None else os.fstat(self._file).st_size
+        if size // PIECE_BYTES <= self._missed_pages and 0 < size <= available_memory() // MEMORY_PART:
+            piece = bytearray(PIECE_BYTES)
+            for offset in range(0, size, PIECE_BYTES):
+                if (file := self._file) is not None:
+                    os.preadv(file, [piece], offset)
+            self._missed_pages = 0
+            self.counts["read_through"] += 1
 
     def _fetched(self, lane: Lane, missed: bool, done: Callable[[None], None]) -> None:
         self._waiting[lane] -= 1
@@ -109,5 +153,6 @@ class PageCache:
 
     def close(self) -> None:
         """Wait for the running fetches. Those that have not begun never end."""
+        self._file = None
         for threads in self._threads.values():
             threads.shutdown(cancel_futures=True)

@@ -108,7 +108,7 @@ class SqliteRows:
         self._completed: deque[tuple[list[_Batch], int, AtollError | None]] = deque()
         self._counts = dict.fromkeys(COUNTED, 0)
         self._writer = _open_writer(path, self._options, self._space, self._monitor)
-        self.cache = PageCache(loop)
+        self.cache = PageCache(loop, self._writer.file)
         self._readers = Readers(path, self._options, damaged, self.cache, self._monitor)
         self._readers.absent = connections.absent_tables(self.format)
         self.get, self.scan = self._readers.get, self._readers.scan

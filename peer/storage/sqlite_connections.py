@@ -160,7 +160,7 @@ class Writer:
             self._set_up(path, options, created)
             # Closing any descriptor of the file drops the locks that SQLite holds on it, so this one stays open until
             # all connections are closed.
-            self._file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+            self.file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         except BaseException:
             self._db.close()
             raise
@@ -278,7 +278,7 @@ class Writer:
 
     def sync(self) -> None:
         """Sync the database file, with what checkpoints have copied to it. From any thread. Raises OSError."""
-        os.fdatasync(self._file)
+        os.fdatasync(self.file)
 
     def finish_checkpoint(self) -> None:
         """Copy the rest of the log into the database, as far as readers allow, and update `wal_bytes`. That is 0 if all
@@ -297,4 +297,4 @@ class Writer:
     def close(self) -> None:
         """Close the connection. Call it after all other connections of this process to the database are closed."""
         self._db.close()
-        os.close(self._file)
+        os.close(self.file)
