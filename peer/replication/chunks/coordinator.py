@@ -78,9 +78,7 @@ class Chunks:
         ring.serve(messages.Locate, holder.on_locate)
         for kind in (messages.AddRef, messages.StoreChunk):
             ring.reads(kind, lambda one: store.touch(one.name, one.attempt), Lane.KEY)
-        ring.reads(
-            messages.AddRefs, lambda some: [store.touch(one, some.attempt) for one in some.names], Lane.KEY
-        )
+        ring.reads(messages.AddRefs, lambda some: store.touch_all(some.names, some.attempt), Lane.KEY)
         ring.reads(messages.AddFragmentRefs, holder.touch_refs, Lane.KEY)
         ring.reads(messages.Locate, lambda one: store.touch(one.name), Lane.KEY)
 

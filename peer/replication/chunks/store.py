@@ -538,6 +538,10 @@ class ChunkStore:
         for seated in self.in_seats(key) if self.tables is COPIES else ():
             self.fragments.touch(seated[2:], attempt)
 
+    def touch_all(self, names: Sequence[bytes], attempt: bytes) -> None:
+        for name in names:
+            self.touch(name, attempt)
+
     @property
     def cold(self) -> bool:
         """Whether rows should be fetched before the loop reads them."""
@@ -548,9 +552,7 @@ class ChunkStore:
         if self.cold:
             try:
                 async with asyncio.timeout(WARM_S):
-                    await warm_rows(
-                        self._env, self._rows, lambda: [self.touch(one, attempt) for one in names], lane
-                    )
+                    await warm_rows(self._env, self._rows, partial(self.touch_all, names, attempt), lane)
             except TimeoutError:
                 raise Unavailable(
                     f"this peer's disk did not answer within {WARM_S:g} s; try another peer"
