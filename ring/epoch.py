@@ -39,6 +39,9 @@ VOTERS = 5
 MACHINES_LEVEL = 4
 """From this format level on an epoch may have `wanted_replicas`, and its voters outlast a machine (VOTE-1, VOTE-2)."""
 
+SEEKS_LEVEL = 7
+"""The format level of the records, rows and messages that spare a hard disk its seeks."""
+
 MAX_EPOCH_BYTES = 64 << 20
 """The largest encoded epoch. The largest tables, of power 16 with 16 replicas, have 2 MiB each; members take the rest."""
 

@@ -223,6 +223,11 @@ def sums_fit(record: memoryview, name: bytes, length: int, blocks: range) -> boo
     return record[at : at + len(sums)] == sums
 
 
+def range_sum(name: bytes, length: int, data: memoryview, wanted: range) -> bytes:
+    """The one sum with which the `wanted` bytes of a record travel to another peer. `length` is that of the chunk."""
+    return sums_of(name + b"%d" % length, data, wanted.start, len(wanted))
+
+
 def _sums(record: memoryview, name: bytes, length: int, blocks: range) -> bytes:
     payload = record[HEADER_BYTES : HEADER_BYTES + length]
     trailer = bytes(payload[-TRAILER_BYTES:]) if len(name) > NAME_BYTES else b""

@@ -21,6 +21,8 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from ring.epoch import SEEKS_LEVEL as SEEKS_LEVEL
+
 
 class Needs(NamedTuple):
     """What a peer needs in a ring of one level."""
@@ -40,8 +42,6 @@ NEEDS: Final = {
     6: Needs(database=8, wire=7),
     7: Needs(database=9, wire=8),
 }
-SEEKS_LEVEL: Final = 7
-"""The level of the formats and messages that spare a hard disk its seeks."""
 READS: Final = max(NEEDS)
 """The highest level that this software reads. New clusters have it."""
 

@@ -13,12 +13,11 @@ from peer.base.buffers import Lease
 from peer.base.erasure import fragment_bytes
 from peer.errors import AtollError, Corrupt, ProtocolError, Refused
 from peer.replication import fields as f
-from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.chunks.shared import Shared, error_of
 from peer.replication.env import Cancellable
 from peer.replication.messages import OK
-from peer.storage.blocks import sums_of
-from peer.storage.records import FRAGMENT_NAME_BYTES, NAME_BYTES, TRAILER_BYTES, unpack_trailer
+from peer.storage.records import FRAGMENT_NAME_BYTES, NAME_BYTES, TRAILER_BYTES, range_sum, unpack_trailer
+from ring.epoch import SEEKS_LEVEL
 
 GET_RANGE = "get-range"
 _Offset = Annotated[int, f.whole(0, 2**31 - 1)]
@@ -64,7 +63,7 @@ def cut(lease: Lease, name: bytes, size: int, wanted: range) -> int:
 def answer_range(lease: Lease, name: bytes, size: int, wanted: range) -> tuple[Any, ...]:
     """As `cut`, but return the answer to the request."""
     length = cut(lease, name, size, wanted)
-    return OK, length, _sum(name, length, lease.data, wanted)
+    return OK, length, range_sum(name, length, lease.data, wanted)
 
 
 def fetch_range(
@@ -82,7 +81,7 @@ def fetch_range(
             return done(lease, error_of(reply) or Refused("refused"))
         data = lease.buffer.payload(size) if place is None else place[:size]
         match list(reply):
-            case [_, int(length), total] if total == _sum(name, length, data, wanted):
+            case [_, int(length), total] if total == range_sum(name, length, data, wanted):
                 held = length if len(name) == NAME_BYTES else fragment_bytes(length, name[0])
                 if size == len(range(wanted.start, min(wanted.stop, held))):
                     if place is None and wanted.start:
@@ -94,7 +93,3 @@ def fetch_range(
     header = (GET_RANGE, shared.ring.tag, name, wanted.start, wanted.stop)
     into = lease.buffer if place is None else place
     return shared.bulk.call(member, header, None, into, silence_s, lease.until(received))
-
-
-def _sum(name: bytes, length: int, data: memoryview, wanted: range) -> bytes:
-    return sums_of(name + b"%d" % length, data, wanted.start, len(wanted))

@@ -41,7 +41,6 @@ import blake3
 
 from peer.errors import AtollError, Corrupt, Refused, Unavailable
 from peer.replication import messages
-from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.env import Env, Reply, RowStore
 from peer.replication.keys import OBJECT, PREFIX_BYTES, Space, gate_key_of, prefix_end
 from peer.replication.messages import EPOCH_GET, GATE_REFUSED, OK, SCAN, STALE
@@ -58,6 +57,7 @@ from peer.replication.value import (
     payload_of,
     without_tombstones,
 )
+from ring.epoch import SEEKS_LEVEL
 
 ROWS, DIGEST = 0, 1  # what a SCAN message asks for
 ROWS_MOST = 1_000  # the longest page, in rows
