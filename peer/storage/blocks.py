@@ -3,9 +3,9 @@
 A sum has 8 bytes: the first half of the MurmurHash3 (x64, 128 bits) of the block, seeded with the block's offset in the
 payload, xor a key that is derived from the record's name and, for a fragment, its trailer.
 
-BLOCK-1  A sum fits only the bytes at one offset of one record. So besides rot it finds blocks and sums that were written to,
+RANGE-1  A sum fits only the bytes at one offset of one record. So besides rot it finds blocks and sums that were written to,
     or read from, the wrong place. Anybody can compute it: it is no defence against a holder of the disk (CRYPT-3).
-BLOCK-2  A sum that does not fit condemns nothing. The whole record is then checked against its BLAKE3, which decides.
+RANGE-2  A sum that does not fit condemns nothing. The whole record is then checked against its BLAKE3, which decides.
 
 MurmurHash3 takes half the time of BLAKE3, and is computed for every copy of every put. With blocks of 64 KiB, the two ends
 of a range and the page of the sums would add up to more than 128 KiB.

@@ -438,7 +438,7 @@ class ChunkFiles:
 
     def read_range(self, extent: Extent, name: bytes, buffer: Buffer, wanted: range) -> int:
         """As `read`, but afterwards only the `wanted` bytes of the payload, and a fragment's trailer, are sure to be at
-        their places in `buffer`. Reads the whole record if it has no sums, or they do not fit (BLOCK-2)."""
+        their places in `buffer`. Reads the whole record if it has no sums, or they do not fit (RANGE-2)."""
         with self._monitor.reading(SEEK_BYTES):
             if self.read_blocks(extent, name, buffer, wanted):
                 return extent.length

@@ -217,7 +217,7 @@ def parts_for(blocks: range, name: bytes, length: int) -> tuple[slice, slice]:
 
 
 def sums_fit(record: memoryview, name: bytes, length: int, blocks: range) -> bool:
-    """Whether these whole blocks of a summed record, and a fragment's trailer, are what was written (BLOCK-1)."""
+    """Whether these whole blocks of a summed record, and a fragment's trailer, are what was written (RANGE-1)."""
     sums = _sums(record, name, length, blocks)
     at = HEADER_BYTES + length + GAP_BYTES + blocks.start // BLOCK_BYTES * SUM_BYTES
     return record[at : at + len(sums)] == sums

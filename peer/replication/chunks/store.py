@@ -857,7 +857,7 @@ class ChunkStore:
 
     def rewrite(self, name: bytes, extent: Extent, lease: Lease, done: Callable[[], None]) -> None:
         """Take over `lease`, into whose buffer the record at `extent` was read and verified, and put a new record in its
-        place, for the sake of its sums (BLOCK-2). If that fails, or the row has changed meanwhile, nothing happens. Then
+        place, for the sake of its sums (RANGE-2). If that fails, or the row has changed meanwhile, nothing happens. Then
         `done` is called."""
         key = self.key_of(name)
 

@@ -1,4 +1,4 @@
-"""Goal (P5, BLOCK-1, BLOCK-2): a holder on a real disk reads only the blocks of a range, and serves no damaged byte."""
+"""Goal (P5, RANGE-1, RANGE-2): a holder on a real disk reads only the blocks of a range, and serves no damaged byte."""
 
 from __future__ import annotations
 
