@@ -90,23 +90,21 @@ def test_an_adopted_fragment_takes_references_that_only_a_former_holder_knows(co
     simulate(scenario, 5, "3+2", unsafe)
 
 
-def test_the_walk_is_not_left_out_after_a_fragment_gained_a_reference() -> None:
-    """GARBAGE-3: a late message adds the reference of a dead attempt, and no register changes."""
+def test_a_reference_that_a_fragment_gains_after_the_walk_is_checked() -> None:
+    """GARBAGE-4: a late message adds the reference of a dead attempt, and no register changes."""
 
     async def scenario(cluster: Repairing) -> None:
         [name] = await cluster.fill(1)
         holder = cluster.holders(name)[1]
-        key, garbage = cluster.key(holder, name), cluster.healing(holder).garbage
+        key = cluster.key(holder, name)
         [reference] = cluster.references(holder, key)
         await cluster.run_pass(holder, "garbage")
-        assert garbage.summary() is not None
         assert holder.replica is not None
         with holder.replica.attempts.one() as attempt:
             fragments = cluster.store(holder).chunks.store.fragments
             refer = partial(fragments.refer, key[2:], attempt, fragments.back_of(reference))
             await cluster.on(holder, lambda store: durable(store.peer.env, refer))
-        assert garbage.summary() is None
-        await cluster.run_pass(holder, "garbage")
+        assert len(cluster.references(holder, key)) == 2
         await cluster.until(lambda: cluster.references(holder, key) == [reference])
 
     simulate(scenario)
