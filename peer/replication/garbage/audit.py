@@ -29,7 +29,7 @@ from peer.replication.chunks.rows import NAME_END, chunk_key
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Cluster, Env, Reply, RowStore, read_rows
 from peer.replication.garbage.attempt_state import AttemptStates, Pair
-from peer.replication.garbage.orphans import holders_of, live_sets
+from peer.replication.garbage.orphans import told_of
 from peer.replication.garbage.survey import survey
 from peer.replication.messages import AUDIT, OK
 from peer.replication.quorum import ask
@@ -175,8 +175,7 @@ class Audit:
         """Those of these references that a living owner or holder has. Raises Unavailable."""
         epoch, by_member = self._cluster.epoch, dict[str, list[bytes]]()
         for key in witnesses:
-            members = holders_of(epoch, key).union(*live_sets(epoch, key))
-            for member in filter(self._cluster.may_be_alive, sorted(members)):
+            for member in filter(self._cluster.may_be_alive, sorted(told_of(epoch, key))):
                 by_member.setdefault(member, []).append(key)
         found: list[Pair] = []
         for member, keys in by_member.items():

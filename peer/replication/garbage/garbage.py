@@ -16,7 +16,8 @@ all references and all chunks of this peer. Its position is durable.
 GARBAGE-3  A pass of the walk reads all rows, unless the epoch is the same as when the last such pass began and no peer has
     had a lapse since (`audit`). Otherwise it reads only the rows that were doubted when they were last checked.
 GARBAGE-4  Each reference that is written, and each chunk that loses one, is checked as in the walk a moment later, while
-    its pages are still in the cache. If too many rows are written or doubted, the next pass reads all.
+    its pages are still in the cache. A reference for which this peer would get no report stays doubted. If too many rows
+    are written or doubted, the next pass reads all.
 
 These races are safe:
 
@@ -60,7 +61,7 @@ from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.env import Cluster, Env, Reply, RowStore, read_rows
 from peer.replication.garbage.attempt_state import AttemptStates, Pair
 from peer.replication.garbage.audit import Audit
-from peer.replication.garbage.orphans import FragmentOrphans, Orphans, holders_of, live_sets
+from peer.replication.garbage.orphans import FragmentOrphans, Orphans, told_of
 from peer.replication.messages import DROP, OK
 from peer.replication.quorum import Round
 from peer.replication.workers import Worker
@@ -435,8 +436,7 @@ class Garbage(Worker):
         untold = self.detail["untold"]
         self._dropping += 1
         for key in keys:
-            owners = {owner for owners in live_sets(epoch, key) for owner in owners}
-            for member in sorted(owners | holders_of(epoch, key) | {self._cluster.me}):
+            for member in sorted(told_of(epoch, key) | {self._cluster.me}):
                 by_member.setdefault(member, []).append(key)
         rounds = []
         for member, batch in by_member.items():
@@ -565,7 +565,7 @@ class Garbage(Worker):
         for key in keys:
             self._again.pop((table, key), None)
         for (key, back), answer in zip(known, named, strict=True):
-            if not answer:
+            if not answer or self._cluster.me not in told_of(self._cluster.epoch, key):
                 self._doubt(table, key)
             if answer is False:
                 self.check_reference(copy_key(key, store.tables), back)

@@ -47,6 +47,11 @@ def holders_of(epoch: Epoch, key: bytes) -> set[str]:
     return set(epoch.holders(chunk_partition(key)))
 
 
+def told_of(epoch: Epoch, key: bytes) -> set[str]:
+    """The members to which a dead reference with this row key is reported: the owners and holders of its chunk."""
+    return holders_of(epoch, key).union(*live_sets(epoch, key))
+
+
 def references_in_both(store: ChunkStore, chunk: bytes) -> list[tuple[bytes, bytes | None]]:
     """As `ChunkStore.references_of`, for a chunk's copy and all its fragments on this peer."""
     found = dict(store.references_of(chunk, REFERENCES_MOST))

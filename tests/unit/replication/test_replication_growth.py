@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from operator import gt
 from typing import Any
 
@@ -23,12 +23,14 @@ from peer.objects.naming import NAMING
 from peer.objects.store import Objects
 from peer.objects.upkeep import Upkeep
 from peer.replication.agreement.levels import READS, SEEKS_LEVEL
+from peer.replication.chunks.rows import decode_reference
+from peer.replication.env import durable
 from peer.replication.garbage import audit, garbage, purge
 from peer.replication.healing import antientropy
 from peer.replication.healing.service import Healing, HealingOptions
 from peer.replication.healing.storage import Storage
 from peer.replication.keys import OBJECT
-from peer.replication.messages import AUDIT, DROP
+from peer.replication.messages import AUDIT, DROP, HELD
 from peer.replication.registers.coordinator import Assign
 from tests.support.accounts_world import accounts_of
 from tests.support.objects_world import Body
@@ -215,6 +217,28 @@ def test_garbage_goes_that_a_walk_took_for_live_because_a_head_was_unsettled() -
         await until(lambda: cluster.rows("chunks") == 0, 3 * HOUR_S)
 
     simulate(scenario)
+
+
+def test_a_peer_that_is_sent_no_report_keeps_checking_its_references() -> None:
+    """Goal (GARBAGE-4): a former owner or fallback still has a chunk when its object is deleted."""
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.put(b"key", b"some bytes")
+        await cluster.rests()
+        stores = [peer.store for peer in cluster.peers]
+        owner = next(one for one in stores if one.peer.disk.tables["refs"])
+        other = next(one for one in stores[1:] if not one.peer.disk.tables["refs"])
+        [(key, row)] = owner.peer.disk.tables["refs"].items()
+        with cluster.world.lost(HELD):
+            with await other.pool.take(1) as lease:
+                lease.fill(b"some bytes")
+                put = partial(other.chunks.store.put, lease, key[2:34], key[34:], decode_reference(key, row))
+                await durable(other.peer.env, put)
+            await asyncio.sleep(4 * HOUR_S)
+            await cluster.objects.delete("plain", b"key")
+        await until(lambda: cluster.rows("chunks") == 0, 10 * HOUR_S)
+
+    simulate(scenario, 5)
 
 
 def test_the_policy_of_encryption_names_no_chunk() -> None:
