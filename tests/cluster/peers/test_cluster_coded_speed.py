@@ -95,7 +95,7 @@ def read_for_a_range(servers: Servers) -> list[float]:
     got = servers.accounts[0].send("GET", f"{BUCKET}/0", headers={"range": "bytes=5000000-5004095"})
     assert len(got.body) == 4096
     after = [proc_sum([pid], "io", "rchar") for pid in servers.pids]
-    return [round((now - then) / MIB, 1) for now, then in zip(after, before, strict=True)]
+    return [round((now - then) / MIB, 2) for now, then in zip(after, before, strict=True)]
 
 
 def kill_a_machine(world: ClusterWorld, servers: Servers) -> None:
