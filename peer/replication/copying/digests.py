@@ -178,16 +178,17 @@ class Digests:
             self._slice(partition, known)
             yield
 
-    def advance(self, partition: int) -> None:
-        """Build the next slice, unless the digest is ready."""
-        if (known := self._begin(partition)).cursor is not None:
-            self._slice(partition, known)
+    def next_slice(self, partition: int) -> tuple[Callable[[], None], Callable[[], object]]:
+        """For a digest that is not ready: what builds its next slice, and what only reads the rows of that (COLD-2). The
+        first does nothing if another caller has built the slice meanwhile, as the rows after it may be cold."""
+        cursor = self._begin(partition).cursor
+        assert cursor is not None
 
-    def touch(self, partition: int) -> None:
-        """Read the rows of the next slice (COLD-2)."""
-        known, ranges = self._known.get(partition), self._ranges(partition)
-        if (cursor := ranges[0][0] if known is None else known.cursor) is not None:
-            scan_ranges(self._scan, ranges, cursor, SLICE_ROWS)
+        def advance() -> None:
+            if (known := self._begin(partition)).cursor == cursor:
+                self._slice(partition, known)
+
+        return advance, lambda: scan_ranges(self._scan, self._ranges(partition), cursor, SLICE_ROWS)
 
     def _begin(self, partition: int) -> _Partition:
         if partition not in self._known:

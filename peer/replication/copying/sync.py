@@ -226,10 +226,8 @@ class Copies:
         """Build the partition's digest, unless it is ready. Call this after each `await`, as the digest may be dropped
         meanwhile."""
         while not dataset.digests.ready(partition):  # it may be dropped while it is built
-            await read_rows(
-                self._env, self._rows, lambda: dataset.digests.advance(partition),
-                touch=partial(dataset.digests.touch, partition),
-            )  # fmt: skip
+            advance, touch = dataset.digests.next_slice(partition)
+            await read_rows(self._env, self._rows, advance, touch=touch)
             await self._env.sleep(0)
 
     async def _pull_partition(

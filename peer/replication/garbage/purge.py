@@ -162,10 +162,7 @@ class Purge(Worker):
         again: dict[tuple[str, ...], list[tuple[int, bytes]]] = {}
         for partition in some:
             while not self._digests.ready(partition):  # without other owners nothing else builds it
-                advance, touch = (
-                    partial(self._digests.advance, partition),
-                    partial(self._digests.touch, partition),
-                )
+                advance, touch = self._digests.next_slice(partition)
                 await read_rows(self.env, self._rows, advance, touch=touch)
                 await self.env.sleep(0)
             if self._early and not await self._is_crowded(partition):

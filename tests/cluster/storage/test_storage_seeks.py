@@ -1,11 +1,17 @@
-"""How many pages of a real database a listing reads when none is cached."""
+"""How many pages of a real database a listing or a walk reads when none is cached."""
 
 from __future__ import annotations
 
+import asyncio
+import os
+import time
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 
+import pytest
+
+from peer.base.lanes import Lane
 from peer.objects.heads import INLINE, Head
 from peer.replication.keys import OBJECT, Space
 from peer.replication.messages import Scan, Seek
@@ -13,7 +19,9 @@ from peer.replication.registers.index import LIVE, entry_of
 from peer.replication.registers.scan import ROWS, read_shards
 from peer.replication.registers.seek import walk
 from peer.replication.value import encode_row, wrap
+from peer.storage import rowcache
 from peer.storage import sqlite_connections as connections
+from peer.storage.monitor import bytes_read
 from peer.storage.rows import INDEX_TABLE
 from tests.support.effort import few
 
@@ -80,3 +88,36 @@ def test_a_listing_reads_about_what_it_returns(tmp_path: Path, record_property) 
         assert len(answer.entries) == expected
         assert 0 < pages <= 8 + 4 * expected, what
         assert pages <= 1.3 * by_rows or what == "many folders", what  # the rows give one folder in a step
+
+
+@pytest.mark.parametrize(
+    ("missed", "lane", "memory", "whole"),
+    [
+        (1100, Lane.BACKGROUND, 1 << 30, True),
+        (100, Lane.BACKGROUND, 1 << 30, False),
+        (1100, Lane.LISTING, 1 << 30, False),
+        (1100, Lane.BACKGROUND, 1 << 20, False),
+    ],
+)
+def test_the_file_is_read_through_if_a_walk_misses_and_it_fits(
+    tmp_path, monkeypatch, missed, lane, memory, whole
+):
+    monkeypatch.setattr(rowcache, "available_memory", lambda: memory)
+    with (tmp_path / "rows.db").open("w+b", buffering=0) as file:
+        file.write(bytes(16 << 20))
+        os.fsync(file)
+        for advice in (os.POSIX_FADV_DONTNEED, os.POSIX_FADV_RANDOM):
+            os.posix_fadvise(file.fileno(), 0, 0, advice)
+
+        def walk_slowly() -> None:
+            for page in range(missed):
+                os.pread(file.fileno(), 4096, page * 4096)
+            time.sleep(2 * rowcache.WAITED_S)
+
+        with closing(asyncio.new_event_loop()) as loop:
+            cache = rowcache.PageCache(loop, file.fileno())
+            cache.fetch(walk_slowly, lane, lambda _: None)
+            cache._threads[lane].shutdown()
+        before = bytes_read()
+        os.pread(file.fileno(), 4096, 15 << 20)
+        assert (bytes_read() == before) == whole
