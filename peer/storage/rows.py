@@ -38,8 +38,7 @@ Done = Callable[[AtollError | None], None]
 
 FRAGMENT_TABLES = ("fragments", "fragment_refs")
 FRAGMENTS_FORMAT = 7
-INDEX_TABLE, INDEX_FORMAT = "keys", 9
-LATER_TABLES = {**dict.fromkeys(FRAGMENT_TABLES, FRAGMENTS_FORMAT), INDEX_TABLE: INDEX_FORMAT}
+LATER_TABLES = {**dict.fromkeys(FRAGMENT_TABLES, FRAGMENTS_FORMAT), "keys": 9}
 """A database of a lower format lacks such a table. It reads as empty, and a write to it needs this format (ROW-9)."""
 
 BYTES_TABLES = ("rows", "chunks", "refs", "hints", "meta", *LATER_TABLES)

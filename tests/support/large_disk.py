@@ -20,10 +20,10 @@ from peer.replication.chunks.rows import (
 )
 from peer.replication.fragments.names import fragment_name
 from peer.replication.keys import OBJECT, Space
-from peer.replication.registers.index import entry_of, kind_of
+from peer.replication.registers.index import INDEX_TABLE, entry_of, kind_of
 from peer.replication.value import decode_row, encode_row
 from peer.storage.records import Extent
-from peer.storage.rows import INDEX_FORMAT, INDEX_TABLE
+from peer.storage.rows import LATER_TABLES
 from ring.epoch import Epoch
 from ring.hashing import partition_of
 
@@ -57,7 +57,7 @@ def enlarge(data: Path, chunks: int, objects: int, shards: int, power: int) -> N
             "insert into rows values (?, ?)",
             ((key, encode_row(key, head.ballot, 0, head.value)) for key in keys),
         )
-        if db.execute("pragma user_version").fetchone()[0] >= INDEX_FORMAT:
+        if db.execute("pragma user_version").fetchone()[0] >= LATER_TABLES[INDEX_TABLE]:
             entries = sorted(entry_of(key, head.ballot, kind_of(head.value)) for key in keys)
             db.executemany(f"insert into {INDEX_TABLE} values (?, ?)", entries)
         for first in range(0, chunks, 100_000):

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from peer.replication.agreement.levels import READS
-from peer.storage.rows import INDEX_TABLE
+from peer.replication.registers.index import INDEX_TABLE
 from ring.changes import upgraded
 from tools.sim.cluster import Cluster, SimPeer
 from tools.sim.codefaults import CODE_FAULTS, CodeFaults

@@ -18,9 +18,8 @@ from dataclasses import dataclass
 
 from peer.errors import Corrupt
 from peer.replication.keys import OBJECT, UPLOAD
-from peer.replication.registers.index import entry_of, index_key, kind_of
+from peer.replication.registers.index import INDEX_TABLE, entry_of, index_key, kind_of
 from peer.replication.value import decode_row
-from peer.storage.rows import INDEX_TABLE
 from tools.sim.disk import SimDisk
 from tools.sim.linear import ABSENT, GET, OK, SEEN, Op, Verdict, check_key
 

@@ -14,6 +14,7 @@ from peer.errors import Corrupt
 from peer.replication.env import RowStore, Write, durable, read_rows
 from peer.replication.keys import OBJECT, PREFIX_BYTES, UPLOAD, prefix_end, shard_prefix
 from peer.replication.registers.index import (
+    INDEX_TABLE,
     NO_BALLOT,
     SHARD_IN_ENTRY,
     SHARD_IN_ROW_KEY,
@@ -27,7 +28,6 @@ from peer.replication.registers.index import (
 from peer.replication.replica import Replica
 from peer.replication.value import decode_row
 from peer.replication.workers import Worker
-from peer.storage.rows import INDEX_FORMAT, INDEX_TABLE
 
 ROWS_A_STEP = 2_048
 SHARDS_A_STEP = 256
@@ -119,7 +119,7 @@ class Indexing(Worker):
                 self.detail["passes"] += 1
 
     async def _commit(self, writes: list[Write]) -> None:
-        await durable(self.env, partial(self._rows.commit, writes, least_format=INDEX_FORMAT))
+        await durable(self.env, partial(self._rows.commit, writes))
 
 
 def next_shards(rows: RowStore, start: bytes) -> tuple[list[bytes], bytes | None]:

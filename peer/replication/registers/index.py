@@ -27,10 +27,10 @@ from peer.replication.ballot import BALLOT_BYTES
 from peer.replication.env import RowStore, Write
 from peer.replication.keys import OBJECT, PREFIX_BYTES, UPLOAD
 from peer.replication.value import REMOVING, is_marker, payload_of
-from peer.storage.rows import INDEX_FORMAT, INDEX_TABLE
 
 log = logging.getLogger(__name__)
 
+INDEX_TABLE = "keys"
 GONE, MARKER, LIVE, UNCLEAR = range(4)
 """Kinds of entries: a tombstone; a delete marker; any other value; a row that must be read as a register, because it is
 damaged or a removal is under way."""
@@ -74,8 +74,8 @@ class Index:
     """The state of this peer's index, and the writes that keep it."""
 
     def __init__(self, rows: RowStore) -> None:
-        self.kept = rows.format >= INDEX_FORMAT
         stored = meta.load(rows, _STATE)
+        self.kept = stored is not None
         state: tuple[bool, bytes | None] = msgpack.unpackb(stored) if stored else (False, b"")
         self.ready, self.cursor = state
         """`cursor` is the key at which a pass goes on; None if none is due."""

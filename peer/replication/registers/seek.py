@@ -37,6 +37,7 @@ from peer.replication.registers.coordinator import Ring
 from peer.replication.registers.index import (
     BALLOT_IN_ENTRY,
     GONE,
+    INDEX_TABLE,
     INTACT,
     KIND_AT,
     LIVE,
@@ -50,7 +51,6 @@ from peer.replication.registers.index import (
     index_key,
 )
 from peer.replication.value import BALLOT_SLICE, payload_in
-from peer.storage.rows import INDEX_TABLE
 
 FOLDER = b""
 """In a page, the payload of a witness: its folder exists, and the page may lack the folder's other keys."""

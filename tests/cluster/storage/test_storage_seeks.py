@@ -15,14 +15,13 @@ from peer.base.lanes import Lane
 from peer.objects.heads import INLINE, Head
 from peer.replication.keys import OBJECT, Space
 from peer.replication.messages import Scan, Seek
-from peer.replication.registers.index import LIVE, entry_of
+from peer.replication.registers.index import INDEX_TABLE, LIVE, entry_of
 from peer.replication.registers.scan import ROWS, read_shards
 from peer.replication.registers.seek import walk
 from peer.replication.value import encode_row, wrap
 from peer.storage import rowcache
 from peer.storage import sqlite_connections as connections
 from peer.storage.monitor import bytes_read
-from peer.storage.rows import INDEX_TABLE
 from tests.support.effort import few
 
 KEYS = few(30_000, 10_000_000)

@@ -23,10 +23,9 @@ from peer.replication.healing.indexing import Indexing
 from peer.replication.keys import OBJECT, Space
 from peer.replication.messages import ACCEPT, SCAN, SEEK
 from peer.replication.registers import seek
-from peer.replication.registers.index import index_key
+from peer.replication.registers.index import INDEX_TABLE, index_key
 from peer.replication.registers.seek import FOLDER, View
 from peer.replication.value import encode_row, is_marker, wrap
-from peer.storage.rows import INDEX_TABLE
 from ring.changes import upgraded
 from tests.support.effort import examples
 from tests.support.objects_world import objects_of, put
