@@ -202,7 +202,7 @@ def test_three_peers_stay_healthy_while_a_client_lists_a_cold_bucket(tmp_path: P
                 times.append(time.monotonic() - begun_s)
             if len(times) % 50 == 0:
                 assert world.call("PUT", OBJECT + "hot", HOT).status == 200
-                assert faults(world) == []
+                assert faults(world) == [], [disk.counted for disk in disks]
         assert listing.result() == objects + 1
         assert faults(world) == []
         print([disk.counted for disk in disks])
