@@ -403,8 +403,8 @@ class VersionClients:
     async def read_all(self, standing: dict[str, list[Head]]) -> None:
         """Record `standing` in the histories as the final state, then read each version and each key's current object
         through a random peer. `standing`: the versions of each key that the disks hold, oldest first."""
+        now_s = self._world.loop.time()  # versions may expire during the reads
         for key in self._keys:
-            now_s = self._world.loop.time()
             versions = standing.get(key, [])
             found = tuple(judged(head) for head in versions)
             self._history[key].append(Op(ReadAll(found), now_s, now_s, "disks"))
