@@ -40,7 +40,7 @@ ROWS = {
     "s3-delete-1000": "delete 1,000 keys with one request",
 }
 TURNS = 5
-QUIET_CORES, QUIET_S = 0.05, 20
+QUIET_CORES, QUIET_S = 0.05, 10
 PAIRS = {"s3-get-4k": 36, "s3-head": 36, "s3-put-4k": 72}
 """Reads come first, while both clusters hold the same. Puts vary most, by their checkpoints."""
 WARM_PAIRS = 8
