@@ -11,6 +11,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Generic, TypeVar
 
 from peer.objects.heads import Bucket, Head
+from peer.objects.names import MAX_KEY_BYTES
 from peer.replication.env import Env
 from peer.replication.keys import prefix_end
 from peer.replication.registers.seek import View
@@ -59,6 +60,7 @@ class PageBuilder(Generic[E]):
 
     def view(self, *, markers: bool = False, folders: bool = True) -> View:
         """What to ask scans for. With `folders`, one witness stands for all keys of a common prefix."""
+        folders = folders and len(self._delimiter) <= MAX_KEY_BYTES  # no key has a longer one
         return View(len(self._prefix), self._delimiter if folders else b"", markers)
 
     def begin(self, after: bytes) -> bytes | None:

@@ -106,6 +106,7 @@ class Indexing(Worker):
                 await self._commit([index.state_at(index.cursor)])
                 wrong, after, read = await compare()
                 writes: list[Write] = [(INDEX_TABLE, key, wrong[key]) for key in wrong.keys() - touched]
+                after = min(wrong.keys() & touched, default=after)  # that commit may fail
                 if writes:
                     index.found_damaged()
                 if self._pass != index.passes:

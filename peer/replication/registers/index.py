@@ -11,6 +11,7 @@ INDEX-2  Once it is `kept`, each commit that writes or deletes a row does the sa
 INDEX-3  It is used only while it is `ready`: a pass (`healing.indexing`) has compared all of it with the rows, and no
     damage has been seen since that pass began.
 INDEX-4  A pass writes no entry whose row another commit has written since the pass last waited for the queue of commits.
+    If such an entry was wrong, the pass compares it again.
 """
 
 from __future__ import annotations

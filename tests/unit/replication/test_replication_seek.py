@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.errors import Unavailable
+from peer.errors import Full, Unavailable
 from peer.objects.heads import DELETE_MARKER, ENABLED, INLINE, KEPT, NULL_VERSION, Head
 from peer.objects.listing import list_objects
 from peer.objects.store import Objects
@@ -294,6 +294,35 @@ def test_a_pass_does_not_bring_back_the_entry_of_a_row_whose_deletion_is_queued(
         assert peer.disk.tables[INDEX_TABLE].keys() == [index_key(SPACE.row_key(b"b"))]
 
     simulate(scenario, 1)
+
+
+def test_a_pass_indexes_a_row_whose_change_failed_beside_it() -> None:
+    """Goal (INDEX-4): the commit that should have written the entry is no reason to go without one."""
+
+    async def scenario(world: World, peer: Peer) -> None:
+        plant(peer, [b"a", b"b", b"c"])
+        compare, failed = indexing.differences, []
+
+        def beside_a_failed_deletion(*arguments):
+            if not failed:
+                with patch.object(peer.rows, "commit", lambda _, done: done(Full("no room"))):
+                    peer.replica.acceptor.discard([SPACE.row_key(b"b")], failed.append)
+            return compare(*arguments)
+
+        with patch.object(indexing, "differences", beside_a_failed_deletion):
+            await index(peer)
+        assert failed and peer.replica.acceptor.index.ready
+        assert len(peer.disk.tables[INDEX_TABLE]) == 3
+
+    simulate(scenario, 1)
+
+
+def test_a_delimiter_that_is_longer_than_any_key_makes_no_folders() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        objects = await bucket(stores, [b"a/1", b"b"])
+        assert await listed(objects, delimiter=b"/" * 5000) == [b"a/1", b"b"]
+
+    simulate_stores(scenario)
 
 
 def ask(**fields) -> seek.messages.Seek:
