@@ -3,13 +3,13 @@
 The coordinator that replaces a head reports its references as garbage. Each owner of the head sees the replacement, too,
 and checks a little later that the report has arrived. It looks for one **witness**: the reference to the first chunk.
 
-AUDIT-1  Each peer has a token, which it replaces after a **lapse**: an event that may have left references of a dead attempt
+LAPSE-1  Each peer has a token, which it replaces after a **lapse**: an event that may have left references of a dead attempt
     on other peers. A process that does not follow a clean stop begins with a new token.
-AUDIT-2  These are lapses: a report that this peer could not queue or deliver; a witness that is still there although no
+LAPSE-2  These are lapses: a report that this peer could not queue or deliver; a witness that is still there although no
     row names its attempt; a dead reference that was found and not reported; and the replacement of a row about which this
     peer may have misled a walk, because its copy was outdated or could not be decoded.
 
-Below LEVEL not every peer audits. Then any change of a register counts as a lapse.
+Below SEEKS_LEVEL not every peer audits. Then any change of a register counts as a lapse.
 """
 
 from __future__ import annotations
@@ -35,9 +35,8 @@ from peer.replication.messages import AUDIT, OK
 from peer.replication.quorum import ask
 from peer.replication.registers.acceptor import Stored
 from peer.replication.value import payload_of
+from ring.epoch import SEEKS_LEVEL
 
-LEVEL = 7
-"""The format level from which all members answer AUDIT."""
 NOTES_MOST = 20_000
 NOTES_A_STEP = 256
 ASK_S = 5.0
@@ -69,7 +68,7 @@ class Audit:
         self._token: int | None = None  # drawn when it is first asked for
 
     def lapse(self) -> None:
-        """Have every peer make its next walk (AUDIT-1)."""
+        """Have every peer make its next walk (LAPSE-1)."""
         self._token = None
 
     def summary(self) -> tuple[Any, ...]:
@@ -83,7 +82,7 @@ class Audit:
 
     @property
     def _all_audit(self) -> bool:
-        return self._cluster.epoch.format_level >= LEVEL
+        return self._cluster.epoch.format_level >= SEEKS_LEVEL
 
     async def survey(self) -> bytes | None:
         """A hash that stays the same while there is no lapse, and the epoch and the living members stay. None if the ring
