@@ -97,7 +97,7 @@ class Replica:
         self.unsafe = unsafe
         """Names of safeguards that a simulation switches off, to test that it notices the damage."""
         self._net = net
-        self.rows = self._rows = rows
+        self.rows = rows
         self.preference = Preference(env, me, net.may_be_alive)
         self.prefer = self.preference.order
         self._old_only = "joint_old_only" in unsafe
@@ -337,7 +337,7 @@ class Replica:
     async def settle(self, row_key: bytes) -> None:
         """Have a register's value accepted again by a majority, under a ballot above what this peer has promised. A
         register without a row gets a tombstone. Raises as `Registers.change`."""
-        await warm_rows(self.env, self._rows, partial(self.acceptor.touch, row_key))
+        await warm_rows(self.env, self.rows, partial(self.acceptor.touch, row_key))
         gate = self.acceptor.gates.generation_for(row_key)
         await self.registers.settle(row_key, gate=gate, above=self.acceptor.promised(row_key))
 
@@ -411,7 +411,7 @@ class Replica:
 
     def _touch_scan(self, message: messages.Scan) -> None:
         self.acceptor.gates.touch(message.prefixes)
-        read_shards(self._rows, message)
+        read_shards(self.rows, message)
 
     def _handle(self, sender: str, message: Any, reply: Reply) -> None:
         """Pass a message to its handler, after these checks: the sender's epoch, this peer's confirmed identity, and
@@ -448,11 +448,11 @@ class Replica:
         """Answer a part of a listing."""
         if self._answers_for(message.prefixes, reply):
             again = partial(self.handle, self.me, message, reply)
-            answer_scan(self._rows, self.acceptor.gates, self.acceptor.waits_for, message, reply, again)
+            answer_scan(self.rows, self.acceptor.gates, self.acceptor.waits_for, message, reply, again)
 
     def _on_seek(self, message: messages.Seek, reply: Reply) -> None:
         """Answer a part of a listing by the index. Under a newer epoch the rows that were read may have been given away."""
-        rows, acceptor, again = self._rows, self.acceptor, partial(self.handle, self.me, message, reply)
+        rows, acceptor, again = self.rows, self.acceptor, partial(self.handle, self.me, message, reply)
 
         def walked(answer: Any) -> None:
             reply(answer if self.tag == message.tag else (STALE, self.tag))
@@ -507,7 +507,7 @@ class Replica:
         """Whether this peer holds or is committing registers, or has a purge promise or floor. These count because new
         owners must take them over (FLOOR-5)."""
         acceptor = self.acceptor
-        return not acceptor.idle or acceptor.floors.any or bool(self._rows.scan("rows", b"", b"\xff" * 8, 1))
+        return not acceptor.idle or acceptor.floors.any or bool(self.rows.scan("rows", b"", b"\xff" * 8, 1))
 
     def _epoch_installed(self, epoch: Epoch) -> None:
         """Called when a new epoch is durable: use it, report this peer's start to new voters if its identity is
@@ -524,7 +524,7 @@ class Replica:
         if self._new_here:  # a peer that joins has nothing to merge
             self._new_here, self._merged = False, epoch.generation
             if epoch.generation:
-                self._rows.commit([meta.write(_MERGED, epoch.generation.to_bytes(8, "big"))], lambda _: None)
+                self.rows.commit([meta.write(_MERGED, epoch.generation.to_bytes(8, "big"))], lambda _: None)
         if epoch.format_level >= SEEKS_LEVEL:
             self.acceptor.index.keep()
         self._circle = None
@@ -556,7 +556,7 @@ class Replica:
         """Store durably that this peer has merged the rows of `generation` (MSG-4), and answer for rows from then on.
         Raises Full or Unavailable if the commit fails."""
         write = meta.write(_MERGED, generation.to_bytes(8, "big"))
-        await durable(self.env, partial(self._rows.commit, [write]))
+        await durable(self.env, partial(self.rows.commit, [write]))
         self._merged = generation
         self._own()
 

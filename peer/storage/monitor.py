@@ -28,6 +28,7 @@ from pathlib import Path
 from statistics import median_low
 from typing import NamedTuple
 
+from peer.base.buffers import PAGE_BYTES
 from peer.base.durations import DISK_S, Durations
 from peer.base.system import is_dir
 from peer.storage.durable import end_process
@@ -47,7 +48,6 @@ WAITS_S, WAITS_FOR_S = 0.004, 2.0
 WAITS_FOR_S."""
 RECENT = 64
 """`sync_s` is the median of this many syncs, the latest ones."""
-PAGE_BYTES = 4096
 KEPT = 256
 """Most slow operations that are kept. One thread has at most some 20 of them in WINDOW_S."""
 TRY_BYTES = 8192

@@ -18,9 +18,11 @@ import sys
 import zlib
 from array import array
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 
 from blake3 import blake3
 
+from peer.replication.env import Env, RowStore, read_rows
 from peer.replication.keys import scan_ranges
 
 LEAVES = 16
@@ -178,17 +180,17 @@ class Digests:
             self._slice(partition, known)
             yield
 
-    def next_slice(self, partition: int) -> tuple[Callable[[], None], Callable[[], object]]:
-        """For a digest that is not ready: what builds its next slice, and what only reads the rows of that (COLD-2). The
-        first does nothing if another caller has built the slice meanwhile, as the rows after it may be cold."""
-        cursor = self._begin(partition).cursor
-        assert cursor is not None
+    async def make_ready(self, partition: int, env: Env, rows: RowStore) -> None:
+        """As `build`, but the loop does not wait for the disk, and a digest that is dropped meanwhile is begun anew."""
 
-        def advance() -> None:
-            if (known := self._begin(partition)).cursor == cursor:
+        def advance(cursor: bytes) -> None:
+            if (known := self._begin(partition)).cursor == cursor:  # else these rows were not fetched
                 self._slice(partition, known)
 
-        return advance, lambda: scan_ranges(self._scan, self._ranges(partition), cursor, SLICE_ROWS)
+        while (cursor := self._begin(partition).cursor) is not None:
+            touch = partial(scan_ranges, self._scan, self._ranges(partition), cursor, SLICE_ROWS)
+            await read_rows(env, rows, partial(advance, cursor), touch=touch)
+            await env.sleep(0)
 
     def _begin(self, partition: int) -> _Partition:
         if partition not in self._known:

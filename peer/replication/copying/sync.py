@@ -225,10 +225,7 @@ class Copies:
     async def _ready(self, dataset: Dataset, partition: int) -> None:
         """Build the partition's digest, unless it is ready. Call this after each `await`, as the digest may be dropped
         meanwhile."""
-        while not dataset.digests.ready(partition):  # it may be dropped while it is built
-            advance, touch = dataset.digests.next_slice(partition)
-            await read_rows(self._env, self._rows, advance, touch=touch)
-            await self._env.sleep(0)
+        await dataset.digests.make_ready(partition, self._env, self._rows)
 
     async def _pull_partition(
         self, number: int, member: str, tag: int, partition: int, pulled: Pulled

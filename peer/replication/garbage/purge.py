@@ -161,10 +161,8 @@ class Purge(Worker):
         agree: dict[tuple[tuple[str, ...], bytes], list[int]] = {}
         again: dict[tuple[str, ...], list[tuple[int, bytes]]] = {}
         for partition in some:
-            while not self._digests.ready(partition):  # without other owners nothing else builds it
-                advance, touch = self._digests.next_slice(partition)
-                await read_rows(self.env, self._rows, advance, touch=touch)
-                await self.env.sleep(0)
+            # Without other owners, nothing else builds the digest.
+            await self._digests.make_ready(partition, self.env, self._rows)
             if self._early and not await self._is_crowded(partition):
                 continue
             owners, known = epoch.table.owners(partition), self._acceptor.floors.floor_of(partition)
