@@ -43,7 +43,7 @@ SHARD_IN_ROW_KEY = slice(PREFIX_BYTES - 2, PREFIX_BYTES)
 NO_BALLOT = b"\xff" * BALLOT_BYTES
 """In an UNCLEAR entry whose ballot is not known. It is newer than all."""
 INTACT = 0x2144DF1C
-"""The CRC-32 of any bytes that end with their own, lowest byte first."""
+"""The crc32 of any bytes that end with their own, lowest byte first."""
 _STATE = b"index"
 
 
