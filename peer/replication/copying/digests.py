@@ -121,6 +121,10 @@ class Digests:
         known = self._known.get(partition)
         return known is not None and known.cursor is None
 
+    def rows_in(self, partition: int) -> int:
+        """How many rows of a partition are counted. The digest must be ready."""
+        return self._known[partition].rows
+
     def leaves(self, partition: int) -> bytes:
         """The 16 leaves, big-endian. The digest must be ready."""
         known = self._known[partition]

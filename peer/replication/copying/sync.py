@@ -33,6 +33,7 @@ ASK_S = 5.0  # deadline of one request
 PARTITIONS_MOST = 512  # in one COPY_DIGESTS message
 PARTITIONS_AT_ONCE = 4  # compared in parallel
 LIST_MOST = 1_000  # rows read for one COPY_LIST answer
+LOOKS_MOST, LOOK_AGAIN_S = 8, 0.25  # at the leaves of a partition that changes
 FETCH_KEYS_MOST = 256  # in one COPY_FETCH message
 
 
@@ -234,11 +235,7 @@ class Copies:
         settled (COPY-3). If the digests differ but nothing is lacking, drop this peer's digest, so that it is built
         anew. Adds to `pulled`. Raises as `pull`."""
         dataset = self._datasets[number]
-        theirs = await self.leaves(number, member, tag, partition)
-        await self._ready(dataset, partition)
-        mine = dataset.digests.leaves(partition)
-        pulled.bytes += len(theirs)
-        differ = differing_leaves(mine, theirs)
+        differ = await self._differing(number, member, tag, partition, pulled)
         behind = False
         after: bytes | None = b""
         while differ and after is not None:
@@ -254,6 +251,26 @@ class Copies:
         if differ and not behind:
             # This peer lacks no row. Its digest is built anew, in case it was wrong.
             dataset.digests.drop(partition)
+
+    async def _differing(
+        self, number: int, member: str, tag: int, partition: int, pulled: Pulled
+    ) -> list[int]:
+        """The leaves in which `member` may hold what this peer lacks. Writes that are under way make leaves differ, too,
+        and listing them reads the whole partition. So a large one is looked at again while it changes: a leaf that was
+        equal once needs no pull."""
+        dataset, differ, before = self._datasets[number], set(range(LEAVES)), (b"", b"")
+        for look in range(LOOKS_MOST):
+            if look:
+                await self._env.sleep(LOOK_AGAIN_S)
+            theirs = await self.leaves(number, member, tag, partition)
+            await self._ready(dataset, partition)
+            mine = dataset.digests.leaves(partition)
+            pulled.bytes += len(theirs)
+            differ.intersection_update(differing_leaves(mine, theirs))
+            if not differ or (mine, theirs) == before or dataset.digests.rows_in(partition) < LIST_MOST:
+                break
+            before = mine, theirs
+        return sorted(differ)
 
     async def fetch(self, number: int, member: str, tag: int, keys: list[bytes], pulled: Pulled) -> None:
         """Fetch these rows from `member` and store them. Settle those that cannot be stored as they are (COPY-2,

@@ -13,7 +13,7 @@ from peer.replication.copying.digests import LEAVES, SLICE_ROWS, Digests, entry_
 from peer.replication.copying.registersync import RegisterDataset, ranges_of
 from peer.replication.copying.sync import ASK_S
 from peer.replication.keys import SYSTEM, TABLES, Space, partition_in
-from peer.replication.messages import COPY_LEAVES, NO_GATE, OK, PREPARE, REGISTERS
+from peer.replication.messages import ACCEPT, COPY_LEAVES, COPY_LIST, NO_GATE, OK, PREPARE, REGISTERS
 from peer.replication.registers.coordinator import Assign, Current
 from peer.replication.value import encode_row, encode_side, wrap
 from tests.support.effort import examples
@@ -292,5 +292,30 @@ def test_copies_of_long_keys_and_large_values_fit_into_messages() -> None:
         answer = a.replica.copies.dataset(REGISTERS).fetch(rows[:256])
         size = sum(len(value) + len(side or b"") for _, _, value, side in answer)
         assert 4 * size / 500_000 < ASK_S, "four at once come in time over half a megabyte a second"
+
+    simulate(scenario)
+
+
+def test_writes_under_way_do_not_have_a_large_partition_listed_but_a_missed_row_is_still_fetched() -> None:
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        for peer in (a, b, c):
+            for key in keys(1200):
+                peer.disk.tables["rows"][key] = encode_row(key, ballot_at(5), 0, wrap(b"v", b"", b"12345678"))
+        dataset_of(c).digests._counts = lambda key: True
+
+        async def client() -> None:
+            for key in keys(1200):
+                await write(a, key, b"new")
+                await a.env.sleep(0.05)
+
+        a.env.spawn(client(), "client")
+        with world.late(0.2, ACCEPT, to=c), world.when(lambda: None, COPY_LIST) as listed:
+            await a.env.sleep(1.0)
+            await c.replica.copies.pull(REGISTERS, a.id, [PARTITION])
+        assert listed.hits == 0
+        with world.lost(ACCEPT, to=c):
+            await write(a, KEY, b"missed")
+        await c.replica.copies.pull(REGISTERS, a.id, [PARTITION])
+        assert c.holds() == b"missed"
 
     simulate(scenario)
