@@ -379,7 +379,7 @@ class Replica:
         logged, and the answer says that this peer failed.
         """
         try:
-            if self._cache.cold and not fetches and type(message) in self._reads:
+            if self._cache.cold and not fetches and self._reads_rows(message):
                 self._fetch(sender, message, reply, fetches)
             else:
                 self._handle(sender, message, reply)
@@ -393,6 +393,12 @@ class Replica:
                     f"the answer to {type(message).__name__} from {sender or 'a stranger'}", error
                 )
             )
+
+    def _reads_rows(self, message: Any) -> bool:
+        """Whether the handler may read rows. The accept after a prepare does not, and a thread would double its cost."""
+        if type(message) in (messages.Accept, messages.Ballot):
+            return not self.acceptor.remembers(message.key)
+        return type(message) in self._reads
 
     def _fetch(self, sender: str, message: Message, reply: Reply, fetches: int) -> None:
         """Handle a message after a thread has read its rows (COLD-1), or refuse it. `fetches`: how often one has."""

@@ -172,7 +172,7 @@ MANY_CHUNKS = b"".join(bytes([number]) * CHUNK_BYTES for number in range(4))
 
 @pytest.mark.parametrize("level", [pytest.param(SEEKS_LEVEL - 1, marks=pytest.mark.full), SEEKS_LEVEL])
 def test_garbage_that_nobody_reports_goes_from_all_peers(level: int) -> None:
-    """Goal (AUDIT-2): also from those that own neither the head nor the witness. Older rings are never sent AUDIT."""
+    """Goal (LAPSE-2): also from those that own neither the head nor the witness. Older rings are never sent AUDIT."""
 
     async def scenario(cluster: Cluster) -> None:
         with cluster.world.lost(*[AUDIT] if level < SEEKS_LEVEL else [-1]):
@@ -201,7 +201,7 @@ def test_a_report_that_reaches_no_other_owner_brings_a_walk() -> None:
 
 
 def test_garbage_goes_that_a_walk_took_for_live_because_a_head_was_unsettled() -> None:
-    """Goal (AUDIT-2): the value that replaces such a head names no witness."""
+    """Goal (LAPSE-2): the value that replaces such a head names no witness."""
 
     async def scenario(cluster: Cluster) -> None:
         await cluster.put(b"key", b"some bytes")
@@ -276,7 +276,7 @@ def test_reported_garbage_brings_no_walk_in_a_ring_of_many() -> None:
 
 @pytest.mark.parametrize("clean", [True, False], ids=["stop", "crash"])
 def test_a_crash_of_one_peer_brings_a_walk_on_all_and_a_stop_does_not(clean: bool) -> None:
-    """Goal (AUDIT-1)."""
+    """Goal (LAPSE-1)."""
 
     async def scenario(cluster: Cluster) -> None:
         await cluster.put(b"key", b"some bytes")
