@@ -60,7 +60,10 @@ CONTROLS = {
             schedule=schedules.forgotten_promise,
         ),
         Control(
-            "no_identity_round", "read repair: a read believes one owner although the owners disagree", 4
+            "no_identity_round",
+            "read repair: a read believes one owner although the owners disagree",
+            4,
+            Habits(keys=2, mix={linear.GET: 60, linear.PUT: 25, linear.DELETE: 5}),
         ),
         Control(
             "failed_condition_unchosen",
