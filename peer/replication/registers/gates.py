@@ -25,6 +25,7 @@ BEHIND = -2
 """A request with generation BEHIND - g passes only gates that are closed at generation g. The deletion of a bucket uses
 it."""
 GATES_KEPT = 65_536
+ADMITTED_KEPT = 128
 _DAMAGED = (-1, -1)
 
 
@@ -72,6 +73,8 @@ class Gates:
         self._rows = rows
         self._pending = pending
         self._known: OrderedDict[bytes, tuple[int, int] | None] = OrderedDict()
+        self.admitted: set[tuple[tuple[bytes, ...], int]] = set()
+        """(shards, generation) of listings that were admitted since a gate last changed."""
 
     def refusal(self, row_key: bytes, generation: int) -> tuple[Any, ...] | None:
         """None if a request with this configuration generation may read or change the row, else the reply that refuses
@@ -118,6 +121,13 @@ class Gates:
         state, generation = gate
         return generation if state == OPEN else BEHIND - generation
 
+    def remember_admitted(self, prefixes: tuple[bytes, ...], generation: int) -> None:
+        """Note that these shards' gates admit a listing, and that none waits for its commit; unless one is absent."""
+        if len(self.admitted) >= ADMITTED_KEPT:
+            self.admitted.clear()
+        if all(self._known.get(gate_key_of(prefix)) for prefix in prefixes):
+            self.admitted.add((prefixes, generation))
+
     def knows(self, row_key: bytes) -> bool:
         """Whether the row has no gate, or one that is cached."""
         return row_key[0] < OBJECT or gate_key_of(row_key) in self._known
@@ -131,10 +141,12 @@ class Gates:
 
     def queued(self, gate_key: bytes, value: bytes) -> None:
         """Note that a gate's new value is queued for commit. It applies to all writes queued after it."""
+        self.admitted.clear()
         self._keep(gate_key, _decode(value))
 
     def forget(self, gate_key: bytes) -> None:
         """Drop the gate from the cache, because its commit failed or its row was changed in another way."""
+        self.admitted.clear()
         self._known.pop(gate_key, None)
 
     def _load(self, gate_key: bytes) -> tuple[int, int] | None:

@@ -115,6 +115,9 @@ def shards_admit(
 ) -> bool:  # fmt: skip
     """Whether the gates of all these shards admit a listing now. If not, the refusal was sent (SCAN-3), or `again` is
     called after the pending commit of a gate (SCAN-4). Raises Cold."""
+    asked = tuple(prefixes), generation
+    if asked in gates.admitted:
+        return True
     rows.cache.impatiently(partial(gates.touch, prefixes))
     for prefix in prefixes:
         if prefix[0] >= OBJECT:
@@ -125,6 +128,7 @@ def shards_admit(
             if refusal is not None:
                 reply(refusal)
                 return False
+    gates.remember_admitted(*asked)
     return True
 
 

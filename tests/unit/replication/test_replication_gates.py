@@ -442,3 +442,21 @@ def test_a_list_of_buckets_may_begin_after_a_text_of_any_length() -> None:
         assert [one.name for one in found] == ["bbb"]
 
     simulate(scenario, 1)
+
+
+def test_a_scan_that_was_admitted_before_is_refused_once_the_gate_has_changed() -> None:
+    owner = Owner()
+
+    async def scanned() -> int:
+        found: asyncio.Future[Any] = owner.loop.create_future()
+        message = Scan(0, (SPACE.prefix(0),), b"", b"", 10, 1, 0)
+        answer_scan(owner.rows, owner.acceptor.gates, owner.acceptor.waits_for, message, found.set_result)
+        return (await found)[0]
+
+    async def scenario() -> None:
+        await set_gate(owner, 1, OPEN, 1)
+        assert [await scanned(), await scanned()] == [OK, OK]
+        raising = owner.accept(ballot_at(2), gate_payload(OPEN, 2), GATE_KEY)
+        assert await scanned() == GATE_REFUSED and raising.done()
+
+    owner.run(scenario())
