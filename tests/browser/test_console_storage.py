@@ -355,7 +355,9 @@ def test_the_first_screens_of_a_large_drive_wait_for_no_listing(
         jo.page.route("**/versions?*", lambda _: None)
         jo.page.reload()
         jo.go("~deleted", "Nothing here")
-        assert "2.0 GB" in jo.go("~storage", "1,000,001 files")
+        jo.put("b.txt", 1)  # after the page has learnt the totals
+        jo.counted(4)
+        assert "2.0 GB" in jo.go("~storage", "1,000,002 files")
         jo.page.unroute("**/versions?*")
         jo.delete("a.txt")
         wait_until(lambda: jo.call("GET", "/v1/usage").json["buckets"][0]["old_objects"] == 1, "it is old")

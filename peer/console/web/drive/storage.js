@@ -253,6 +253,7 @@ export function storage() {
   const [scope, prefix] = [drive ? [drive] : all, names.map((name) => `${name}/`).join("")];
   const { found, busy, again, state } = survey(() => scope, () => {
     const tally = new Tally(drive ? prefix : null);
+    askUsage(); // the totals that stand in for the tally may be old
     return {
       async *read(drive, ended) {
         const pasts = new Pasts();
