@@ -15,6 +15,9 @@ from peer.errors import AtollError
 
 T = TypeVar("T")
 
+EVERY_KEY = b"\xff\xff\xff every key"
+"""Deleting this key empties its table, also of rows that no search finds. Other writes of the transaction may survive."""
+
 
 class Lane(Enum):
     """Who waits for a fetch. Each lane has threads of its own."""

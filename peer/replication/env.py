@@ -206,6 +206,9 @@ class RowStore(Protocol):
     ) -> list[tuple[Any, bytes, int]]:
         """As `scan`, but each row is (key, first `head_bytes` of the value, length of the whole value)."""
 
+    def around(self, table: str, key: Any) -> list[tuple[Any, bytes]]:
+        """The rows between which a search for `key` ends, as far as they exist. Raises as `scan`."""
+
     def last(self, table: str) -> Any | None:
         """The greatest committed key of the table; None if it is empty. Raises as `scan`."""
 

@@ -32,7 +32,7 @@ from peer.errors import AtollError
 
 Key = bytes | int
 Write = tuple[str, Key, bytes | None]
-"""(table, key, value). The value None deletes the row; the row need not exist."""
+"""(table, key, value). The value None deletes the row; the row need not exist. See also `lanes.EVERY_KEY`."""
 
 Done = Callable[[AtollError | None], None]
 
@@ -109,6 +109,10 @@ class Rows(Protocol):
         self, table: str, start: Key, end: Key, limit: int, head_bytes: int
     ) -> list[tuple[Key, bytes, int]]:
         """As `scan`, but each row is (key, first `head_bytes` of the value, length of the whole value in bytes)."""
+        ...
+
+    def around(self, table: str, key: Key) -> list[tuple[Key, bytes]]:
+        """The rows between which a search for `key` ends, as far as they exist. Raises as `get`."""
         ...
 
     def last(self, table: str) -> Key | None:

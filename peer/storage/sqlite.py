@@ -112,7 +112,7 @@ class SqliteRows:
         self._readers = Readers(path, self._options, damaged, self.cache, self._monitor)
         self._readers.absent = connections.absent_tables(self.format)
         self.get, self.scan = self._readers.get, self._readers.scan
-        self.heads, self.last = self._readers.heads, self._readers.last
+        self.heads, self.around, self.last = self._readers.heads, self._readers.around, self._readers.last
         self._sequence = self._writer.sequence
         self._checkpointer = Checkpointer(
             path,

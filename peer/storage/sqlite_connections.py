@@ -12,6 +12,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from peer.base.lanes import EVERY_KEY
 from peer.base.system import exists
 from peer.errors import Corrupt, StartupError
 from peer.storage.durable import sync_directory
@@ -50,7 +51,14 @@ class SqliteOptions:
 
 
 GET = {t: f"select v from {t} where k = ?" for t in TABLES}
-SCAN = {t: f"select k, v from {t} where k >= ? and k < ? order by k limit ?" for t in TABLES}
+# A key whose type has flipped keeps its checksum, and is out of order. In the index it reads as a damaged entry.
+_ROW = {**dict.fromkeys(TABLES, "k, v"), "keys": "k, case typeof(k) when 'blob' then v else x'' end"}
+SCAN = {t: f"select {_ROW[t]} from {t} where k >= ? and k < ? order by k limit ?" for t in TABLES}
+AROUND = {
+    t: f"select * from (select {_ROW[t]} from {t} where k < ? order by k desc limit 1)"
+    f" union all select * from (select {_ROW[t]} from {t} where k >= ? order by k limit 1)"
+    for t in TABLES
+}
 HEADS = {
     t: f"select k, substr(v, 1, ?), length(v) from {t} where k >= ? and k < ? order by k limit ?"
     for t in TABLES
@@ -245,6 +253,8 @@ class Writer:
             self._add_tables(table for table in absent if LATER_TABLES[table] <= least_format)
         rows = written = 0
         for table, writes in folded.items():
+            if EVERY_KEY in writes:
+                execute(f"delete from {table}")
             puts: list[Key | bytes] = []
             deletes: list[Key] = []
             for item in writes.items():

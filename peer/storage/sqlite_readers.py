@@ -112,6 +112,12 @@ class Readers:
         self._check(table, found)
         return found
 
+    def around(self, table: str, key: Key) -> list[tuple[Key, bytes]]:
+        """The last row before `key` and the first from it on, as far as they exist. Raises Corrupt, Unavailable."""
+        found = self._query(connections.AROUND, table, (key, key))
+        self._check(table, found)
+        return found
+
     def _check(self, table: str, rows: list[tuple[Any, ...]]) -> None:
         """Raise Corrupt if a key or value in these rows has the wrong type."""
         kind = KEY_TYPE[table]

@@ -15,6 +15,7 @@ from typing import Any, Protocol
 import pytest
 from blake3 import blake3
 
+from peer.base.lanes import EVERY_KEY
 from peer.errors import AtollError, Corrupt, Full, NotFound
 from peer.storage.records import Extent
 
@@ -103,6 +104,10 @@ def rows_order(bench: RowsBench) -> None:
     assert rows.scan("refs", b"c", b"b", 5) == []
     assert rows.last("refs") == b"\xff\xff"
     assert rows.last("hints") is None
+    assert rows.around("refs", b"a") == rows.around("refs", b"A") == ordered[2:4]
+    assert rows.around("refs", b"") == ordered[:1] and rows.around("refs", b"\xff" * 3) == ordered[-1:]
+    _commit(bench, [("refs", EVERY_KEY, None)])
+    assert rows.around("refs", b"a") == []
 
 
 def rows_integer_keys(bench: RowsBench) -> None:

@@ -16,7 +16,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
-from peer.base.lanes import Cold, Lane
+from peer.base.lanes import EVERY_KEY, Cold, Lane
 from peer.errors import AtollError, Full, ReadOnly, Unavailable
 from peer.replication import meta
 from peer.replication.fragments.names import fragment_name
@@ -138,7 +138,10 @@ class SimDisk:
             self.format = max(self.format, LATER_TABLES.get(name, 0))
             if self.lying:
                 undo.append((name, key, table.get(key)))
-            if value is None:
+            if key == EVERY_KEY:
+                undo += [(name, *row) for row in table.items()]
+                table.clear()
+            elif value is None:
                 table.pop(key, None)
             else:
                 table[key] = bytes(value)
@@ -277,6 +280,12 @@ class SimRows:
         """Up to `limit` rows with `start` <= key < `end`, each as (key, the first `head_bytes` of the value, the
         value's length)."""
         return [(k, v[:head_bytes], len(v)) for k, v in self.scan(table, start, end, limit)]
+
+    def around(self, table: str, key: Key) -> list[tuple[Key, bytes]]:
+        """The last row before `key` and the first from it on, as far as they exist."""
+        rows = self.disk.tables[table]
+        at = bisect_left(rows.keys(), key)
+        return [(near, rows[near]) for near in rows.keys()[max(0, at - 1) : at + 1]]
 
     def last(self, table: str) -> Key | None:
         """The table's greatest key; None if it is empty."""

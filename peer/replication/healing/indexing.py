@@ -10,6 +10,7 @@ from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from functools import partial
 
+from peer.base.lanes import EVERY_KEY
 from peer.errors import Corrupt
 from peer.replication.env import RowStore, Write, durable, read_rows
 from peer.replication.keys import OBJECT, PREFIX_BYTES, UPLOAD, prefix_end, shard_prefix
@@ -22,8 +23,8 @@ from peer.replication.registers.index import (
     UNCLEAR,
     entry_of,
     index_key,
-    is_intact,
     kind_of,
+    read_entries,
 )
 from peer.replication.replica import Replica
 from peer.replication.value import decode_row
@@ -32,6 +33,7 @@ from peer.replication.workers import Worker
 ROWS_A_STEP = 2_048
 SHARDS_A_STEP = 256
 _FIRST, _END = bytes((OBJECT,)), bytes((UPLOAD + 1,))
+_AFTER_ALL = b"\xff" * SPACE_BYTES
 
 Differences = tuple[dict[bytes, bytes | None], bytes | None, int]
 """Key -> the right entry, for those that are wrong; the key at which to go on, None at the end; the rows read."""
@@ -71,7 +73,9 @@ class Indexing(Worker):
         index = self._index
         if not index.kept or index.cursor is None:
             return False
-        if self._pass != index.passes:
+        if index.rotten:
+            await self._empty()
+        elif self._pass != index.passes:
             self._pass, self._shards, self._looked_to = index.passes, {}, _FIRST
             self._done_before = self.done
             await self._commit(
@@ -83,6 +87,17 @@ class Indexing(Worker):
             await self._compare_from(index.cursor)
         await self.env.sleep(0)  # a step that finds warm rows right waits for nothing else
         return True
+
+    async def _empty(self) -> None:
+        """Empty the table (INDEX-5). That reads all its pages while other commits wait, so they are fetched before."""
+        scan, start = partial(self._rows.scan, INDEX_TABLE), b""
+        while found := await read_rows(self.env, self._rows, partial(scan, start, _AFTER_ALL, ROWS_A_STEP)):
+            if found[-1][0] < start:
+                break
+            start = found[-1][0] + b"\0"
+            await self.env.sleep(0)
+        await self._commit([(INDEX_TABLE, EVERY_KEY, None), self._index.state_at(b"")])
+        self._index.rotten = False
 
     async def _find_shards(self, start: bytes) -> None:
         prefixes, self._looked_to = await read_rows(
@@ -98,7 +113,13 @@ class Indexing(Worker):
         """Compare the next rows, and mend their entries. An index that is ready is not written to while it is right."""
         index, power = self._index, self._replica.epoch.partition_power
         read_both = partial(differences, self._rows, self._spaces, self._shards, power, cursor)
-        compare = partial(read_rows, self.env, self._rows, read_both)
+
+        async def compare() -> Differences:
+            found = await read_rows(self.env, self._rows, read_both)
+            if found is None:
+                index.found_damaged(rotten=True)
+            return found or ({}, cursor, 0)
+
         if index.ready:
             wrong, after, read = await compare()
         if not index.ready or wrong or after is None:
@@ -138,19 +159,19 @@ def next_shards(rows: RowStore, start: bytes) -> tuple[list[bytes], bytes | None
 
 def differences(
     rows: RowStore, spaces: Sequence[bytes], bits: Mapping[bytes, int], power: int, cursor: bytes
-) -> Differences:
+) -> Differences | None:
     """Compare the entries from the key `cursor` on with their rows, within one table of one bucket. `spaces` are those
     that had rows when the pass began, each in the shards of its `bits`. Later rows have their entries (INDEX-2), which
-    name their shards."""
-    entries = rows.scan(INDEX_TABLE, cursor, b"\xff" * SPACE_BYTES, ROWS_A_STEP)
+    name their shards. None if an entry is rotten."""
+    entries = read_entries(rows, cursor, _AFTER_ALL, ROWS_A_STEP)
+    if entries is None:
+        return None
     at = bisect_left(spaces, cursor[:SPACE_BYTES])
     space = min([*spaces[at : at + 1], *(key[:SPACE_BYTES] for key, _ in entries[:1])], default=None)
     if space is None:
         return {}, None, 0
-    if len(space) < SPACE_BYTES:  # a damaged key
-        return {space: None}, space + b"\0", 0
     end = min(prefix_end(space), entries[-1][0] + b"\0") if len(entries) == ROWS_A_STEP else prefix_end(space)
-    intact = {key: entry for key, entry in entries if key < end and is_intact(key, entry)}
+    intact = {key: entry for key, entry in entries if key < end}
     shards = {shard for shard, bit in enumerate(f"{bits.get(space, 0):b}"[::-1]) if bit == "1"}
     shards.update(int.from_bytes(entry[SHARD_IN_ENTRY]) for entry in intact.values())
     column, most = max(cursor, space)[SPACE_BYTES:], ROWS_A_STEP // max(1, len(shards)) + 1

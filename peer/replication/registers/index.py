@@ -12,6 +12,8 @@ INDEX-3  It is used only while it is `ready`: a pass (`healing.indexing`) has co
     damage has been seen since that pass began.
 INDEX-4  A pass writes no entry whose row another commit has written since the pass last waited for the queue of commits.
     If such an entry was wrong, the pass compares it again.
+INDEX-5  A flipped bit in a key leaves its entry out of order: there it ends ranges, leads searches and writes astray, and
+    cannot be deleted. So each read also checks the entries that bound it, and a rotten entry has the whole table emptied.
 """
 
 from __future__ import annotations
@@ -66,9 +68,12 @@ def entry_of(row_key: bytes, ballot: bytes, kind: int) -> tuple[bytes, bytes]:
     return key, body + crc32(key + body).to_bytes(4, "little")
 
 
-def is_intact(key: bytes, entry: bytes) -> bool:
-    """Whether an entry matches its checksum."""
-    return crc32(key + entry) == INTACT
+def read_entries(rows: RowStore, start: bytes, stop: bytes, limit: int) -> list[tuple[bytes, bytes]] | None:
+    """As `scan` of the index; None if an entry in the range or at its ends fails its checksum (INDEX-5)."""
+    found, ends = rows.scan(INDEX_TABLE, start, stop, limit), rows.around(INDEX_TABLE, start)
+    if 0 < len(found) < limit:
+        ends += rows.around(INDEX_TABLE, found[-1][0] + b"\0")
+    return found if {crc32(key + entry) for key, entry in found + ends} <= {INTACT} else None
 
 
 class Index:
@@ -82,6 +87,8 @@ class Index:
         """`cursor` is the key at which a pass goes on; None if none is due."""
         self.passes = 0
         """How many passes were asked for since the start."""
+        self.rotten = False
+        """Whether the next pass must begin with an empty table (INDEX-5)."""
         self.on_due: Callable[[], None] = lambda: None
         self._touched: set[bytes] | None = None
 
@@ -107,11 +114,11 @@ class Index:
         if self.cursor is None:
             self._begin_pass()
 
-    def found_damaged(self) -> None:
-        """Stop using the index until a whole pass has mended it (INDEX-3)."""
-        if self.ready:
+    def found_damaged(self, *, rotten: bool = False) -> None:
+        """Stop using the index until a whole pass has mended it (INDEX-3). `rotten`: an entry has failed its checksum."""
+        if self.ready or (rotten and not self.rotten):
             log.warning("the index of keys is damaged on this disk; it is made anew from the rows")
-            self.ready = False
+            self.ready, self.rotten = False, rotten
             self._begin_pass()
 
     def _begin_pass(self) -> None:

@@ -24,7 +24,6 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import chain
 from typing import NamedTuple
-from zlib import crc32
 
 from peer.base.lanes import Cold, Lane
 from peer.errors import AtollError, Corrupt
@@ -37,8 +36,6 @@ from peer.replication.registers.coordinator import Ring
 from peer.replication.registers.index import (
     BALLOT_IN_ENTRY,
     GONE,
-    INDEX_TABLE,
-    INTACT,
     KIND_AT,
     LIVE,
     MARKER,
@@ -49,6 +46,7 @@ from peer.replication.registers.index import (
     UNCLEAR,
     Index,
     index_key,
+    read_entries,
 )
 from peer.replication.value import BALLOT_SLICE, payload_in
 
@@ -121,7 +119,7 @@ def answer_seek(env: Env, rows: RowStore, index: Index, ask: messages.Seek, repl
 
     def answer(error: AtollError | None = None) -> None:
         if error is None and walked == [None]:
-            index.found_damaged()
+            index.found_damaged(rotten=True)
         reply(error or ((OK, *walked[0]) if walked and walked[0] else NO_INDEX))
 
     if not rows.cache.cold:
@@ -141,12 +139,12 @@ def walk(rows: RowStore, ask: messages.Seek, is_late: Callable[[], bool]) -> Ans
     left, passed, size, behind, bound = ask.limit, 0, 0, b"", None
     step = STEP_LEAST if ask.delimiter else min(ask.limit, STEP_MOST)
     while start < stop:
-        found, used = rows.scan(INDEX_TABLE, start, stop, step), 0
+        found, used = read_entries(rows, start, stop, step), 0
+        if found is None:
+            return None
         for key, entry in found:
             if key < behind:
                 continue
-            if crc32(key + entry) != INTACT:
-                return None
             used, bound = used + 1, key
             if entry[SHARD_IN_ENTRY] not in shards:
                 continue

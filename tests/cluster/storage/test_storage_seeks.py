@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import time
 from contextlib import closing
 from pathlib import Path
@@ -11,7 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from peer.base.lanes import Lane
+from peer.base.lanes import EVERY_KEY, Lane
 from peer.objects.heads import INLINE, Head
 from peer.replication.keys import OBJECT, Space
 from peer.replication.messages import Scan, Seek
@@ -52,14 +53,19 @@ def reads_so_far() -> int:
     return int(Path("/proc/thread-self/io").read_text().split("syscr:")[1].split()[0])
 
 
+def rows_of(db) -> SimpleNamespace:
+    return SimpleNamespace(
+        scan=lambda table, *bounds: db.execute(connections.SCAN[table], bounds).fetchall(),
+        around=lambda table, key: db.execute(connections.AROUND[table], (key, key)).fetchall(),
+    )
+
+
 def pages_read(path: Path, read, *arguments):
     """(pages, result) of `read(rows, *arguments)` on a new connection."""
     with closing(connections.reader(path, OPTIONS)) as db:
         db.execute("begin")
         db.execute("select id from commits").fetchall()
-        rows = SimpleNamespace(
-            scan=lambda table, *bounds: db.execute(connections.SCAN[table], bounds).fetchall()
-        )
+        rows = rows_of(db)
         idle, before = reads_so_far(), reads_so_far()
         result = read(rows, *arguments)
         return reads_so_far() - before - (before - idle), result
@@ -87,6 +93,39 @@ def test_a_listing_reads_about_what_it_returns(tmp_path: Path, record_property) 
         assert len(answer.entries) == expected
         assert 0 < pages <= 8 + 4 * expected, what
         assert pages <= 1.3 * by_rows or what == "many folders", what  # the rows give one folder in a step
+
+
+@pytest.mark.parametrize(
+    ("at", "bit"),
+    [(1, 0x80), (1, 0x40), (9, 0x40), (9, 0x20), (-2, 1)],
+    ids=["later bucket", "earlier bucket", "later key", "earlier key", "text"],
+)
+def test_a_flipped_bit_in_a_key_of_the_index_hides_no_entry(tmp_path: Path, at: int, bit: int) -> None:
+    """Goal: wherever the entry lies in the tree, an owner answers as before or not at all. Its table can be emptied."""
+    path, names = tmp_path / "rows.db", [b"%d/%02d" % divmod(number, 20) for number in range(120)]
+    entries = [entry_of(SPACE.row_key(key), b"b" * 20, LIVE) for key in names]
+    with closing(connections.Writer(path, OPTIONS)) as writer:
+        writer.write([[(INDEX_TABLE, *entry) for entry in entries]])
+        writer.finish_checkpoint()
+    ranges = [(b"", b"", b""), (b"", b"", b"/"), *((key, b"5/", b"") for key in names[::7])]
+    asks = [Seek(0, PREFIXES, 0, start, end, 999, 999, 0, 0, by, False) for start, end, by in ranges]
+
+    def answers() -> list:
+        with closing(connections.reader(path, OPTIONS)) as db:
+            return [walk(rows_of(db), ask, lambda: False) for ask in asks]
+
+    right, sound = answers(), path.read_bytes()
+    for key, entry in entries:
+        rotten = bytearray(sound)
+        for copy in re.finditer(re.escape(key + entry), sound):  # free space may hold an old one
+            rotten[copy.start() + at] ^= bit
+        path.write_bytes(rotten)
+        found = answers()
+        assert found[0] is None and all(one in (None, other) for one, other in zip(found, right, strict=True))
+    with closing(connections.Writer(path, OPTIONS)) as writer:
+        writer.write([[(INDEX_TABLE, EVERY_KEY, None)]])
+        writer.write([[(INDEX_TABLE, *entry) for entry in entries]])
+    assert answers() == right
 
 
 @pytest.mark.parametrize(

@@ -205,6 +205,28 @@ def test_a_rotten_entry_hides_no_key_and_has_the_index_made_anew(peers: int) -> 
     simulate_stores(scenario, peers)
 
 
+@pytest.mark.parametrize("bit", [0x80, 1], ids=["later", "earlier"])
+@pytest.mark.parametrize("finder", ["listing", "check"])
+def test_an_entry_that_is_out_of_order_goes_with_the_whole_table(bit: int, finder: str) -> None:
+    async def scenario(world: World, store: Store) -> None:
+        keys = [b"%02d" % number for number in range(21)]
+        objects, peer = await bucket((store,), keys), store.peer
+        table = peer.disk.tables[INDEX_TABLE]
+        key = table.keys()[10]
+        table.keys()[10] = flipped = bytes([key[0] ^ bit]) + key[1:]
+        dict.__setitem__(table, flipped, dict.pop(table, key))
+        if finder == "listing":
+            assert await listed(objects) == keys
+        peer.replica.acceptor.index.check()
+        await index(peer)
+        assert is_indexed(peer.disk)
+        with world.lost(SCAN):
+            assert await listed(objects) == keys
+
+    with patch.object(indexing, "ROWS_A_STEP", 4):
+        simulate_stores(scenario, 1)
+
+
 def test_lost_and_stray_entries_change_no_listing_and_a_check_mends_them() -> None:
     async def scenario(world: World, *stores: Store) -> None:
         objects, peer = await bucket(stores, [b"a/1", b"b", b"c", b"d/1"]), stores[0].peer
