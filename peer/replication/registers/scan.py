@@ -47,7 +47,7 @@ from peer.replication.messages import EPOCH_GET, GATE_REFUSED, OK, SCAN, STALE
 from peer.replication.quorum import HEDGE_S, Owners, Round, Send
 from peer.replication.registers.coordinator import Current, Registers, Ring
 from peer.replication.registers.gates import GateRefused, Gates
-from peer.replication.registers.seek import READING_S, Seek, View
+from peer.replication.registers.seek import READING_S, WALK_S, Seek, View
 from peer.replication.value import (
     BALLOT_SLICE,
     KIND_SLICE,
@@ -285,6 +285,11 @@ def _least_bound(answers: list[Any]) -> bytes | None:
     return min((last[PREFIX_BYTES:] for truncated, last, *_ in answers if truncated), default=None)
 
 
+def _awaited(rounds: list[Round]) -> list[str]:
+    """The members that have neither answered nor failed."""
+    return sorted({member for one in rounds for member in one.sent})
+
+
 def _failure(rounds: list[Round]) -> AtollError:
     """The error for rounds that brought too few answers: Stale, GateRefused or Unavailable."""
     for one in rounds:
@@ -347,8 +352,8 @@ class Scans:
         owners, and the others if one fails, is late or differs. Raises as `_page`."""
         seek = Seek(self._env, self._send, self._ring, space, view, ask[:5], one_owner=self._one_owner)
         began_s = self._env.now()
-        if not await self._until(seek.rounds, seek.has_majorities, HEDGE_S):
-            for member in seek.awaited():
+        if not await self._promptly(seek.rounds, seek.has_majorities):
+            for member in _awaited(seek.rounds):
                 self._ring.was_late(member)
             seek.ask_the_others()
             if not await self._patiently(seek.rounds, seek.has_majorities):
@@ -493,14 +498,30 @@ class Scans:
             self._patiently(rounds, taken) if most_s is None else self._until(rounds, taken, most_s)
         )
 
+    async def _promptly(self, rounds: list[Round], enough: Callable[[], bool]) -> bool:
+        """As `_until`, for HEDGE_S. Owners that are alive get the time of a walk: another one's disk would be as cold."""
+        if await self._until(rounds, enough, HEDGE_S):
+            return True
+        if not (awaited := _awaited(rounds)):
+            return False
+        alive = self._call(awaited)
+        if await self._until(rounds, enough, HEDGE_S):
+            return True
+        return len(alive.oks) == len(awaited) and await self._until(rounds, enough, 2 * WALK_S)
+
+    def _call(self, members: list[str]) -> Round:
+        """Send them a message that needs no disk, to learn which are alive."""
+        alive = Round(self._env, self._send, (EPOCH_GET, self._ring.tag), len(members), SCAN_S / 2)
+        alive.start(members)
+        return alive
+
     async def _patiently(self, rounds: list[Round], enough: Callable[[], bool]) -> bool:
-        """As `_until`, for SCAN_S; and on while an owner that is awaited answers a message that needs no disk."""
+        """As `_until`, for SCAN_S; and on while an owner that is awaited is alive."""
         until_s = self._env.now() + READING_S  # a message to this peer itself has no deadline
         if await self._until(rounds, enough, SCAN_S / 2):
             return True
-        while awaited := [member for one in rounds for member in one.sent]:
-            alive = Round(self._env, self._send, (EPOCH_GET, self._ring.tag), len(awaited), SCAN_S / 2)
-            alive.start(awaited)
+        while awaited := _awaited(rounds):
+            alive = self._call(awaited)
             if await self._until(rounds, enough, SCAN_S / 2):
                 return True
             if not alive.oks or self._env.now() >= until_s:

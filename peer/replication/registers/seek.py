@@ -273,10 +273,6 @@ class Seek:
         self._open.append((member, with_rows + without, one))
         one.start([member])
 
-    def awaited(self) -> list[str]:
-        """The members that have neither answered nor failed."""
-        return [member for member, _, one in self._open if not one.future.done()]
-
     def lacks_index(self) -> bool:
         """Whether an owner has abstained, which might answer from its rows."""
         return any(one.refused_with(ABSTAIN) for one in self.rounds)

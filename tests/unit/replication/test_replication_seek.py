@@ -401,6 +401,16 @@ def test_owners_that_are_alive_get_time_for_their_disks_but_not_for_ever(level: 
     simulate_stores(scenario, founded=False)
 
 
+def test_a_third_disk_is_not_asked_while_an_owner_that_is_alive_walks() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        objects = await bucket(stores, [b"a/1"])
+        with world.late(seek.WALK_S, SEEK) as asked:
+            assert await listed(objects) == [b"a/"]
+        assert asked.hits == 1
+
+    simulate_stores(scenario)
+
+
 def test_a_page_names_a_folder_by_one_witness() -> None:
     async def scenario(world: World, *stores: Store) -> None:
         objects = await bucket(stores, [b"a/%d" % number for number in range(20)])
