@@ -395,9 +395,9 @@ class Replica:
             )
 
     def _reads_rows(self, message: Any) -> bool:
-        """Whether the handler may read rows. The accept after a prepare does not, and a thread would double its cost."""
-        if type(message) in (messages.Accept, messages.Ballot):
-            return not self.acceptor.remembers(message.key)
+        """Whether the handler may read cold rows. An accept finds those that its prepare has fetched."""
+        if type(message) is messages.Accept:
+            return not self.acceptor.has_prepared(message.key, message.ballot)
         return type(message) in self._reads
 
     def _fetch(self, sender: str, message: Message, reply: Reply, fetches: int) -> None:

@@ -398,12 +398,10 @@ class Acceptor:
             return self._abstain(key, error, reply)
         reply((OK, accepted.ballot))
 
-    def remembers(self, key: bytes) -> bool:
-        """Whether an accept of this row, or a question for its ballot, is decided from memory."""
+    def has_prepared(self, key: bytes, ballot: bytes) -> bool:
+        """Whether this ballot is the row's newest promise."""
         entry = self.promises.get(key)
-        return (
-            entry is not None and (entry.weight is not UNKNOWN or self.sums is None) and self.gates.knows(key)
-        )
+        return entry is not None and entry.promised == ballot
 
     def touch(self, key: bytes, side: bool = True) -> None:
         """Read what a message about this row may read, and the pages that its accept will change (COLD-2)."""

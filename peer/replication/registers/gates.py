@@ -128,10 +128,6 @@ class Gates:
         if all(self._known.get(gate_key_of(prefix)) for prefix in prefixes):
             self.admitted.add((prefixes, generation))
 
-    def knows(self, row_key: bytes) -> bool:
-        """Whether the row has no gate, or one that is cached."""
-        return row_key[0] < OBJECT or gate_key_of(row_key) in self._known
-
     def touch(self, row_keys: Iterable[bytes]) -> None:
         """Read the gates of these rows or shards, unless they are known (COLD-2)."""
         for row_key in row_keys:
