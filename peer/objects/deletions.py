@@ -40,11 +40,13 @@ class Deletions:
 
     def __init__(self, objects: Objects) -> None:
         self.objects = objects
-        self.now = objects.uploads.env.now
         self.turns = asyncio.Semaphore(ALL_AT_ONCE)
         self.extra = 0
         """How many of EXTRA_MOST are taken."""
         self._round_trips_s: deque[float] = deque(maxlen=ROUND_TRIPS_KEPT)
+
+    def now(self) -> float:
+        return self.objects.uploads.env.now()
 
     async def run(
         self, bucket: str, unwanted: Sequence[Deletion], operation: bytes = b""

@@ -19,6 +19,8 @@ from peer.objects.heads import Head
 from peer.objects.history import column_of
 from peer.replication.ballot import counter_of
 from peer.replication.keys import HISTORY, OBJECT, Space
+from peer.replication.registers.index import GONE, INDEX_TABLE, entry_of
+from peer.replication.registers.index import LIVE as LIVE_ENTRY
 from peer.replication.registers.scan import WALK_ROWS
 from peer.replication.value import decode_row, encode_row, payload_of, wrap
 from peer.storage.rows import Write
@@ -49,6 +51,7 @@ def written(space: Space, ballot: bytes, newest: Head, deleted: int, versions: i
     for number in range(deleted):
         key = space.row_key(f"gone/{number // 1000:04}/{number:07}.jpg".encode())
         yield "rows", key, encode_row(key, ballot, 0, wrap(None, b"", number.to_bytes(8, "big")))
+        yield INDEX_TABLE, *entry_of(key, ballot, GONE)
     history = Space(HISTORY, space.bucket, space.shards, space.partition_power)
     for number in range(versions):
         place = (counter_of(newest.place) - 1 - number).to_bytes(8, "big") + newest.place[8:]
@@ -56,6 +59,7 @@ def written(space: Space, ballot: bytes, newest: Head, deleted: int, versions: i
         old = newest._replace(attempt=attempt, etag=f"{number:032x}")
         key = history.row_key(b"many", column_of(place, False))
         yield "rows", key, encode_row(key, ballot, 0, wrap(old.encode(), b"", number.to_bytes(8, "big")))
+        yield INDEX_TABLE, *entry_of(key, ballot, LIVE_ENTRY)
 
 
 def add_rows(database: Path, deleted: int, versions: int) -> None:
