@@ -11,6 +11,7 @@ import pytest
 
 from peer.objects.heads import Head
 from peer.replication.keys import OBJECT, Space
+from peer.replication.registers.index import INDEX_TABLE, LIVE, entry_of
 from peer.replication.value import decode_row, decode_side, encode_row, encode_side, payload_of, wrap
 from peer.storage.rows import Write
 from peer.storage.sqlite import SqliteRows
@@ -64,6 +65,7 @@ def copy_template(rows: SqliteRows, objects: int) -> None:
             new_key, side_id = space.row_key(key_of(number).encode()), accepted.side_id + 1 + number
             value = wrap(payload, b"", number.to_bytes(8, "big"))
             batch.append(("rows", new_key, encode_row(new_key, accepted.ballot, side_id, value)))
+            batch.append((INDEX_TABLE, *entry_of(new_key, accepted.ballot, LIVE)))
             batch.append(("side", side_id, encode_side(new_key, side)))
         commit_wait(rows, batch)
 
