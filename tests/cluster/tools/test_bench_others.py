@@ -21,6 +21,7 @@ from tools.bench.bodies import Bodies
 from tools.bench.figures import FIGURES
 from tools.bench.report import number
 from tools.bench.stats import Result, Round, summarise
+from tools.bench.target import BenchError
 from tools.bench.workloads import BY_NAME, RANGED, Plan, Runner
 
 pytestmark = pytest.mark.full
@@ -153,6 +154,10 @@ def test_folders_ranges_parts_and_deletions_beside_minio_and_seaweedfs(
             runners = {
                 store: servers.runner(Plan(deadline_s=300, verify=True)) for store, servers in stores.items()
             }
+            for _ in range(5):  # SeaweedFS drops some large puts just after its start
+                with suppress(BenchError):
+                    turn(runners["SeaweedFS"], "s3-get-64m")
+                    break
             for runner in runners.values():
                 turn(runner, "s3-get-64m")
                 runner.plan = Plan(
