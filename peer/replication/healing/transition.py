@@ -18,6 +18,7 @@ FRAG-7  A leaving member is removed only when it says that it holds no fragment.
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
@@ -239,7 +240,7 @@ class Transition(Worker):
 
     async def _merge(self, epoch: Epoch) -> bool:
         """Merge the next partitions. False if that failed: the worker then rests before it tries others. The error goes
-        to `last_error`, and a source that failed or refused is asked last for SHUN_S."""
+        to `last_error`, and a source that failed or refused is asked last: for SHUN_S, or for good if it leaves the ring."""
         assert epoch.previous is not None
         tag = self._tag
         first = self._sources(epoch, self._todo[0])
@@ -256,7 +257,8 @@ class Transition(Worker):
             self.last_error = str(error)
             self._todo.rotate(-1)
             if isinstance(error, CopyFailed):
-                self._shunned[error.member] = self.env.now() + SHUN_S
+                stays = epoch.member(error.member) is not None  # gossip may never have told of a replaced one
+                self._shunned[error.member] = self.env.now() + SHUN_S if stays else math.inf
             return False
         self.last_error = ""
         return True

@@ -1,0 +1,30 @@
+"""From whom a new owner merges."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from peer.replication.copying.sync import CopyFailed
+from peer.replication.healing.transition import SHUN_S, Transition
+from tests.support.replication_world import Peer, World, member, ring_of, simulate
+
+
+def test_a_source_that_failed_is_tried_again_only_if_it_stays_in_the_ring() -> None:
+    """Goal: a peer that replaces a disk may never hear that the old one is dead."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        old = ring_of(b.member, c.member, member(9))
+        joint = replace(a.replica.epoch, kind="joint", previous=old.table, previous_members=old.members)
+        for failing, again in ((member(9).id, False), (b.id, True)):
+            transition = Transition(a.replica, a.rows, lambda gone: 0)
+
+            async def fail(*_, failing=failing):
+                raise CopyFailed(failing, "no answer")
+
+            transition._merging.differing = fail
+            transition._todo.append(0)
+            assert not await transition._merge(joint)
+            await a.env.sleep(2 * SHUN_S)
+            assert any(failing in transition._sources(joint, partition) for partition in range(3)) == again
+
+    simulate(scenario)
