@@ -10,7 +10,7 @@ probe           finds failures: a ping, then indirect pings and a probe over TCP
 suspicion       how long an accused member may defend itself; then `swim` declares it dead (`Swim._on_due`)
 awareness       how far this member trusts its own view
 broadcast       the queue of news to pass on
-sync            compares whole memberships over TCP
+pushpull        compares whole memberships over TCP
 host            the interface through which these parts use `swim`
 timers          deadlines on a clock that stops while the process does not run
 
@@ -23,7 +23,7 @@ keyring         seals datagrams
 errors          raised for bytes that cannot be used
 
 Nothing here imports another room of Atoll, reads a clock, opens a socket, starts a thread or draws randomness of its
-own. `peer/membership/service.py` runs it on real sockets; `tools/sim/gossip_sim.py` runs thousands of members in virtual
+own. `peer/membership/service.py` runs it on real sockets; `tools/lab/sim/gossip_sim.py` runs thousands of members in virtual
 time.
 
 Gossip says which members are alive. It never decides which members own which partitions.

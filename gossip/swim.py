@@ -40,10 +40,10 @@ from gossip.messages import (
     PingRequest,
 )
 from gossip.probe import Prober
+from gossip.pushpull import Sync
 from gossip.record import INCARNATION_MAX, Record, decode_record, encode_record
 from gossip.roster import Rng
 from gossip.suspicion import Suspicion
-from gossip.sync import Sync
 from gossip.timers import Timer, Timers
 
 

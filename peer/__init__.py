@@ -9,7 +9,6 @@ Layers, upper ones import lower ones only (tests/repo/test_layers.py keeps it so
     status                       what a peer knows and reports of the cluster
     http                         what every HTTP surface shares
     backup                       keeps a copy elsewhere, and takes in what a restore sends
-    offsite                      what lies at a backup's target
     bucketsettings               the table of the settings of buckets
     access                       who may do what: the gate that every request passes
     oidc                         signs people in through providers, and checks their tokens
@@ -18,7 +17,7 @@ Layers, upper ones import lower ones only (tests/repo/test_layers.py keeps it so
     objects                      buckets, objects, listings
     replication                  registers, chunks, epochs, identity, copying, healing: a room each
     storage  rpc  membership  tls     one machine's disk | one connection | gossip on real sockets | certificates
-    base  errors  state          for all rooms; `state` has the records of the cluster's state
+    base  errors  reports        for all rooms; `reports` has the records of the cluster's state
 
 Beside the layers:
 

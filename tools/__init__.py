@@ -1,18 +1,18 @@
-"""Programs that run Atoll and measure it.
+"""Programs that run Atoll and measure it. Each imports only those below it.
 
+lab/          simulators, chaos and benchmarks
+dev/          `atoll dev` and `atoll demo`: a cluster of real peers on this machine
+container/    what the image runs beside `atoll serve`
 cli/          the command line: start here
 importing/    `atoll import`: copies another S3 store
 restoring/    `atoll backup restore`: reads a backup and sends it to a cluster
-dev/          `atoll dev` and `atoll demo`: a cluster of real peers on this machine
-bench/        `atoll bench`: load generator and figures
-chaos/        `atoll chaos`: faults on real processes
-sim/          `atoll sim`: the simulators of registers, whole peers and gossip; figures of the ring
-churn/        `atoll sim ring-churn`: hundreds of members with gossip and a ring
+clikit/       what all commands share: options, output, progress, exit codes
 """
 
 from peer.base import moved
 
-moved.keep("tools", "dev", "cluster layout owner profile run server settings view", prefix="dev")
+moved.keep("tools", "dev", "cluster layout profile run server settings view", prefix="dev")
 moved.keep("tools", "dev", "demo launch picture rot")
-moved.keep("tools", "sim", "background gossip_air gossip_sim gossip_world hours ring_table")
-moved.MOVED |= {"tools.devlink": "tools.dev.firstlink", "tools.sim_command": "tools.sim.command"}
+moved.keep("tools", "lab.sim", "background gossip_air gossip_sim gossip_world hours ring_table")
+moved.MOVED |= {"tools.devlink": "tools.dev.firstlink", "tools.sim_command": "tools.lab.sim.command"}
+moved.MOVED["tools.devowner"] = "tools.clikit.owner"

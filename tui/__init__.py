@@ -11,7 +11,7 @@ page. Start reading there.
     rows  mapview  matrix  ringview  facts  reasons  answers   widgets; long tables are `Rows`
     peerview  lookup  fetching  saving                the page of one peer; where a key is stored; downloads
 
-Pure modules: `reading` turns JSON into the records of `peer.state`. From these to what is drawn: `model`, `machines`,
+Pure modules: `reading` turns JSON into the records of `peer.reports`. From these to what is drawn: `model`, `machines`,
 `circle`, `partitions`, `heatmap`, `found`, `journal`, `logrows`, `workers`, `workercommands`, `peerfacts`, `objectwords`,
 `ringwords`, `spark`, `listing`.
 

@@ -17,7 +17,7 @@ from tui.workers import of_peer
 
 if TYPE_CHECKING:
     from peer.client import AsyncClient, AtollError
-    from peer.state.records import Gain, RingChange, Workers
+    from peer.reports.records import Gain, RingChange, Workers
 
 LISTED_MOST = 8
 """Most peers that are listed with what they would receive, or with why the action failed there."""

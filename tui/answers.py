@@ -12,7 +12,7 @@ from tui.clean import one_line
 from tui.model import colour_of
 
 if TYPE_CHECKING:
-    from peer.state.records import Answer
+    from peer.reports.records import Answer
 
 APART = 3
 

@@ -17,7 +17,7 @@ from tui.state import State
 from tui.workers import in_short
 
 if TYPE_CHECKING:
-    from peer.state.records import Coding
+    from peer.reports.records import Coding
 
 LABEL = 11
 BAR_MOST = 24

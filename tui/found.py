@@ -16,7 +16,7 @@ from tui.model import DASH, LOOKS, Peer, colour_of, size_words
 from tui.rows import Cell, Column
 
 if TYPE_CHECKING:
-    from peer.state.records import Chunk, ChunkCopy, Lookup, Owner
+    from peer.reports.records import Chunk, ChunkCopy, Lookup, Owner
 
 
 def chunks_of(found: Lookup) -> list[Chunk]:

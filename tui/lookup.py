@@ -15,7 +15,7 @@ from tui.page import Page
 
 if TYPE_CHECKING:
     from peer.client import AsyncClient
-    from peer.state import records
+    from peer.reports import records
 
 AGAIN_S = 3.0
 

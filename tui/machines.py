@@ -13,7 +13,7 @@ from peer.status.standing import free_bytes
 from tui.model import Cluster, Peer, natural
 
 if TYPE_CHECKING:
-    from peer.state.records import Disk, Machine, Node
+    from peer.reports.records import Disk, Machine, Node
 
 
 def grouped(cluster: Cluster, *, brief: bool = False) -> list[Peer]:

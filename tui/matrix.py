@@ -26,7 +26,7 @@ from tui.clean import clean
 from tui.model import LABELS, LOOKS
 
 if TYPE_CHECKING:
-    from peer.state.records import View, Views
+    from peer.reports.records import View, Views
 
 NAME_MOST = 16
 ITSELF = "\\"

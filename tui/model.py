@@ -15,7 +15,7 @@ from peer.status.standing import used_part
 from tui import reading
 
 if TYPE_CHECKING:
-    from peer.state import records
+    from peer.reports import records
 
 DASH = "-"
 LABELS = "123456789abcdefghijklmnopqrstuvwxyz"

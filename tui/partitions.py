@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from tui.model import Cluster, Peer, numbers_of
 
 if TYPE_CHECKING:
-    from peer.state.records import Ring
+    from peer.reports.records import Ring
 
 FULL, MOVED, MOVING, DEGRADED, UNAVAILABLE, UNKNOWN = range(6)
 """The classes, the worst last. MOVED and MOVING come from a change of the ring, and no copy is missing in them. In a MOVING

@@ -16,7 +16,7 @@ from tui.model import DASH, age_words, epoch_words, share_words, size_words
 from tui.workers import look_of
 
 if TYPE_CHECKING:
-    from peer.state.records import Worker
+    from peer.reports.records import Worker
 
 CELL = 38
 """Columns for one fact. As many facts stand side by side as there is room for."""

@@ -1,4 +1,4 @@
-"""Reads what a peer sends as the records of `peer.state`, and never raises. Pure.
+"""Reads what a peer sends as the records of `peer.reports`, and never raises. Pure.
 
 A missing or invalid field becomes None where the record allows that. Otherwise text, lists and records become empty, and a
 state becomes "unknown". Such a number or truth value is left out, never taken as zero: read it with `get`.
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Literal, cast, get_args, get_origin, get_
 from peer.status import answers, opinions, work
 
 if TYPE_CHECKING:
-    from peer.state.records import Cluster, Lookup, RequestsEvent, Ring, RingChange, Views, Workers
+    from peer.reports.records import Cluster, Lookup, RequestsEvent, Ring, RingChange, Views, Workers
 
 Reader = Callable[[Any], Any]
 """Returns the value as its type has it, or INVALID."""
@@ -62,7 +62,7 @@ def change(data: object) -> RingChange:
 def _read(record: str, data: object) -> Any:
     import msgspec  # the first picture need not wait for it
 
-    from peer.state import records
+    from peer.reports import records
 
     kind = getattr(records, record)
     if kind is not records.Ring:

@@ -14,7 +14,7 @@ from tui.model import colour_of
 from tui.state import State
 
 if TYPE_CHECKING:
-    from peer.state.records import Reason, Redundancy
+    from peer.reports.records import Reason, Redundancy
 
 SHOWN = 4
 ROWS_EACH = 2

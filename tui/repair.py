@@ -22,7 +22,7 @@ from tui.workercommands import VERBS, Verb, outcome, question, rate_problem, whe
 from tui.workers import WORKER_COLUMNS, Line, detail_lines, lines_of, silent_words, summary
 
 if TYPE_CHECKING:
-    from peer.state.records import Workers
+    from peer.reports.records import Workers
 
 MEANING = (
     'A line is a worker on all peers; Enter shows it peer by peer. "oldest" is how long the first item in the queue has'

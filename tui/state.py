@@ -21,7 +21,7 @@ from tui.model import Cluster, cluster_of, refreshed
 
 if TYPE_CHECKING:
     from peer.client import Event
-    from peer.state.records import RequestsEvent, Ring, Views, Workers
+    from peer.reports.records import RequestsEvent, Ring, Views, Workers
 
 HISTORY = 600  # values, one a second
 FAILURES_MOST = 50

@@ -20,7 +20,7 @@ from tui.page import Page, matches
 from tui.state import State
 
 if TYPE_CHECKING:
-    from peer.state.records import View
+    from peer.reports.records import View
 
 MEANING = """\
 Each row is the view of one peer, each column one peer as the others see it.

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from tui.workers import Line, peers_in
 
 if TYPE_CHECKING:
-    from peer.state.records import Workers
+    from peer.reports.records import Workers
 
 RATE_MOST = 1e9
 NAMED_MOST = 10

@@ -18,7 +18,7 @@ from tui.page import matches
 from tui.rows import Cell, Column
 
 if TYPE_CHECKING:
-    from peer.state.records import Work, Worker, Workers, WorkStanding
+    from peer.reports.records import Work, Worker, Workers, WorkStanding
 
 GLYPHS = {"failing": "✗x", "paused": "◒=", "busy": "●*", "waiting": "◐~", "idle": "○-"}
 SILENT = Look("no answer", "◌", "?", "yellow")

@@ -22,7 +22,7 @@ from peer.accounts.principal import ROOT, STRANGER
 from peer.errors import NotFound
 from peer.objects.callers import as_system
 from peer.objects.heads import ACL, INLINE, Bucket, Head
-from peer.objects.parts import UploadRecord
+from peer.objects.multipart.parts import UploadRecord
 from peer.objects.store import Objects
 from peer.replication.replica import Replica
 

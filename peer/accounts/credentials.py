@@ -33,15 +33,15 @@ from peer.accounts.records import (
     has_policies,
     key_in,
 )
-from peer.accounts.sessions import Sessions
+from peer.accounts.signin.sessions import Sessions
 from peer.accounts.tenants import Tenants
 from peer.accounts.tokens import row_of_token
 from peer.accounts.users import Users
 from peer.base.caches import remember
+from peer.base.rootkey import ROOT_OFF
 from peer.errors import Denied
 from peer.objects.callers import NOBODY, Caller
 from peer.replication.replica import Replica
-from peer.state.root import ROOT_OFF
 from ring.epoch import Epoch
 
 HOLDERS_KEPT = 10_000

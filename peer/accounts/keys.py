@@ -130,7 +130,7 @@ class Given(NamedTuple):
     """Whose policies are meant."""
 
 
-class Outcome(NamedTuple):
+class GivenKeyResult(NamedTuple):
     """A given key as it stands, whether it is new, and which fields of an existing one have changed."""
 
     key: AccessKey
@@ -184,7 +184,7 @@ class AccessKeys:
 
     async def give(
         self, given: Given, *, replace: bool = False, plan: bool = False, latest_us: int = 0
-    ) -> Outcome:
+    ) -> GivenKeyResult:
         """Make a key with this id and secret. A call that is repeated changes nothing.
 
         `replace`: change a key that exists and differs, instead of refusing. `plan`: only find the outcome. `latest_us`:
@@ -228,8 +228,8 @@ class AccessKeys:
             if before is not None and before.sealed != stands.sealed:
                 await self._remove_made(before)
         if before is None:
-            return Outcome(stands, True, [])
-        return Outcome(
+            return GivenKeyResult(stands, True, [])
+        return GivenKeyResult(
             stands, False, _differences(before, stands), has_policies(before) and not has_policies(stands)
         )
 

@@ -31,11 +31,11 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from peer.accounts.fresh import Fresh
-from peer.accounts.passwords import Hasher, check_password
 from peer.accounts.records import ROOT_USER, UNNARROWED, Download, Link, Moving, Narrowing, Reference
 from peer.accounts.sealing import Sealer
+from peer.accounts.signin.passwords import Hasher, check_password
+from peer.accounts.signin.throttles import Throttles
 from peer.accounts.tables import READS_AT_ONCE, Change, Tables
-from peer.accounts.throttles import Throttles
 from peer.accounts.tokens import row_of, row_of_token
 from peer.base.caches import remember
 from peer.base.times import SECOND_US

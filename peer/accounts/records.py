@@ -278,7 +278,7 @@ class Session(NamedTuple):
 
 class Proof(NamedTuple):
     """A code or secret by which users prove, in addition to the password, who they are: codes that were sent, the secret
-    of an authenticator app, recovery codes (`peer.accounts.proofs`)."""
+    of an authenticator app, recovery codes (`peer.accounts.signin.proofs`)."""
 
     user: bytes
     kind: str
@@ -306,7 +306,7 @@ class Proof(NamedTuple):
 
 
 class Tries(NamedTuple):
-    """How often something was tried. The count is void from `until_us` on (`peer.accounts.throttles`)."""
+    """How often something was tried. The count is void from `until_us` on (`peer.accounts.signin.throttles`)."""
 
     number: int
     until_us: int

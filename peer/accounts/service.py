@@ -7,30 +7,30 @@ from dataclasses import dataclass
 
 from peer.accounts.applied import AppliedFiles
 from peer.accounts.audit import Audit
-from peer.accounts.counting import Counting
 from peer.accounts.credentials import Credentials
-from peer.accounts.factors import Factors
 from peer.accounts.groups import Groups
 from peer.accounts.keys import AccessKeys
 from peer.accounts.links import Links
-from peer.accounts.mails import Mails
-from peer.accounts.outbox import Carrier, Hook, Outbox
+from peer.accounts.mail.outbox import Carrier, Hook, Outbox
+from peer.accounts.mail.texts import Mails
 from peer.accounts.passes import Passes
-from peer.accounts.passwords import Hasher
 from peer.accounts.policies import Policies
-from peer.accounts.proofs import Proofs
 from peer.accounts.providers import Providers
-from peer.accounts.quotas import Quotas
-from peer.accounts.registration import OFF, Registration
-from peer.accounts.reports import Reports
+from peer.accounts.quotas.counting import Counting
+from peer.accounts.quotas.enforcement import Quotas
+from peer.accounts.quotas.reports import Reports
+from peer.accounts.quotas.usage import MissingRows, Usage
 from peer.accounts.sealing import Sealer
-from peer.accounts.sessions import Sessions
-from peer.accounts.signin import SignIn
+from peer.accounts.signin.factors import Factors
+from peer.accounts.signin.flow import SignIn
+from peer.accounts.signin.passwords import Hasher
+from peer.accounts.signin.proofs import Proofs
+from peer.accounts.signin.registration import OFF, Registration
+from peer.accounts.signin.sessions import Sessions
+from peer.accounts.signin.throttles import Throttles
 from peer.accounts.tables import Tables
 from peer.accounts.temporary import TemporaryKeys
 from peer.accounts.tenants import Tenants
-from peer.accounts.throttles import Throttles
-from peer.accounts.usage import MissingRows, Usage
 from peer.accounts.users import Users
 from peer.objects.buckets import Buckets
 from peer.replication.replica import Replica
@@ -43,9 +43,9 @@ class AccountOptions:
     session_idle_s: float = 7 * 86_400.0
     session_most_s: float = 30 * 86_400.0
     sign_in_tries: int = 10
-    """Wrong passwords that one network may try at one account within an hour (`peer.accounts.throttles`)."""
+    """Wrong passwords that one network may try at one account within an hour (`peer.accounts.signin.throttles`)."""
     registration: str = OFF
-    """Who may make an account: see `peer.accounts.registration`."""
+    """Who may make an account: see `peer.accounts.signin.registration`."""
     registration_domains: tuple[str, ...] = ()
     """Domains that the e-mail address of such an account may have; (): all."""
     public_url: str = ""

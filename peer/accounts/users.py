@@ -23,7 +23,6 @@ from typing import Any, Final, NamedTuple
 from peer.accounts.finding import Hit, Index, find
 from peer.accounts.fresh import Fresh
 from peer.accounts.names import check_email, check_name, check_phone, claim, folded, release
-from peer.accounts.passwords import Hasher, check_password
 from peer.accounts.principal import ROOT
 from peer.accounts.records import (
     ACTIVE,
@@ -37,6 +36,7 @@ from peer.accounts.records import (
     Limits,
     User,
 )
+from peer.accounts.signin.passwords import Hasher, check_password
 from peer.accounts.tables import Page, Tables, read_records
 from peer.accounts.tenants import Tenants
 from peer.base.times import SECOND_US

@@ -15,7 +15,7 @@ from peer.api.context import Call
 from peer.api.declare import Answer, HandlerT, Later, route
 from peer.base.shapes import about
 from peer.errors import AtollError, Invalid, Unavailable
-from peer.state.records import RingChange, Workers
+from peer.reports.records import RingChange, Workers
 from peer.status.journal import ADMIN, INFO, WARNING
 from peer.status.workers import VERBS
 from ring.members import MAX_TEXT_BYTES, MAX_WEIGHT

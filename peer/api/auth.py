@@ -10,10 +10,10 @@ from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
 from peer.accounts import records
-from peer.accounts.factors import EMAIL, HOOK, KINDS, SecondFactorRequired
-from peer.accounts.proofs import RECOVERY
 from peer.accounts.records import ACTIVE, DISABLED, NEW
-from peer.accounts.sessions import NewSession
+from peer.accounts.signin.factors import EMAIL, HOOK, KINDS, SecondFactorRequired
+from peer.accounts.signin.proofs import RECOVERY
+from peer.accounts.signin.sessions import NewSession
 from peer.api.context import Call
 from peer.api.declare import JSON, OPERATION, Answer, Reply, as_json, route
 from peer.api.objects import operation_of

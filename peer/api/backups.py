@@ -15,9 +15,9 @@ from peer.backup.setup import KEEP_FROM, NAME, TARGET_VERSIONS, BackupToSet
 from peer.base.shapes import about
 from peer.base.times import iso_time
 from peer.errors import Unavailable
-from peer.state import records
-from peer.state.backups import BackupReport
-from peer.state.report import Report
+from peer.reports import records
+from peer.reports.backups import BackupReport
+from peer.reports.report import Report
 from peer.status.backups import Standing, standings
 
 Named: TypeAlias = Annotated[str, about("A backup's name.", pattern=f"^{NAME.pattern}$")]

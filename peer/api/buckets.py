@@ -35,7 +35,7 @@ from peer.errors import Invalid, NotFound, Unavailable, UnknownArgument
 from peer.objects import heads
 from peer.objects.buckets import DEFAULT_SHARDS, LIST_MOST, MAX_SHARDS
 from peer.objects.levels import need
-from peer.objects.locks import Default
+from peer.objects.versions.locks import Default
 
 PATH: Final = "/v1/buckets/{bucket}"
 Shards = Annotated[int, about(minimum=1, maximum=MAX_SHARDS)]

@@ -16,7 +16,7 @@ from peer.base.times import iso_time
 from peer.errors import Invalid
 from peer.objects.heads import version_at
 from peer.objects.names import check_key
-from peer.state import records
+from peer.reports import records
 from peer.status.journal import KEPT, MAIL
 
 MOST_CHUNKS = 1 << 40

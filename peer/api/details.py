@@ -13,8 +13,8 @@ from peer.api.objects import Stored, VersionId
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 from peer.objects.heads import SUMS
-from peer.objects.locks import MODES, Lock
 from peer.objects.metadata import split
+from peer.objects.versions.locks import MODES, Lock
 
 
 class Retained(Struct):

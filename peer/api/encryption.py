@@ -12,8 +12,8 @@ from peer.api.context import Call
 from peer.api.declare import route
 from peer.base.shapes import Count
 from peer.errors import Conflict
-from peer.objects.masters import missing_master
-from peer.objects.upkeep import Upkeep
+from peer.objects.encryption.masters import missing_master
+from peer.objects.lifecycle.upkeep import Upkeep
 
 MASTER_MISSING: Final = (
     409,

@@ -15,7 +15,7 @@ from peer.base.shapes import about
 from peer.errors import AtollError, Denied, Invalid
 from peer.http.accounting import STREAMS
 from peer.http.bodies import Transfer
-from peer.state.records import EVENTS
+from peer.reports.records import EVENTS
 from peer.status.events import TYPES
 
 RETRY_MS = 2000

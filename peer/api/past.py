@@ -13,11 +13,11 @@ from peer.api.arguments import time_us
 from peer.api.context import Call
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
-from peer.objects import lifecycle
 from peer.objects.heads import NEVER, NULL, Bucket, Destination, Head
+from peer.objects.lifecycle import rules as lifecycle
 from peer.objects.pages import MAX_LIMIT, PageBuilder
-from peer.objects.past import UNKEPT, Lying, Name, Stop, Timeline, doubts
-from peer.objects.versionlist import VersionLister, VersionsPage
+from peer.objects.versions.listing import VersionLister, VersionsPage
+from peer.objects.versions.past import UNKEPT, Lying, Name, Stop, Timeline, doubts
 
 PAGE_S: Final = 3.0
 """After this time a request begins no further key."""

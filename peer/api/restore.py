@@ -18,7 +18,7 @@ from peer.backup.states import saved_of
 from peer.errors import Invalid, NotFound
 from peer.http.bodies import Body
 from peer.objects.names import check_bucket_name, check_key
-from peer.objects.restoring import Content, Saved
+from peer.objects.versions.from_backup import Content, Saved
 
 LINE_MOST: Final = 8 * 1024 * 1024
 KEYS_AT_ONCE: Final = 16

@@ -34,7 +34,7 @@ from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
 from peer.objects.conditions import Conditions, undecided
 from peer.objects.heads import ENABLED, NEVER, Head
 from peer.objects.names import check_key
-from peer.objects.past import Lying, Name, Stop, Timeline, is_same
+from peer.objects.versions.past import Lying, Name, Stop, Timeline, is_same
 
 AS_OF_SKEW_S: Final = 60
 _FREE: Final = Conditions(if_none_match=frozenset("*"))

@@ -15,7 +15,7 @@ from peer.replication.agreement.levels import READS
 from peer.replication.agreement.proposals import RingRefused
 from peer.replication.agreement.removal import remove_dead, without_dead
 from peer.replication.replica import Replica
-from peer.state.records import Node, RingChange
+from peer.reports.records import Node, RingChange
 from peer.status import forecast, plans
 from peer.status.cluster import ClusterView
 from peer.status.coding import percent

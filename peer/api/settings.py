@@ -14,7 +14,7 @@ from peer.api.encryption import need_masters
 from peer.bucketsettings.setting import Setting
 from peer.bucketsettings.table import BLOCK, ENCRYPTION, LOCK, SETTINGS, VERSIONING, Encrypted
 from peer.errors import AtollError, Invalid, NotFound
-from peer.objects.upkeep import Upkeep
+from peer.objects.lifecycle.upkeep import Upkeep
 
 OF_ENTRY: Final = (VERSIONING, LOCK, ENCRYPTION)
 """The settings whose PUT answers with the whole bucket, not with the setting."""

@@ -34,11 +34,11 @@ from peer.http.bodies import Body
 from peer.http.conditions import parse_etags, write_conditions
 from peer.http.digests import md5_in, sha256_in
 from peer.http.headers import content_type_of, metadata_of
-from peer.objects import parts
-from peer.objects.completion import RequestedPart
 from peer.objects.metadata import split
+from peer.objects.multipart import parts
+from peer.objects.multipart.completion import RequestedPart
+from peer.objects.multipart.parts import PARTS_MOST
 from peer.objects.pages import MAX_LIMIT
-from peer.objects.parts import PARTS_MOST
 from peer.objects.upload import Sealed
 
 JSON_BYTES: Final = 2 << 20

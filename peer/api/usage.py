@@ -7,7 +7,7 @@ from typing import Annotated
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from peer.access.actions import Action
-from peer.accounts.reports import UsageLine
+from peer.accounts.quotas.reports import UsageLine
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.api.paging import After

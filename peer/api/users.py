@@ -16,9 +16,9 @@ from peer.accounts.names import check_email, check_phone
 from peer.accounts.records import ACTIVE, DISABLED, NEW, OPERATOR, ROLES, USER
 from peer.accounts.removal import delete_user as remove
 from peer.accounts.removal import leave
-from peer.accounts.signin import INVITED_S, LINK_S
+from peer.accounts.signin.flow import INVITED_S, LINK_S
+from peer.accounts.signin.throttles import signed_in_us
 from peer.accounts.tables import IDENTITY_LEVEL, read_records
-from peer.accounts.throttles import signed_in_us
 from peer.accounts.users import NewUser, check_role
 from peer.api.context import Call, links_url
 from peer.api.declare import OPERATION, route

@@ -17,7 +17,7 @@ from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_time
 from peer.objects.heads import BATCH, Destination, Former
 from peer.objects.pages import MAX_LIMIT
-from peer.objects.versionlist import Listed
+from peer.objects.versions.listing import Listed
 
 
 class OtherName(Struct):

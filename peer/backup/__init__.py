@@ -15,11 +15,12 @@
     stocktaking   writes the target's inventory
     unlisted      whether the target lists what was copied
     worker        syncs keys for leaders
-    target        one backup on one peer: what it covers, its limit, its right to write
+    instance      one backup on one peer: what it covers, its limit, its right to write
     copier        syncs, prunes and verifies one key
     items         what is copied: versions of keys in areas
     objects       a bucket as an area
     states        the state of an object's version
+    target        what lies at a target; knows no cluster
     catalog       the areas of accounts and buckets
     restore       takes in what a restore sends
 
@@ -38,5 +39,5 @@ BACKUP-5  A restore notices the loss of any file that it needs, if the target ha
     It never takes a pruned file for a lost one.
 
 A put costs a backup one entry in memory on each owner. The cluster keeps no list of what it has copied: the names at the
-target (`peer.offsite`) say it. Start at `leader`.
+target (`peer.backup.target`) say it. Start at `leader`.
 """

@@ -17,21 +17,21 @@ from zlib import crc32
 
 from peer.backup.backlog import Backlog
 from peer.backup.copier import lacks_an_earlier_state
+from peer.backup.instance import Target
 from peer.backup.options import Options
 from peer.backup.stocktaking import Stocktaking
-from peer.backup.target import Target
+from peer.backup.target.folders import Folder, folders_in, read_folder
+from peer.backup.target.marks import Pruning, thin_claims
+from peer.backup.target.names import BUCKETS, folder_of, key_of
+from peer.backup.target.store import TargetError
 from peer.backup.unlisted import Copied, Unlisted
 from peer.backup.worker import Order, lane_of
 from peer.errors import Invalid
 from peer.objects.heads import Bucket
 from peer.objects.names import check_bucket_name
-from peer.offsite.folders import Folder, folders_in, read_folder
-from peer.offsite.marks import Pruning, thin_claims
-from peer.offsite.names import BUCKETS, folder_of, key_of
-from peer.offsite.store import TargetError
 from peer.replication.keys import OBJECT, Space, partition_in
 from peer.replication.replica import Replica
-from peer.state.backups import CheckReport, ComparisonReport
+from peer.reports.backups import CheckReport, ComparisonReport
 
 log = logging.getLogger(__name__)
 

@@ -20,12 +20,10 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from peer.backup.items import NOTHING_NOTED, Area, Changed, Item
-from peer.base.times import SECOND_US
-from peer.errors import AtollError, Corrupt, Unavailable
-from peer.offsite.ciphers import Cipher
-from peer.offsite.folders import Folder, read_folder, summand_of
-from peer.offsite.marks import Pruning
-from peer.offsite.names import (
+from peer.backup.target.ciphers import Cipher
+from peer.backup.target.folders import Folder, read_folder, summand_of
+from peer.backup.target.marks import Pruning
+from peer.backup.target.names import (
     LAST_US,
     Content,
     Gone,
@@ -37,7 +35,7 @@ from peer.offsite.names import (
     slot_for,
     slot_of,
 )
-from peer.offsite.records import (
+from peer.backup.target.records import (
     Described,
     Tally,
     close,
@@ -46,7 +44,9 @@ from peer.offsite.records import (
     fetch_record,
     seal_record,
 )
-from peer.offsite.store import Store, TargetError
+from peer.backup.target.store import Store, TargetError
+from peer.base.times import SECOND_US
+from peer.errors import AtollError, Corrupt, Unavailable
 from peer.replication.env import Env
 
 PASSES: Final = 4

@@ -22,23 +22,23 @@ from peer.backup.backlog import Backlog, Failure
 from peer.backup.catalog import areas as catalog
 from peer.backup.comparison import Comparison, Plan, label_of
 from peer.backup.continuity import Continuity, unmet
+from peer.backup.instance import Target, cause_of
 from peer.backup.journal import Cursor, parts_of
 from peer.backup.options import Options
 from peer.backup.records import Progress
-from peer.backup.target import Target, cause_of
+from peer.backup.target import marks
+from peer.backup.target.names import ACCOUNTS, BUCKETS, Content, key_of, parse
+from peer.backup.target.store import TargetError
 from peer.backup.unlisted import Unlisted
 from peer.backup.witnesses import NEWEST, Witnesses, is_there
 from peer.backup.worker import OF_ALL_KEYS, Order, paused_on
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Unavailable
 from peer.objects.heads import Bucket
-from peer.offsite import marks
-from peer.offsite.names import ACCOUNTS, BUCKETS, Content, key_of, parse
-from peer.offsite.store import TargetError
 from peer.replication.keys import SYSTEM, partition_in
 from peer.replication.messages import BACKUP_PULL, OK, STALE
 from peer.replication.replica import Replica
-from peer.state.backups import CheckReport
+from peer.reports.backups import CheckReport
 from ring.epoch import Epoch
 
 log = logging.getLogger(__name__)

@@ -12,10 +12,10 @@ from peer.backup.states import state_of
 from peer.errors import Corrupt, NotFound, Unavailable
 from peer.objects.callers import as_system
 from peer.objects.heads import INLINE, NEVER, NULL, RESTORED, Bucket, Found, Head, version_at
-from peer.objects.history import Row, Version, row_named
-from peer.objects.parts import Part, decode_parts, list_in
+from peer.objects.multipart.parts import Part, decode_parts, list_in
 from peer.objects.store import Objects
-from peer.objects.versionlist import VersionLister, VersionsPage, newest_first
+from peer.objects.versions.history import Row, Version, row_named
+from peer.objects.versions.listing import VersionLister, VersionsPage, newest_first
 from peer.replication.ballot import NONE, counter_of
 from peer.replication.chunks.rows import split_names
 from peer.replication.keys import HISTORY, OBJECT, escaped, key_in, prefix_end

@@ -6,11 +6,11 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from peer.backup.target.escaping import EscapingStore
+from peer.backup.target.opening import open_store
+from peer.backup.target.store import Address, Credentials, Store
 from peer.notifications.guard import check_target, guarded_socket
 from peer.notifications.webhook import Resolver
-from peer.offsite.escaping import EscapingStore
-from peer.offsite.opening import open_store
-from peer.offsite.store import Address, Credentials, Store
 
 
 def guarded_store(

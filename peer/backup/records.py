@@ -15,8 +15,8 @@ import msgpack
 
 from peer.accounts.sealing import Sealer
 from peer.accounts.tables import Change, Table
+from peer.backup.target.store import Credentials
 from peer.errors import NotFound
-from peer.offsite.store import Credentials
 from peer.replication.keys import PREFIX_BYTES
 from peer.replication.replica import Replica
 
@@ -99,7 +99,7 @@ class Progress(NamedTuple):
     """When a check was last asked for. It is open while this is above `Progress.checked["asked_us"]`."""
     asked_all: bool = False
     checked: dict[str, Any] | None = None
-    """The last check that has ended, as `peer.state.backups.CheckReport`."""
+    """The last check that has ended, as `peer.reports.backups.CheckReport`."""
     left_out: tuple[str, ...] = ()
     damaged: tuple[Any, ...] = ()
     """(folder, its damaged files) that a check has found since the last claim. No comparison would find them again."""

@@ -18,22 +18,22 @@ from peer.accounts.sealing import Sealer
 from peer.backup.backlog import Failure
 from peer.backup.catalog import areas as catalog
 from peer.backup.comparison import label_of
+from peer.backup.instance import Target, cause_of, scope_of, setting_of
 from peer.backup.journal import Cursor, Journal
 from peer.backup.leader import Host, Leader
 from peer.backup.options import DEFAULT, Options
 from peer.backup.records import Backup, BackupTable, Progress, is_backup_row, unseal
-from peer.backup.target import Target, cause_of, scope_of, setting_of
+from peer.backup.target.store import Address, Credentials, Store
 from peer.backup.worker import BackupWorker
 from peer.errors import AtollError, Unavailable
 from peer.objects.store import Objects
-from peer.offsite.store import Address, Credentials, Store
 from peer.replication import messages
 from peer.replication.env import Reply, RowStore, answer_later
 from peer.replication.keys import HISTORY, OBJECT, SYSTEM, prefix_end
 from peer.replication.messages import BACKUP_WAKE, FAILED, OK
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
-from peer.state.backups import BackupReport, CheckReport
+from peer.reports.backups import BackupReport, CheckReport
 
 log = logging.getLogger(__name__)
 

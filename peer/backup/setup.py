@@ -19,19 +19,19 @@ from msgspec import Struct
 
 from peer.accounts.sealing import Sealer
 from peer.backup import trial
+from peer.backup.instance import cipher_of
 from peer.backup.reaching import guarded_store, need_allowed
 from peer.backup.records import Backup, Secrets, seal, unseal
 from peer.backup.service import Backups
-from peer.backup.target import cipher_of
+from peer.backup.target import marks as target
+from peer.backup.target.ciphers import PLAIN, for_recipient
+from peer.backup.target.marks import Marks
+from peer.backup.target.store import Address, Credentials, Store, TargetError
 from peer.base.remedies import listed, names
 from peer.base.shapes import about
 from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable, UnknownOutcome
 from peer.objects.callers import as_system
 from peer.objects.store import Objects
-from peer.offsite import marks as target
-from peer.offsite.ciphers import PLAIN, for_recipient
-from peer.offsite.marks import Marks
-from peer.offsite.store import Address, Credentials, Store, TargetError
 from peer.replication import messages
 from peer.replication.env import Reply, answer_later
 from peer.replication.quorum import ask

@@ -13,9 +13,9 @@ from peer.errors import Invalid
 from peer.objects import heads
 from peer.objects.heads import DELETE_MARKER, INLINE, NULL_VERSION, Bucket, Head, place_in
 from peer.objects.layout import PART_LISTS
-from peer.objects.locks import LOCK
-from peer.objects.parts import PARTS, PARTS_MOST, Part
-from peer.objects.restoring import Saved
+from peer.objects.multipart.parts import PARTS, PARTS_MOST, Part
+from peer.objects.versions.from_backup import Saved
+from peer.objects.versions.locks import LOCK
 from peer.replication.ballot import counter_of
 
 LAST_US: Final = 253_402_300_799_999_999

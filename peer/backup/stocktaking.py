@@ -10,15 +10,15 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
 
+from peer.backup.instance import LeftOut, Target
 from peer.backup.options import Options
-from peer.backup.target import LeftOut, Target
+from peer.backup.target import inventory
+from peer.backup.target.folders import Horizon
+from peer.backup.target.inventory import Line
+from peer.backup.target.inventory_check import InventoryCheck, Listed, Loss
+from peer.backup.target.names import folder_of, key_of, slot_of
+from peer.backup.target.store import TargetError
 from peer.base.times import SECOND_US, iso_time
-from peer.offsite import inventory
-from peer.offsite.folders import Horizon
-from peer.offsite.inventory import Line
-from peer.offsite.inventory_check import InventoryCheck, Listed, Loss
-from peer.offsite.names import folder_of, key_of, slot_of
-from peer.offsite.store import TargetError
 from peer.replication.env import Env
 
 log = logging.getLogger(__name__)

@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
+from peer.backup.target.marks import TRIAL
+from peer.backup.target.store import Address, Store, TargetError
 from peer.base.remedies import names
 from peer.errors import Invalid
 from peer.objects.callers import as_system
 from peer.objects.store import Objects
-from peer.offsite.marks import TRIAL
-from peer.offsite.store import Address, Store, TargetError
 from ring.members import Member
 
 _OF_DATA: Final = ("rows", "segments")

@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from typing import Final
 
-from peer.backup.target import LeftOut, Target
+from peer.backup.instance import LeftOut, Target
+from peer.backup.target.folders import Folder
+from peer.backup.target.store import TargetError
 from peer.backup.worker import Order
-from peer.offsite.folders import Folder
-from peer.offsite.store import TargetError
 
 REMEMBERED_MOST: Final = 50_000
 """An unlisted key beyond these differs again at the next comparison, which has fewer to copy."""

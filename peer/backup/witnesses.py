@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from peer.offsite.records import close
-from peer.offsite.store import Store, TargetError
+from peer.backup.target.records import close
+from peer.backup.target.store import Store, TargetError
 
 MOST: Final = 32
 NEWEST: Final = 8

@@ -14,12 +14,12 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from peer.backup.copier import InDoubt
+from peer.backup.instance import LeftOut, Target, cause_of
 from peer.backup.items import NOTHING_NOTED, Area, Item
 from peer.backup.options import Options
-from peer.backup.target import LeftOut, Target, cause_of
+from peer.backup.target.names import folder_of
+from peer.backup.target.records import close
 from peer.errors import AtollError
-from peer.offsite.names import folder_of
-from peer.offsite.records import close
 from peer.replication import messages
 from peer.replication.env import Cancellable, Reply
 from peer.replication.messages import OK

@@ -16,5 +16,6 @@ filetimes            a file's own time, in the metadata of its object
 shapes               types that the API's requests and answers share
 pace                 how long work still takes
 remedies             what an operator can do about each health code
+rootkey              a new root key, and what root.json says while there is none
 moved                the released names of modules that have moved
 """

@@ -30,7 +30,7 @@ PACKAGES = ("peer", "ring", "gossip")
 _OUTSIDE = (AtollError, OSError)
 
 if TYPE_CHECKING:
-    from peer.state.report import Fault
+    from peer.reports.report import Fault
 
 log = logging.getLogger("atoll.failures")
 

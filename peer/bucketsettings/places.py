@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 from peer.bucketsettings.setting import Change
 from peer.objects.buckets import Buckets
 from peer.objects.heads import Bucket
-from peer.objects.lifecycle import SETTING, Lifecycle
+from peer.objects.lifecycle.rules import SETTING, Lifecycle
 from peer.objects.rights import LEVEL as RIGHTS_LEVEL
 from peer.objects.store import Objects
 

@@ -1,6 +1,6 @@
 """The JSON of lifecycle and notification rules, for the API's description.
 
-`peer.objects.lifecycle` and `peer.objects.notifications` read it themselves, so that an error names the rule. A test
+`peer.objects.lifecycle.rules` and `peer.objects.notifications` read it themselves, so that an error names the rule. A test
 holds both to the same fields.
 """
 
@@ -11,7 +11,8 @@ from typing import Annotated
 from msgspec import UNSET, Struct, UnsetType
 
 from peer.base.shapes import Count, about
-from peer.objects import lifecycle, notifications, tags
+from peer.objects import notifications, tags
+from peer.objects.lifecycle import rules as lifecycle
 from peer.objects.names import MAX_KEY_BYTES
 
 Days = Annotated[int, about(minimum=1, maximum=lifecycle.DAYS_MOST)]

@@ -23,10 +23,11 @@ from peer.bucketsettings import cors, policies, rules
 from peer.bucketsettings.places import ForUpkeep, InField, InRecord, InRegister, InRights, InRightsWith
 from peer.bucketsettings.setting import Change, Missing, OwnJson, Setting
 from peer.errors import Conflict, Invalid
-from peer.objects import heads, locks, notifications
+from peer.objects import heads, notifications
 from peer.objects.buckets import Buckets
-from peer.objects.lifecycle import Lifecycle
+from peer.objects.lifecycle.rules import Lifecycle
 from peer.objects.tags import NAME_CHARACTERS, VALUE_CHARACTERS, check_tags
+from peer.objects.versions import locks
 
 # --- versioning
 

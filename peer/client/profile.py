@@ -10,7 +10,7 @@
     # ca_file = "/path/to/ca.pem"       for certificates that this machine does not trust; ATOLL_CA_FILE overrides it
 
 The variable ATOLL_CONFIG_HOME sets the folder of config.toml, XDG_CONFIG_HOME the folder that contains `atoll/`. This module
-only reads the file; tools/cli/profiles.py writes it.
+only reads the file; tools/clikit/profiles.py writes it.
 """
 
 from __future__ import annotations

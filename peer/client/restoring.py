@@ -13,7 +13,7 @@ from peer.client.wire import Repeat, Request, parse_json
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class EntryResult:
     """What became of one entry of a step."""
 
     outcome: str
@@ -24,9 +24,11 @@ class Outcome:
     """Whether something newer gives way to it."""
 
 
-def _outcomes(answer: Mapping[str, Any]) -> list[Outcome]:
+def _outcomes(answer: Mapping[str, Any]) -> list[EntryResult]:
     return [
-        Outcome(one["outcome"], one.get("why", ""), bool(one.get("wants_content")), bool(one.get("replaces")))
+        EntryResult(
+            one["outcome"], one.get("why", ""), bool(one.get("wants_content")), bool(one.get("replaces"))
+        )
         for one in answer["outcomes"]
     ]
 
@@ -52,7 +54,7 @@ class StepSource:
 def step(
     name: str, entries: Sequence[Mapping[str, Any]], dry: bool, note: Mapping[str, Any] | None,
     content: Callable[[], Iterator[bytes]] | None,
-) -> tuple[Call[list[Outcome]], StepSource | None]:  # fmt: skip
+) -> tuple[Call[list[EntryResult]], StepSource | None]:  # fmt: skip
     """The call for a step, and its body if it has content."""
     asked = {"step": name, "entries": [dict(one) for one in entries], "dry": dry, "note": dict(note or {})}
     line = json.dumps(asked, separators=(",", ":")).encode() + b"\n"

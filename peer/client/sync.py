@@ -332,7 +332,7 @@ class Client(
         dry: bool = False,
         content: Callable[[], Iterator[bytes]] | None = None,
         note: Mapping[str, Any] | None = None,
-    ) -> Sequence[restoring.Outcome]:
+    ) -> Sequence[restoring.EntryResult]:
         """Send one step of a restore from a backup, as `atoll backup restore` does. For operators. `content` opens the
         bytes of the only entry, anew for each attempt; if they raise, nothing is stored."""
         call, source = restoring.step(step, entries, dry, note, content)

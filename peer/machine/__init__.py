@@ -10,7 +10,7 @@ roster       what a machine remembers of its disks
 looking      reads what one path holds
 rollcall     which of its disks are present, and which are absent
 triage       which paths get a peer, and why the others do not
-naming       the names, ports and options of the machine's peers
+peer_options  the names, ports and options of the machine's peers
 disks        decides what becomes of each path, and readies it
 entering     makes members of new disks, in one epoch
 founding     the protocol by which machines find their cluster, or agree to found it

@@ -25,7 +25,7 @@ from peer.errors import Invalid
 from peer.machine import roster
 from peer.machine.looking import Seen, look
 from peer.machine.mounts import place_of
-from peer.machine.naming import Naming
+from peer.machine.peer_options import Naming
 from peer.machine.rollcall import RollCall
 from peer.machine.roster import Claim, Record, Roster
 from peer.machine.settings import MachineConfig

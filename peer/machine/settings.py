@@ -1,4 +1,4 @@
-"""The options of one machine: `atoll serve` (tools/cli/serve_command.py) makes them, `supervisor` runs them."""
+"""The options of one machine: `atoll serve` (tools/cli/machine/serve_command.py) makes them, `supervisor` runs them."""
 
 from __future__ import annotations
 

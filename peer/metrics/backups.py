@@ -7,8 +7,8 @@ from typing import Final, get_args
 
 from peer.base.times import SECOND_US
 from peer.metrics.families import Families, counters, each, gauges
-from peer.state.backups import BackupReport
-from peer.state.records import BackupState
+from peer.reports.backups import BackupReport
+from peer.reports.records import BackupState
 from peer.status.backups import Standing
 
 STATES: Final = get_args(BackupState)

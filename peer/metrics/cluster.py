@@ -10,7 +10,7 @@ from peer.membership.service import Membership
 from peer.metrics import coding
 from peer.metrics.families import Families, counters, each, gauge, gauges, one_of
 from peer.replication.replica import Replica
-from peer.state.records import Health, State, Verdict
+from peer.reports.records import Health, State, Verdict
 from peer.status.cluster import ClusterView
 from peer.status.standing import LIVING
 from peer.status.vitals import BLOCKED, FULL, READ_ONLY, SLOW

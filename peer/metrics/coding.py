@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from peer.metrics.families import Families, each, gauge, gauges
-from peer.state.records import Coding
-from peer.state.report import HealingReport
+from peer.reports.records import Coding
+from peer.reports.report import HealingReport
 from ring.code import Code
 
 

@@ -9,7 +9,7 @@ from peer.replication.healing.service import Healing
 from peer.replication.hints import Hints
 from peer.replication.replica import Replica
 from peer.replication.workers import Status
-from peer.state.report import HealingReport
+from peer.reports.report import HealingReport
 
 HINTS = ("kept", "delivered", "dropped")
 

@@ -40,7 +40,7 @@ from peer.replication.registers import judges
 from peer.replication.replica import Replica
 from peer.replication.value import KIND_SLICE, TOMBSTONES
 from peer.replication.workers import Worker
-from peer.state.report import Backlog
+from peer.reports.report import Backlog
 
 SETTLE_S: Final = 15.0
 """How old an announced event is when it is settled. Its change has ended by then, as a change takes 5 s at most."""

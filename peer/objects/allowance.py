@@ -1,6 +1,7 @@
 """Asks whether a write fits into the limits of its bucket, tenant and user, before it stores bytes.
 
-`peer.accounts.quotas` gives the answer. Deletions are never limited, nor is what this peer does by itself, such as upkeep.
+`peer.accounts.quotas.enforcement` gives the answer. Deletions are never limited, nor is what this peer does by itself,
+such as upkeep.
 """
 
 from __future__ import annotations

@@ -31,13 +31,13 @@ import msgpack
 from peer.base.caches import remember
 from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable
 from peer.objects import callers
-from peer.objects.bucketkeys import BucketKeys, KeyId
 from peer.objects.callers import CALLER, JUDGED, OPERATORS
+from peer.objects.encryption.bucketkeys import BucketKeys, KeyId
 from peer.objects.heads import ACTIVE, DELETING, ENABLED, NEVER, Bucket, bucket_names
-from peer.objects.history import History
 from peer.objects.levels import need
-from peer.objects.locks import LOCK
 from peer.objects.names import check_bucket_name
+from peer.objects.versions.history import History
+from peer.objects.versions.locks import LOCK
 from peer.replication.keys import GATE, SYSTEM, Space, prefix_end, shard_prefix
 from peer.replication.messages import NO_GATE
 from peer.replication.registers import judges

@@ -44,10 +44,10 @@ from peer.objects.heads import (
     Unsettled,
     decode_head,
 )
-from peer.objects.history import GarbageCan, History, contended, decoded, tell_replaced
 from peer.objects.layout import named_in
-from peer.objects.locks import locked_as_due
 from peer.objects.notifications import COMPLETE, PUT
+from peer.objects.versions.history import GarbageCan, History, contended, decoded, tell_replaced
+from peer.objects.versions.locks import locked_as_due
 from peer.replication.ballot import NONE
 from peer.replication.registers.coordinator import Assign, Current, Keep
 from peer.replication.replica import Replica

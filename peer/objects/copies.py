@@ -14,9 +14,9 @@ from typing import NamedTuple, TypeVar
 
 from peer.errors import AtollError, Conflict, Invalid, Lost, NotFound
 from peer.objects import callers
-from peer.objects.bucketkeys import KeyId
 from peer.objects.commit import Done, Gains, HeadChange
 from peer.objects.conditions import Conditions
+from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.heads import (
     ACL,
     HOLDER,
@@ -31,11 +31,11 @@ from peer.objects.heads import (
     Head,
     stored_by,
 )
-from peer.objects.history import decoded
 from peer.objects.layout import named_in
-from peer.objects.locks import LOCK, UNLOCKED, Lock
 from peer.objects.names import check_key
 from peer.objects.notifications import COPY
+from peer.objects.versions.history import decoded
+from peer.objects.versions.locks import LOCK, UNLOCKED, Lock
 from peer.objects.writes import Writes
 from peer.replication.registers.coordinator import Keep
 

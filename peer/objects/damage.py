@@ -24,12 +24,12 @@ import msgpack
 
 from peer.base.caches import remember
 from peer.errors import AtollError, Corrupt, Lost, NotFound, Unavailable
-from peer.objects.bucketkeys import KeyId
+from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.heads import INLINE, Bucket, Head, decode_head, fields_in
-from peer.objects.history import Row
 from peer.objects.layout import PART_LISTS, names_in_head, runs_of
-from peer.objects.naming import first_row, rows_naming
-from peer.objects.parts import PartRecord
+from peer.objects.multipart.parts import PartRecord
+from peer.objects.references import first_row, rows_naming
+from peer.objects.versions.history import Row
 from peer.objects.writes import Writes
 from peer.replication.chunks.rows import split_names
 from peer.replication.keys import HISTORY, OBJECT, PART, SYSTEM, Space, escaped, key_in

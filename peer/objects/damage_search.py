@@ -41,7 +41,7 @@ from peer.replication.messages import WORKERS
 from peer.replication.ownrows import OwnRows, intact_payload
 from peer.replication.replica import Replica
 from peer.replication.workers import Job, Worker
-from peer.state.report import LossReport
+from peer.reports.report import LossReport
 
 JOBS_A_STEP: Final = 64
 SUSPECTS_MOST: Final = 10_000

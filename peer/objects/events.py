@@ -36,8 +36,8 @@ from peer.base.requestid import CURRENT
 from peer.errors import AtollError, Unavailable, UnknownOutcome
 from peer.objects import callers
 from peer.objects.heads import NEVER, Bucket, Head, fields_in
-from peer.objects.history import Version
 from peer.objects.notifications import CREATED, DELETE, EXPIRED, MARKER, REMOVED, RULES, rules_of
+from peer.objects.versions.history import Version
 from peer.replication.ballot import BALLOT_BYTES, NONE
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.registers.coordinator import BUDGET_S, Assign, Current, Keep, KeyLocks

@@ -17,7 +17,8 @@ the last map that this version does not know are kept; they must not use msgpack
     PIECES           in chunks of any size: entries of name, length u32, salt 16
     PIECE_MANIFESTS  in the pieces that manifests list: entries of the manifest's name and the bytes that it covers, u64
 
-While the removal of the current version is being finished, an **unsettled** head takes its place (`peer.objects.history`).
+While the removal of the current version is being finished, an **unsettled** head takes its place
+(`peer.objects.versions.history`).
 """
 
 from __future__ import annotations

@@ -12,8 +12,8 @@ from itertools import islice
 
 from peer.errors import Corrupt
 from peer.objects.heads import Head, Unsettled, decode_head
-from peer.objects.history import column_of
-from peer.objects.parts import PartRecord, UploadRecord
+from peer.objects.multipart.parts import PartRecord, UploadRecord
+from peer.objects.versions.history import column_of
 from peer.replication.ballot import BALLOT_BYTES
 from peer.replication.keys import HISTORY, OBJECT, PART, PREFIX_BYTES, UPLOAD, escaped, prefix_end, unescaped
 

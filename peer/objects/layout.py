@@ -43,7 +43,8 @@ RECENT_BYTES = 8 << 20
 
 
 PART_LISTS = "part_lists"
-"""The optional field of a head that names the chunks which hold the list of its upload's parts (`peer.objects.parts`)."""
+"""The optional field of a head that names the chunks which hold the list of its upload's parts
+(`peer.objects.multipart.parts`)."""
 
 
 class StoredContent(Protocol):

@@ -55,11 +55,11 @@ from peer.objects.heads import (
     stored_by,
     version_at,
 )
-from peer.objects.history import TRIES, contended
-from peer.objects.locks import LOCKED, Default, Lock
 from peer.objects.metadata import split, with_own
 from peer.objects.notifications import DELETE, PUT, TAGGED
-from peer.objects.versionlist import VersionLister
+from peer.objects.versions.history import TRIES, contended
+from peer.objects.versions.listing import VersionLister
+from peer.objects.versions.locks import LOCKED, Default, Lock
 from peer.objects.writes import Writes
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.registers.coordinator import Assign, Current, Keep

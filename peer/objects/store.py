@@ -19,27 +19,23 @@ from peer.base.buffers import BufferPool, Lease
 from peer.errors import Abstained, AtollError, Corrupt, Lost, NotFound, Unavailable
 from peer.objects import callers
 from peer.objects.allowance import Quotas, metered
-from peer.objects.bucketkeys import BucketKeys, KeyId
 from peer.objects.buckets import Buckets
-from peer.objects.ciphers import BucketCipher
 from peer.objects.commit import HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Copies
 from peer.objects.damage import Damage
+from peer.objects.encryption.backfill import Rewriting
+from peer.objects.encryption.bucketkeys import BucketKeys, KeyId
+from peer.objects.encryption.ciphers import BucketCipher
+from peer.objects.encryption.masters import Masters
+from peer.objects.encryption.rekeying import Rekeying
 from peer.objects.heads import ACL, INLINE, NEVER, NULL, SUMS, USER, Bucket, Found, Head
-from peer.objects.history import GarbageCan, Version, is_current
 from peer.objects.layout import Pieces, RecentManifests, too_large
-from peer.objects.locks import UNLOCKED, Default, Lock, no_locks
-from peer.objects.masters import Masters
-from peer.objects.multipart import Multipart
+from peer.objects.multipart.uploads import Multipart
 from peer.objects.names import check_key
 from peer.objects.notifications import ACL_SET, DELETE, PUT, TAGGED
 from peer.objects.pages import MAX_LIMIT
-from peer.objects.rekeying import Rekeying
 from peer.objects.renames import Renames
-from peer.objects.restoring import Restoring
-from peer.objects.rewinding import Rewinding
-from peer.objects.rewriting import Rewriting
 from peer.objects.rights import Rights
 from peer.objects.settings import Settings
 from peer.objects.upload import (
@@ -54,7 +50,11 @@ from peer.objects.upload import (
     read_all,
     stored_inline,
 )
-from peer.objects.versionlist import VersionLister, VersionsPage
+from peer.objects.versions.from_backup import Restoring
+from peer.objects.versions.history import GarbageCan, Version, is_current
+from peer.objects.versions.listing import VersionLister, VersionsPage
+from peer.objects.versions.locks import UNLOCKED, Default, Lock, no_locks
+from peer.objects.versions.rewind import Rewinding
 from peer.objects.writes import Writes
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.env import Work, here

@@ -24,7 +24,7 @@ from blake3 import blake3
 from peer.base.buffers import BufferPool, Lease
 from peer.base.etag import etag_of, etag_of_digests
 from peer.errors import Corrupt, Invalid, Unavailable
-from peer.objects.ciphers import BucketCipher
+from peer.objects.encryption.ciphers import BucketCipher
 from peer.objects.heads import INLINE
 from peer.objects.layout import NO_SALT, Lists, largest
 from peer.replication.chunks.coordinator import Chunks

@@ -15,16 +15,16 @@ from typing import TypeVar
 from peer.errors import AtollError
 from peer.objects import callers
 from peer.objects.allowance import UNLIMITED, Allowance, Quotas
-from peer.objects.bucketkeys import KeyId
 from peer.objects.buckets import Buckets
 from peer.objects.commit import Commit, Done, Gains, HeadChange
 from peer.objects.conditions import Conditions
+from peer.objects.encryption.bucketkeys import KeyId
+from peer.objects.encryption.rekeying import Rekeying
 from peer.objects.events import Events
 from peer.objects.heads import INLINE, LIMITS, NEVER, Bucket, Head
-from peer.objects.history import GarbageCan, History
 from peer.objects.layout import named_in, names_in_manifest
 from peer.objects.levels import need
-from peer.objects.rekeying import Rekeying
+from peer.objects.versions.history import GarbageCan, History
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import split_names
 from peer.replication.registers.gates import GateRefused

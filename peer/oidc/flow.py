@@ -20,7 +20,7 @@ from peer.accounts.networks import Origin
 from peer.accounts.providers import Provider, rights_of
 from peer.accounts.sealing import url_text
 from peer.accounts.service import Accounts
-from peer.accounts.signin import UNKNOWN
+from peer.accounts.signin.flow import UNKNOWN
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Corrupt, Denied
 from peer.oidc import tokens

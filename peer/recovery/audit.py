@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import assert_never
 
 from peer.errors import AtollError, Corrupt, NotFound
-from peer.objects.bucketkeys import chunk_in
+from peer.objects.encryption.bucketkeys import chunk_in
 from peer.objects.keyrows import (
     KEY_TABLES,
     HeadRow,

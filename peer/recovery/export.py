@@ -13,8 +13,9 @@ from pathlib import Path
 from typing import Self, assert_never
 
 from peer.errors import Corrupt, Invalid, NotFound
-from peer.objects.bucketkeys import KeyId, KeyRecord, column_of, key_row
-from peer.objects.ciphers import BucketCipher
+from peer.objects.encryption.bucketkeys import KeyId, KeyRecord, column_of, key_row
+from peer.objects.encryption.ciphers import BucketCipher
+from peer.objects.encryption.masters import Masters, MissingMaster, masters_in, sealed_by
 from peer.objects.heads import INLINE, Bucket, Head, bucket_names
 from peer.objects.keyrows import (
     HeadRow,
@@ -27,7 +28,6 @@ from peer.objects.keyrows import (
     read_row,
 )
 from peer.objects.layout import runs_of
-from peer.objects.masters import Masters, MissingMaster, masters_in, sealed_by
 from peer.recovery.disks import ChunkIndex, Copies, Disk, chunk_by_rows
 from peer.replication.keys import OBJECT, PREFIX_BYTES, SYSTEM
 from peer.replication.value import Accepted, decode_side

@@ -33,8 +33,8 @@ from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.agreement.progress import CLEAN, Progress
 from peer.replication.agreement.proposals import Proposals, RingRefused
 from peer.replication.agreement.sizes import copy_size
+from peer.replication.copying.reconcile import Copies
 from peer.replication.copying.registersync import RegisterDataset
-from peer.replication.copying.sync import Copies
 from peer.replication.env import Done, Env, Network, Reply, RowStore, answer_later, durable, once, warm_rows
 from peer.replication.garbage.attempts import Attempts
 from peer.replication.keys import partition_in

@@ -35,7 +35,7 @@ from peer.errors import AtollError, Conflict, NotFound
 from peer.replication import meta
 from peer.replication.env import Env, RowStore, durable
 from peer.replication.throttle import Throttle
-from peer.state.report import WorkerReport
+from peer.reports.report import WorkerReport
 
 log = logging.getLogger(__name__)
 

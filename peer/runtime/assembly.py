@@ -9,11 +9,11 @@ from functools import partial
 
 from peer import __version__
 from peer.access.notice import Widened
-from peer.accounts.passwords import Argon2
+from peer.accounts.quotas.usage import lacks_of
 from peer.accounts.sealing import Sealer
 from peer.accounts.service import AccountOptions, Accounts
+from peer.accounts.signin.passwords import Argon2
 from peer.accounts.sweep import Sweep, rules
-from peer.accounts.usage import lacks_of
 from peer.api.context import OPERATIONS, ApiContext
 from peer.api.ringadmin import RingAdmin
 from peer.api.server import ApiServer
@@ -33,9 +33,9 @@ from peer.notifications.sender import Sender
 from peer.notifications.targets import Targets
 from peer.notifications.webhook import Webhooks
 from peer.objects.damage_search import DamageSearch
-from peer.objects.naming import NAMING
+from peer.objects.lifecycle.upkeep import Upkeep
+from peer.objects.references import NAMING
 from peer.objects.store import Objects
-from peer.objects.upkeep import Upkeep
 from peer.replication import messages, meta
 from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.chunks.coordinator import Chunks

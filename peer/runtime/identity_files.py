@@ -6,11 +6,11 @@ from __future__ import annotations
 import logging
 import os
 
+from peer.base.rootkey import ROOT_OFF
 from peer.base.system import exists
 from peer.errors import StartupError
 from peer.runtime import advertise
 from peer.runtime.settings import PEER_FILE, PeerConfig
-from peer.state.root import ROOT_OFF
 from peer.storage.datadir import CLUSTER_FILE, KEY_FILE, ROOT_FILE, DataDir, read_cluster_key
 from ring.epoch import Epoch
 

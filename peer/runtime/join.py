@@ -20,6 +20,7 @@ from typing import Any, Protocol
 from gossip.record import Record
 from peer import __version__
 from peer.base.addresses import address_text
+from peer.base.rootkey import new_root_key
 from peer.errors import AtollError, Conflict, Full, Invalid, NotFound, Refused, StartupError, Unavailable
 from peer.membership.service import Membership
 from peer.replication.agreement.levels import READS
@@ -29,7 +30,6 @@ from peer.replication.messages import EPOCH_GET, FAILED, JOIN, OK, Join
 from peer.replication.replica import Replica
 from peer.rpc.peers import Peers
 from peer.runtime.settings import PeerConfig
-from peer.state.root import new_root_key
 from peer.status.arrivals import ARRIVALS, ASKS_AGAIN_S
 from ring.changes import Arrival
 from ring.epoch import Epoch

@@ -5,10 +5,10 @@ from __future__ import annotations
 import logging
 from urllib.parse import urlsplit
 
-from peer.accounts.hook import CodeHook
-from peer.accounts.mails import Mail
-from peer.accounts.outbox import Carrier
-from peer.accounts.smtp import Smtp
+from peer.accounts.mail.hook import CodeHook
+from peer.accounts.mail.outbox import Carrier
+from peer.accounts.mail.smtp import Smtp
+from peer.accounts.mail.texts import Mail
 from peer.base.textfile import read_text
 from peer.errors import Invalid, StartupError
 from peer.runtime.settings import SMTP_LOG, PeerConfig

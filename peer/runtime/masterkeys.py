@@ -13,9 +13,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from peer.accounts.hook import environment
+from peer.accounts.mail.hook import environment
 from peer.errors import AtollError, Invalid, StartupError
-from peer.objects.masters import Masters, masters_in
+from peer.objects.encryption.masters import Masters, masters_in
 from peer.runtime.settings import PeerConfig, is_initialised
 
 VARIABLE: Final = "ATOLL_ENCRYPTION_KEY"

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any
 
 from peer import __version__
-from peer.accounts.first import make_first
+from peer.accounts.signin.first import make_first
 from peer.base.addresses import address_text
 from peer.base.machine import Shared
 from peer.errors import AtollError, Full, ReadOnly, StartupError

@@ -1,6 +1,6 @@
 """All options of a peer, merged from flags, environment, configuration file and data directory.
 
-`atoll peer` (tools/cli/peer_command.py) makes a PeerConfig and passes it to `peer.runtime.run.run_peer`. The running
+`atoll peer` (tools/cli/machine/peer_command.py) makes a PeerConfig and passes it to `peer.runtime.run.run_peer`. The running
 peer writes its options to DIR/peer.json (`PeerConfig.to_json`), and `remembered` reads them for a restart. So a restart
 needs no option but the directory.
 
@@ -108,7 +108,8 @@ class PeerConfig:
     """Empty: a random one is made. The founder writes the key to DIR/root.json."""
     root_secret_key: str = field(default="", repr=False)
     first_user: str = ""
-    """The name of an operator account to create if the cluster has none (`peer.accounts.first`); empty: none is created."""
+    """The name of an operator account to create if the cluster has none (`peer.accounts.signin.first`); empty: none is
+    created."""
     first_user_password: str = field(default="", repr=False)
 
     tls_cert: Path | None = None
@@ -164,16 +165,16 @@ class PeerConfig:
     sign_in_tries: int = 10
     """How many wrong passwords an hour one network may try for one account."""
     smtp: str = ""
-    """The mail server (`peer.accounts.smtp`). SMTP_LOG: mails are only written to the log. Empty: no mails are sent."""
+    """The mail server (`peer.accounts.mail.smtp`). SMTP_LOG: mails are only written to the log. Empty: no mails are sent."""
     smtp_password_file: Path | None = None
     smtp_password: str = field(default="", repr=False)
     """Used instead of `smtp_password_file`."""
     mail_from: str = ""
     """The sender's address in mails; empty: atoll at the mail server."""
     code_hook: str = ""
-    """A command or URL that sends codes (`peer.accounts.hook`)."""
+    """A command or URL that sends codes (`peer.accounts.mail.hook`)."""
     registration: str = "off"
-    """Whether people may create accounts without an operator (`peer.accounts.registration`)."""
+    """Whether people may create accounts without an operator (`peer.accounts.signin.registration`)."""
     registration_domains: str = ""
     """The e-mail domains allowed for such accounts, separated by commas; empty: all."""
 

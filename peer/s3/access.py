@@ -10,7 +10,7 @@ from multidict import istr
 from peer.access.actions import Action
 from peer.access.facts import PLAIN, Does
 from peer.access.gate import Forbidden
-from peer.objects.locks import Default
+from peer.objects.versions.locks import Default
 from peer.s3 import acls, encryption, locks, tagging
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error

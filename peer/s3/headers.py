@@ -12,7 +12,7 @@ from peer.http.conditions import write_conditions as plain_conditions
 from peer.http.headers import content_type_of, metadata_of
 from peer.objects.conditions import Conditions
 from peer.objects.heads import SUMS, Head
-from peer.objects.parts import Part
+from peer.objects.multipart.parts import Part
 from peer.s3.checksums import COMPOSITE, FULL_OBJECT, HEADER_PREFIX
 from peer.s3.errors import S3Error
 from peer.s3.signature import HEADERS_IN_QUERY, USUAL_HEADERS, Headers

@@ -1,4 +1,4 @@
-"""Lifecycle rules of a bucket in S3's XML. The HTTP API shows the same rules as JSON (`peer.objects.lifecycle`)."""
+"""Lifecycle rules of a bucket in S3's XML. The HTTP API shows the same rules as JSON (`peer.objects.lifecycle.rules`)."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from aiohttp import web
 
 from peer.http.headers import http_time
 from peer.objects.heads import Head
-from peer.objects.lifecycle import SETTING, Lifecycle
-from peer.objects.multipart import begun_us
+from peer.objects.lifecycle.rules import SETTING, Lifecycle
+from peer.objects.multipart.uploads import begun_us
 from peer.s3.answers import xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error

@@ -10,7 +10,7 @@ from peer.base.etag import shown_etag
 from peer.objects.heads import Head
 from peer.objects.listing import Listing, list_objects
 from peer.objects.pages import MAX_LIMIT
-from peer.objects.versionlist import Listed
+from peer.objects.versions.listing import Listed
 from peer.s3.answers import NameEncoder, owner, position_of, time_of, token_of, xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error

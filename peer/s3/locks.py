@@ -1,4 +1,5 @@
-"""Object lock: the default retention of a bucket, and the retention and legal hold of a version (`peer.objects.locks`)."""
+"""Object lock: the default retention of a bucket, and the retention and legal hold of a version
+(`peer.objects.versions.locks`)."""
 
 from __future__ import annotations
 
@@ -14,7 +15,16 @@ from peer.base.times import LAST_SECOND
 from peer.bucketsettings.table import Retention
 from peer.errors import Denied, Invalid
 from peer.objects.heads import Head
-from peer.objects.locks import COMPLIANCE, DAYS_MOST, GOVERNANCE, LOCK, UNLOCKED, Default, Lock, no_locks
+from peer.objects.versions.locks import (
+    COMPLIANCE,
+    DAYS_MOST,
+    GOVERNANCE,
+    LOCK,
+    UNLOCKED,
+    Default,
+    Lock,
+    no_locks,
+)
 from peer.s3.answers import time_of, xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error

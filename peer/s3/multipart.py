@@ -16,12 +16,12 @@ from aiohttp import web
 
 from peer.base.etag import shown_etag
 from peer.http.ranges import Span
-from peer.objects.completion import RequestedPart, UploadSeal
 from peer.objects.heads import ACL, Found
-from peer.objects.locks import UNLOCKED
-from peer.objects.multipart import UnfinishedUpload
-from peer.objects.parts import PARTS_MOST, Part, UploadRecord
+from peer.objects.multipart.completion import RequestedPart, UploadSeal
+from peer.objects.multipart.parts import PARTS_MOST, Part, UploadRecord
+from peer.objects.multipart.uploads import UnfinishedUpload
 from peer.objects.upload import Sealed
+from peer.objects.versions.locks import UNLOCKED
 from peer.s3 import encryption
 from peer.s3.acls import canned
 from peer.s3.answers import NO_CONTENT, NameEncoder, object_url, owner, time_of, xml_answer

@@ -13,10 +13,10 @@ from peer.http.headers import header_of, http_time, object_headers, sendable
 from peer.http.ranges import Span, parse_range
 from peer.http.sending import OF_304, send_object
 from peer.objects.heads import NEVER, Head
-from peer.objects.locks import UNLOCKED, Default, no_locks
+from peer.objects.multipart.parts import PARTS_MOST
 from peer.objects.notifications import POST, PUT
-from peer.objects.parts import PARTS_MOST
 from peer.objects.store import DeleteMarker
+from peer.objects.versions.locks import UNLOCKED, Default, no_locks
 from peer.s3 import encryption
 from peer.s3.acls import canned
 from peer.s3.answers import NO_CONTENT

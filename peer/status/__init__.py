@@ -1,6 +1,6 @@
 """What a peer knows about the cluster, and what it reports to other peers and to clients. Nothing here deals with HTTP.
 
-The records are in `peer.state`. Start at `cluster`, then `members`.
+The records are in `peer.reports`. Start at `cluster`, then `members`.
 
 cluster          the cluster as one peer sees it: answers most of /v1/cluster
 members          a snapshot of all members

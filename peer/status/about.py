@@ -10,8 +10,8 @@ from peer.base import erasure
 from peer.base.failures import FAILURES
 from peer.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
-from peer.state.records import Doubt, Pool, Process
-from peer.state.report import DiskReport, Report
+from peer.reports.records import Doubt, Pool, Process
+from peer.reports.report import DiskReport, Report
 from peer.status.arrivals import ARRIVALS
 from peer.status.interface import interface_of
 from peer.status.ringview import bitmap

@@ -14,7 +14,7 @@ from peer.status import standing
 from peer.status.standing import ACT, FINE, MIND
 
 if TYPE_CHECKING:
-    from peer.state.records import (
+    from peer.reports.records import (
         Answer,
         Cluster,
         ClusterFacts,

@@ -13,8 +13,8 @@ from peer.membership.service import Membership
 from peer.replication import messages
 from peer.replication.messages import OK
 from peer.replication.replica import Replica
-from peer.state import records
-from peer.state.report import Report
+from peer.reports import records
+from peer.reports.report import Report
 from peer.status import answers, coding, machines, opinions, room, standing
 from peer.status.health import Partitions, count, moves, unhealed, verdict
 from peer.status.infos import Infos

@@ -11,8 +11,8 @@ from typing import Final, Literal
 
 from peer.base.erasure import PLAIN
 from peer.base.remedies import names
-from peer.state.records import Coding, Reason
-from peer.state.report import WorkerReport
+from peer.reports.records import Coding, Reason
+from peer.reports.report import WorkerReport
 from peer.status import forecast
 from peer.status.members import Snapshot
 from peer.status.reasons import counted, span

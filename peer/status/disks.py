@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
-from peer.state.records import Disk, Reason
-from peer.state.report import DiskReport, Report
+from peer.reports.records import Disk, Reason
+from peer.reports.report import DiskReport, Report
 from peer.status.standing import DISKS
 from ring.members import Member
 

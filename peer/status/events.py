@@ -26,7 +26,7 @@ from typing import cast
 from peer.base.failures import caught
 from peer.errors import AtollError, Unavailable
 from peer.membership.service import MemberView
-from peer.state import records
+from peer.reports import records
 from peer.status.cluster import ClusterView
 from peer.status.history import History
 from peer.status.journal import MAIL, ClusterJournal

@@ -11,8 +11,8 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from peer.state.records import Gain, Terms
-from peer.state.report import Report
+from peer.reports.records import Gain, Terms
+from peer.reports.report import Report
 from peer.status import room
 from peer.status.reasons import counted
 from ring.changes import ChangeRefused, zones_of

@@ -13,9 +13,9 @@ from collections.abc import Callable, Collection, Iterable
 from peer.base.addresses import address_text
 from peer.base.remedies import names, remedy
 from peer.replication.quorum import Owners
-from peer.state import records
-from peer.state.records import Health, Reason, Verdict
-from peer.state.report import HealingReport
+from peer.reports import records
+from peer.reports.records import Health, Reason, Verdict
+from peer.reports.report import HealingReport
 from peer.status import machines
 from peer.status.answers import CALLED_AT, intolerant
 from peer.status.coding import Coded

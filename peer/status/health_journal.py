@@ -13,7 +13,7 @@ from typing import NoReturn
 from peer.base.failures import caught
 from peer.errors import AtollError
 from peer.replication.replica import Replica
-from peer.state.records import Coding, Health, Level
+from peer.reports.records import Coding, Health, Level
 from peer.status.cluster import ClusterView
 from peer.status.disks import CODES, trouble
 from peer.status.health import skew_of

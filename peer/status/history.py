@@ -24,8 +24,8 @@ from peer.replication.env import Reply
 from peer.replication.messages import HISTORY, OK
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
-from peer.state import records
-from peer.state.report import Report
+from peer.reports import records
+from peer.reports.report import Report
 from peer.status.cluster import ClusterView
 from peer.status.members import in_order
 from peer.status.rates import errors_in, requests_in

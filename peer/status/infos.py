@@ -11,7 +11,7 @@ from peer.replication.env import Done
 from peer.replication.messages import INFO, OK
 from peer.replication.quorum import Poll, ask
 from peer.replication.replica import Replica
-from peer.state.report import Report
+from peer.reports.report import Report
 
 EVERY_S = 0.25
 DEADLINE_S = 1.0

@@ -12,7 +12,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from peer.state.records import Network
+from peer.reports.records import Network
 from ring.members import Member
 
 SIOCGIFADDR: Final = 0x8915

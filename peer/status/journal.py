@@ -18,8 +18,8 @@ from peer.replication.env import Reply
 from peer.replication.messages import LOG, OK
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
-from peer.state.records import Level, Log, LogEntry, LogKind
-from peer.state.report import Report
+from peer.reports.records import Level, Log, LogEntry, LogKind
+from peer.reports.report import Report
 from peer.status.members import in_order
 from ring.members import Member
 

@@ -21,7 +21,7 @@ from peer.replication.keys import partition_in
 from peer.replication.messages import BALLOT, HOLDS, LOCATE, OK
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
-from peer.state import records
+from peer.reports import records
 from peer.status.members import Snapshot
 from peer.status.reasons import counted
 from peer.status.standing import ACT, FINE, MIND

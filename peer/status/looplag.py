@@ -19,7 +19,7 @@ from dataclasses import dataclass
 
 from peer.base.durations import LAG_S, Durations
 from peer.base.failures import caught
-from peer.state import records
+from peer.reports import records
 
 log = logging.getLogger(__name__)
 

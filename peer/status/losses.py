@@ -6,8 +6,8 @@ from collections.abc import Iterable
 
 from peer.base.times import iso_time
 from peer.replication.healing.scrub import Scrub
-from peer.state.records import Losses, Reason
-from peer.state.report import LossReport, Report
+from peer.reports.records import Losses, Reason
+from peer.reports.report import LossReport, Report
 from peer.status.members import Snapshot
 from peer.status.reasons import counted
 

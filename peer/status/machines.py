@@ -13,7 +13,7 @@ from typing import Final
 
 from peer.base.addresses import is_loopback
 from peer.base.remedies import names
-from peer.state.records import Machine, Node, Reason
+from peer.reports.records import Machine, Node, Reason
 from peer.status.coding import Coded
 from peer.status.members import Snapshot
 from peer.status.reasons import counted

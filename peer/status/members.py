@@ -19,8 +19,8 @@ from peer.base.remedies import names
 from peer.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
 from peer.replication.agreement.levels import READS
-from peer.state.records import Addresses, State
-from peer.state.report import CodingReport, HealingReport, Report
+from peer.reports.records import Addresses, State
+from peer.reports.report import CodingReport, HealingReport, Report
 from peer.status import reasons
 from peer.status.backups import Standing, standings
 from peer.status.disks import Disks

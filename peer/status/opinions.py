@@ -14,7 +14,7 @@ from peer.base.remedies import names
 from peer.status.standing import DOWN, LIVING
 
 if TYPE_CHECKING:
-    from peer.state.records import Member, Opinion, State, View, Views
+    from peer.reports.records import Member, Opinion, State, View, Views
 
     Sides = list[tuple[State, list[View]]]
     """Each opinion about one member with those that hold it, the rarest first."""

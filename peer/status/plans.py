@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from peer.state.records import Node, RingChange
+    from peer.reports.records import Node, RingChange
 
 
 def judged(

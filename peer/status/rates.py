@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from peer.state.records import Node, NodeRates, RequestsEvent
-from peer.state.report import Report
+from peer.reports.records import Node, NodeRates, RequestsEvent
+from peer.reports.report import Report
 
 NO_REQUESTS = ("status ", "clients_gone", "idle_bodies", "events")
 """Counters whose names begin with one of these do not count requests of clients."""

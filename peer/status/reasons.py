@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from peer.base.times import iso_time
-from peer.state.records import Certificate, Reason
-from peer.state.report import Backlog, Fault, Report
+from peer.reports.records import Certificate, Reason
+from peer.reports.report import Backlog, Fault, Report
 from peer.status.answers import HANGS_FOR
 
 Reported = tuple[str, Report, Iterable[str]]

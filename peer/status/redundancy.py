@@ -12,8 +12,8 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Literal
 
 from peer.base.remedies import listed, several
-from peer.state import records
-from peer.state.report import HealingReport, Report, WorkerReport
+from peer.reports import records
+from peer.reports.report import HealingReport, Report, WorkerReport
 from peer.status import work
 from peer.status.coding import Coded
 from peer.status.reasons import read_only, span

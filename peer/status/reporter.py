@@ -12,8 +12,8 @@ from typing import NoReturn
 from peer.base.addresses import address_text
 from peer.base.failures import caught
 from peer.membership.service import MemberView
-from peer.state.records import Certificate, Condition, Level
-from peer.state.report import Report, WorkerReport
+from peer.reports.records import Certificate, Condition, Level
+from peer.reports.report import Report, WorkerReport
 from peer.status.journal import DAMAGE, DISK, ERROR, INFO, MEMBERSHIP, PROCESS, REPAIR, RING, WARNING, Journal
 from peer.status.reasons import counted
 from ring.epoch import Epoch

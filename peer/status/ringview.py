@@ -6,7 +6,7 @@ from base64 import b64encode
 from collections.abc import Iterable
 
 from peer.replication.agreement.epochs import tag_of
-from peer.state import records
+from peer.reports import records
 from peer.status.members import Snapshot
 from ring.changes import differing
 from ring.epoch import Epoch

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
 
-from peer.state.records import Room
-from peer.state.report import Report
+from peer.reports.records import Room
+from peer.reports.report import Report
 from ring.epoch import Epoch
 from ring.space import usable_bytes
 

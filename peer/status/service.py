@@ -12,8 +12,8 @@ from typing import Literal
 
 from peer.base.buffers import BufferStats
 from peer.base.remedies import listed
-from peer.state.records import Reason
-from peer.state.report import Report, ServiceReport
+from peer.reports.records import Reason
+from peer.reports.report import Report, ServiceReport
 from peer.status.reasons import Reported
 
 REPEATS = 3

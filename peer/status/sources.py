@@ -10,12 +10,12 @@ from typing import Protocol
 from peer.base.buffers import BufferPool
 from peer.base.machine import Board
 from peer.membership.service import Membership
-from peer.objects.bucketkeys import BucketKeys
+from peer.objects.encryption.bucketkeys import BucketKeys
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.healing.service import Healing
 from peer.replication.replica import Replica
-from peer.state.backups import BackupReport
-from peer.state.report import Backlog, LossReport
+from peer.reports.backups import BackupReport
+from peer.reports.report import Backlog, LossReport
 from peer.status.journal import Journal
 from peer.status.service import Service
 from peer.status.vitals import Vitals

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from peer.state.records import Chunk, Fragment, Look, Node, NodeFacts, Standing
+    from peer.reports.records import Chunk, Fragment, Look, Node, NodeFacts, Standing
 
 FINE: Final = "fine"
 MIND: Final = "mind"

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NoReturn, Protocol
 
-from peer.state.records import Condition, SlowDisk
+from peer.reports.records import Condition, SlowDisk
 from peer.status.looplag import LoopLag
 from peer.storage.monitor import DiskMonitor
 

@@ -9,7 +9,7 @@ from peer.base.remedies import names
 from peer.status.standing import ACT, FINE, MIND
 
 if TYPE_CHECKING:
-    from peer.state.records import Failure, Look, Work, Worker, WorkerFigures, Workers, WorkStanding
+    from peer.reports.records import Failure, Look, Work, Worker, WorkerFigures, Workers, WorkStanding
 
 LOOKS: Final[Mapping[str, Look]] = {
     "failing": ACT,

@@ -17,8 +17,8 @@ from peer.replication.messages import FAILED, OK, WORKERS
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from peer.replication.workers import Workers
-from peer.state import records
-from peer.state.report import Report, WorkerReport
+from peer.reports import records
+from peer.reports.report import Report, WorkerReport
 from peer.status.cluster import ClusterView
 from peer.status.members import in_order
 from peer.status.work import judged

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, NoReturn, Protocol
 from peer.base import system
 from peer.base.textfile import plain_bytes
 from peer.errors import Invalid, StartupError
-from peer.state import records
+from peer.reports import records
 
 if TYPE_CHECKING:  # X.509 takes 2 MiB, so only the functions that a peer with TLS calls import it
     from cryptography import x509

@@ -20,7 +20,7 @@ from tests.support.console_steps import PASSWORD, Owner, choose, enter, upload
 from tests.support.s3_world import boto
 from tests.support.waiting import wait_until
 from tests.support.webhook_world import Hook
-from tools.cli.profiles import write_profile
+from tools.clikit.profiles import write_profile
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 ROUTED = [one.name for one in SETTINGS if one.type is not None]

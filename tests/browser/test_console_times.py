@@ -21,7 +21,7 @@ from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import Owner
 from tests.support.s3_programs import Program, rclone
 from tests.support.waiting import wait_until
-from tools.cli.profiles import write_profile
+from tools.clikit.profiles import write_profile
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 IN_2019_NS = 1_556_971_201_123_956_789

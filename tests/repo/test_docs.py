@@ -18,7 +18,7 @@ from peer.replication import messages
 from peer.status import disks
 from tests import ROOT
 from tests.support.documents import anchors, every_option, fences, health_codes, parse, prose
-from tools.cli import exits
+from tools.clikit import exits
 
 DOCUMENTS = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted((ROOT / "docs").rglob("*.md"))]
 IDS = [path.name for path in DOCUMENTS]

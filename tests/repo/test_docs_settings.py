@@ -14,7 +14,7 @@ from peer.errors import Invalid
 from peer.runtime.settings import PeerConfig, parse_size, parse_time
 from tests import ROOT
 from tests.support.documents import fences
-from tools.cli.peer_command import Choice
+from tools.cli.machine.peer_command import Choice
 from tools.cli.root import cli
 
 PAGE = ROOT / "docs" / "settings.md"

@@ -15,12 +15,12 @@ from tests import ROOT
 
 PACKAGES = ("atoll", "peer", "ring", "gossip", "tui", "tools")
 
-BASE = ("peer.errors", "peer.base", "peer.state")
+BASE = ("peer.errors", "peer.base", "peer.reports")
 """Every room may import these, and they import no room."""
 
 JUDGES = tuple(f"peer.status.{module}" for module in ("answers", "standing", "opinions", "work", "plans"))
 """Pure judgements of the cluster's state, which clients also apply to the answers of older peers."""
-FOR_CLIENTS = ("peer.state", *JUDGES)
+FOR_CLIENTS = ("peer.reports", "peer.base.rootkey", *JUDGES)
 
 BELOW_REPLICATION = ("ring", *BASE, "peer.storage.records")
 REPLICATION_BASE = tuple(
@@ -83,11 +83,10 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.bucketsettings": peer_rooms(
         "bucketsettings", "access", "notifications", "accounts", "objects", "replication"
     ),
-    "peer.offsite": peer_rooms("offsite"),
+    "peer.backup.target": peer_rooms("backup.target"),
     "peer.backup": (
         *peer_rooms(
             "backup",
-            "offsite",
             "bucketsettings",
             "access",
             "notifications",
@@ -109,7 +108,6 @@ ALLOWED: dict[str, tuple[str, ...]] = {
             "api",
             "http",
             "backup",
-            "offsite",
             "bucketsettings",
             "access",
             "status",
@@ -134,32 +132,33 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "atoll": ("peer.client",),
     "atoll.__main__": ("tools.cli",),
     "tui": ("tui", "peer.client", "peer.errors", "peer.base.remedies", "peer.base.system", *FOR_CLIENTS),
-    "tools.sim": ("tools.sim", "peer", "ring", "gossip"),
-    "tools.sim.command": ("tools", "peer", "ring", "gossip"),
-    "tools.sim.gossip_sim": ("tools.sim.gossip_world", "tools.cli.rules", "gossip"),
-    "tools.sim.gossip_world": ("tools.sim.gossip_air", "gossip"),
-    "tools.sim.gossip_air": ("gossip",),
-    "tools.sim.hours": ("tools.sim.background", "tools.sim"),
-    "tools.churn": (
-        "tools.churn",
-        "tools.sim.hours",
-        "tools.sim.gossip_air",
-        "tools.sim",
+    "tools.lab.sim": ("tools.lab.sim", "peer", "ring", "gossip"),
+    "tools.lab.sim.command": ("tools", "peer", "ring", "gossip"),
+    "tools.lab.sim.gossip_sim": ("tools.lab.sim.gossip_world", "tools.clikit.rules", "gossip"),
+    "tools.lab.sim.gossip_world": ("tools.lab.sim.gossip_air", "gossip"),
+    "tools.lab.sim.gossip_air": ("gossip",),
+    "tools.lab.sim.hours": ("tools.lab.sim.background", "tools.lab.sim"),
+    "tools.lab.churn": (
+        "tools.lab.churn",
+        "tools.lab.sim.hours",
+        "tools.lab.sim.gossip_air",
+        "tools.lab.sim",
         "peer",
         "ring",
         "gossip",
     ),
-    "tools.sim.ring_table": ("ring", "tools.sim.space_table", "tools.cli.rules"),
-    "tools.sim.space_table": ("ring",),
-    "tools.chaos": ("tools", "peer.client", "peer.recovery", "peer.errors"),
-    "tools.cli.recover": (
+    "tools.lab.sim.ring_table": ("ring", "tools.lab.sim.space_table", "tools.clikit.rules"),
+    "tools.lab.sim.space_table": ("ring",),
+    "tools.lab.chaos": ("tools", "peer.client", "peer.recovery", "peer.errors"),
+    "tools.cli.machine.recover": (
         "tools.cli",
+        "tools.clikit",
         "peer.recovery",
         "peer.errors",
         "peer.base.system",
         "peer.base.filetimes",
     ),
-    "tools.cli.peer_command": (
+    "tools.cli.machine.peer_command": (
         "tools",
         "peer.base.system",
         "peer.runtime.settings",
@@ -167,14 +166,14 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.runtime.run",
     ),
     **dict.fromkeys(
-        ("tools.cli.doctor", "tools.cli.checkup"),
+        ("tools.cli.cluster.doctor", "tools.cli.cluster.checkup"),
         (
             *("tools", "tui", "peer.client", "peer.errors", "peer.base.remedies", "peer.runtime.settings"),
             "peer.runtime.examine",
             *FOR_CLIENTS,
         ),
     ),
-    "tools.cli.local_peer": (
+    "tools.clikit.local_peer": (
         *(
             "peer.client",
             "peer.errors",
@@ -184,24 +183,24 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         ),
         *("peer.accounts.machine", "peer.accounts.sealing"),
     ),
-    "tools.cli.serve_command": (
+    "tools.cli.machine.serve_command": (
         *("tools", "peer.errors"),
         *("peer.runtime.settings", "peer.machine.settings", "peer.machine.supervisor"),
     ),
     # They check a file by the peers' own rules, before a peer runs.
-    **{f"tools.cli.apply_{name}": ("tools", "peer") for name in ("wishes", "settings", "changes", "rights")},
-    "tools.cli.keys": ("tools", "peer.client", "peer.errors", "peer.access.actions"),
+    **{f"tools.cli.apply.{name}": ("tools", "peer") for name in ("wishes", "settings", "changes", "rights")},
+    "tools.cli.admin.keys": ("tools", "peer.client", "peer.errors", "peer.access.actions"),
     "tools.container": ("tools.container",),  # probes run often, so they import nothing large
-    "tools.container.keys": ("tools.cli", "peer.errors", "peer.base.system", "peer.state", "peer.storage"),
+    "tools.container.keys": ("tools.cli", "tools.clikit", "peer.errors", "peer.base", "peer.storage"),
     **dict.fromkeys(
-        ("tools.restoring", "tools.cli.backup_restore"),
-        ("tools", "peer.client", "peer.offsite", "peer.errors", "peer.base.textfile"),
+        ("tools.restoring", "tools.cli.backup.restore"),
+        ("tools", "peer.client", "peer.backup.target", "peer.errors", "peer.base.textfile"),
     ),
     **dict.fromkeys(  # a dry run says which names and policies the peers would refuse
         ("tools.importing.users", "tools.importing.minio_accounts", "tools.importing.minio_policies"),
         ("tools.importing", "peer.client", "peer.errors", "peer.access", "peer.accounts"),
     ),
-    "tools.cli.init_command": ("tools", "peer.runtime.bootstrap"),
+    "tools.cli.machine.init_command": ("tools", "peer.runtime.bootstrap"),
     "tools": (
         "tools",
         "peer.base.moved",
@@ -299,6 +298,21 @@ def test_imports_go_down_only(module: str, path: Path) -> None:
             )
 
 
+TOOLS = ("clikit", "restoring", "importing", "cli", "container", "dev", "lab")
+"""The rooms of `tools/`, the lowest first."""
+
+
+@pytest.mark.parametrize("room", TOOLS[:-1])
+def test_a_tool_imports_no_tool_above_it(room: str) -> None:
+    """Goal: the rooms of `tools/` form no circle, and none of them imports the laboratory."""
+    above = tuple(f"tools.{name}" for name in TOOLS[TOOLS.index(room) + 1 :])
+    mine = [(module, path) for module, path in modules() if within(module, (f"tools.{room}",))]
+    assert mine
+    assert not [
+        (module, name) for module, path in mine for _, name in imports(path, module) if within(name, above)
+    ]
+
+
 def needed(path: Path, module: str) -> set[str]:
     """The modules and packages whose names this module uses."""
     found = set()
@@ -346,8 +360,8 @@ ONLY_IN = {
         "objects/renames.py",  # it finishes what the gate has allowed (RENAME-5)
         *(
             "runtime/peer.py",
-            "accounts/quotas.py",
-            "accounts/reports.py",
+            "accounts/quotas/enforcement.py",
+            "accounts/quotas/reports.py",
         ),  # workers; limits and sums of buckets
     ),
     r"\b(Objects|Gate)\(": (
@@ -415,7 +429,7 @@ def within_ignored(path: Path) -> bool:
 @pytest.mark.parametrize(
     "package",
     [
-        *("ring", "gossip", "tools/sim", "tools/chaos", "tools/churn"),
+        *("ring", "gossip", "tools/lab/sim", "tools/lab/chaos", "tools/lab/churn"),
         *sorted(str(path.parent.relative_to(ROOT)) for path in (ROOT / "peer").rglob("__init__.py")),
     ],
     ids=str,

@@ -32,8 +32,8 @@ from tests.support.ports import free_base
 from tests.support.sd_notify import Listener
 from tests.support.unit_sandbox import USER
 from tests.support.waiting import wait_until
-from tools.cli.exits import USAGE
 from tools.cli.root import cli
+from tools.clikit.exits import USAGE
 from tools.dev.layout import peer_environment
 
 UNIT = ROOT / "deploy" / "systemd" / "atoll.service"

@@ -6,13 +6,13 @@ import asyncio
 
 import pytest
 
-from peer.objects.completion import RequestedPart
 from peer.objects.heads import MANIFEST
+from peer.objects.multipart.completion import RequestedPart
 from ring.changes import drained
 from tests.support.repairing import Repairing, simulate
-from tools.sim.object_end import BUCKET
-from tools.sim.object_store import Body, Store
-from tools.sim.object_world import CHUNK_BYTES
+from tools.lab.sim.object_end import BUCKET
+from tools.lab.sim.object_store import Body, Store
+from tools.lab.sim.object_world import CHUNK_BYTES
 
 
 def missing(cluster: Repairing) -> int:

@@ -18,9 +18,9 @@ from peer.replication.messages import FRAGMENTS, LOCATE
 from ring.placement import place
 from ring.seats import reseated
 from tests.support.repairing import Repairing, simulate
-from tools.sim.cluster import SimPeer
-from tools.sim.founding import PARTITION_POWER
-from tools.sim.object_store import Store
+from tools.lab.sim.cluster import SimPeer
+from tools.lab.sim.founding import PARTITION_POWER
+from tools.lab.sim.object_store import Store
 
 
 def hinted(cluster: Repairing) -> list[tuple[str, bytes]]:

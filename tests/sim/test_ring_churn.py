@@ -1,4 +1,5 @@
-"""Members of a large cluster fail, join and leave on virtual time, with gossip, ring and removal together (tools/churn)."""
+"""Members of a large cluster fail, join and leave on virtual time, with gossip, ring and removal together
+(tools/lab/churn)."""
 
 from __future__ import annotations
 
@@ -12,10 +13,10 @@ import pytest
 from click.testing import CliRunner
 
 from tests.support.effort import few
-from tools.churn.command import ring_churn, summary
-from tools.churn.faults import Pace
-from tools.churn.machine import HASTY
-from tools.churn.run import Options, Result, Run, run_seed
+from tools.lab.churn.command import ring_churn, summary
+from tools.lab.churn.faults import Pace
+from tools.lab.churn.machine import HASTY
+from tools.lab.churn.run import Options, Result, Run, run_seed
 
 QUICK = Pace().faster(5.0)
 """Removal after three minutes, and a change of the ring every half minute."""

@@ -13,14 +13,14 @@ import pytest
 from peer.backup.items import Changed
 from peer.backup.objects import BucketArea
 from peer.backup.options import DEFAULT
+from peer.backup.target.ciphers import PLAIN
+from peer.backup.target.folders import read_folder
+from peer.backup.target.marks import MARKER, take_over
+from peer.backup.target.store import TargetError
 from peer.errors import Corrupt
-from peer.offsite.ciphers import PLAIN
-from peer.offsite.folders import read_folder
-from peer.offsite.marks import MARKER, take_over
-from peer.offsite.store import TargetError
 from tests.support.backup_schedules import BUCKETS, ask, contents, put, report, run
-from tools.sim.backup_world import CLAIMS, NAME, SALT, BackupWorld
-from tools.sim.target import MemoryStore
+from tools.lab.sim.backup_world import CLAIMS, NAME, SALT, BackupWorld
+from tools.lab.sim.target import MemoryStore
 
 
 def test_a_change_is_claimed_within_seconds_and_then_nothing_is_written() -> None:

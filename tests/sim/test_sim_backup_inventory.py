@@ -6,12 +6,12 @@ import asyncio
 from collections.abc import AsyncIterator
 from unittest.mock import patch
 
-from peer.offsite.store import TargetError
+from peer.backup.target.store import TargetError
 from peer.replication.clocks import Clocks
-from peer.state.backups import CheckReport
+from peer.reports.backups import CheckReport
 from tests.support.backup_schedules import ask, contents, put, report, run
-from tools.sim.backup_world import NAME, BackupWorld
-from tools.sim.target import MemoryStore
+from tools.lab.sim.backup_world import NAME, BackupWorld
+from tools.lab.sim.target import MemoryStore
 
 
 async def checked(world: BackupWorld) -> CheckReport:

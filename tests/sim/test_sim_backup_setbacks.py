@@ -13,15 +13,15 @@ import pytest
 
 from peer.backup.backlog import Backlog
 from peer.backup.objects import BucketArea
+from peer.backup.target.marks import TRIAL, thin_claims
+from peer.backup.target.names import time_text
+from peer.backup.target.store import Entry, TargetError
 from peer.backup.worker import Order
 from peer.errors import Corrupt
-from peer.offsite.marks import TRIAL, thin_claims
-from peer.offsite.names import time_text
-from peer.offsite.store import Entry, TargetError
 from tests.support.backup_schedules import BUCKETS, ask, contents, put, report, run
-from tools.sim.backup_world import CLAIMS, NAME, BackupWorld
-from tools.sim.env import SimEnv
-from tools.sim.target import Change, File, MemoryStore
+from tools.lab.sim.backup_world import CLAIMS, NAME, BackupWorld
+from tools.lab.sim.env import SimEnv
+from tools.lab.sim.target import Change, File, MemoryStore
 
 full = pytest.mark.full
 

@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from tests.support.effort import few
-from tools.sim.chunk_world import CONTROLS, hunt, run_chunk_seed
+from tools.lab.sim.chunk_world import CONTROLS, hunt, run_chunk_seed
 
 SEEDS = few(10, 40)
 

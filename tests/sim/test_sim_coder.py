@@ -18,9 +18,9 @@ from ring.changes import drained, removed
 from ring.epoch import Epoch
 from tests.support.coder_world import LEAST_BYTES, Coding, coding
 from tests.support.effort import only
-from tools.sim.bulk import BULK_PUT
-from tools.sim.cluster import SimPeer
-from tools.sim.object_world import CHUNK_BYTES
+from tools.lab.sim.bulk import BULK_PUT
+from tools.lab.sim.cluster import SimPeer
+from tools.lab.sim.object_world import CHUNK_BYTES
 
 Scenario = Callable[[Coding], Awaitable[None]]
 

@@ -11,15 +11,15 @@ from click.testing import CliRunner
 from peer.errors import Corrupt
 from tests.support.effort import few, only
 from tests.support.sim_repeats import digests_elsewhere
-from tools.sim import linear
-from tools.sim.batch import Totals, run_seeds
-from tools.sim.command import sim
-from tools.sim.machinefaults import MACHINE_FAULTS
-from tools.sim.object_batch import EXPECTED_SAFEGUARDS, object_totals
-from tools.sim.object_controls import EXPIRING, OBJECT_CONTROLS, hunt
-from tools.sim.object_day import long_options
-from tools.sim.object_end import Ending
-from tools.sim.object_world import ObjectOptions, ObjectWorld, run_object_seed
+from tools.lab.sim import linear
+from tools.lab.sim.batch import Totals, run_seeds
+from tools.lab.sim.command import sim
+from tools.lab.sim.machinefaults import MACHINE_FAULTS
+from tools.lab.sim.object_batch import EXPECTED_SAFEGUARDS, object_totals
+from tools.lab.sim.object_controls import EXPIRING, OBJECT_CONTROLS, hunt
+from tools.lab.sim.object_day import long_options
+from tools.lab.sim.object_end import Ending
+from tools.lab.sim.object_world import ObjectOptions, ObjectWorld, run_object_seed
 
 SEEDS = few(6, 12)
 FOUND_BUGS = {
@@ -110,7 +110,7 @@ def test_a_missing_safeguard_is_caught(name: str) -> None:
 def test_the_same_seed_gives_the_same_run_in_another_process() -> None:
     """Goal: the same seed gives the same run in another process, with and without its story."""
     told = run_object_seed(9, story=True)
-    assert digests_elsewhere("tools.sim.object_world", "run_object_seed", 9) == {told.digest}
+    assert digests_elsewhere("tools.lab.sim.object_world", "run_object_seed", 9) == {told.digest}
 
 
 @pytest.mark.full

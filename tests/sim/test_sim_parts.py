@@ -15,13 +15,13 @@ from rich.console import Console
 
 from peer.errors import AtollError, Full, Unavailable
 from tests.support.waiting import wait_until
-from tools.sim.disk import SimDisk, SimRows
-from tools.sim.env import SimEnv
-from tools.sim.files import BLOCK_BYTES, SimFiles
-from tools.sim.hours import VirtualHours
-from tools.sim.loop import Crashed, Deadlock, Stuck, VirtualLoop
-from tools.sim.network import SimLink, SimNetwork, Weather
-from tools.sim.story import Story
+from tools.lab.sim.disk import SimDisk, SimRows
+from tools.lab.sim.env import SimEnv
+from tools.lab.sim.files import BLOCK_BYTES, SimFiles
+from tools.lab.sim.hours import VirtualHours
+from tools.lab.sim.loop import Crashed, Deadlock, Stuck, VirtualLoop
+from tools.lab.sim.network import SimLink, SimNetwork, Weather
+from tools.lab.sim.story import Story
 
 
 def test_sleeping_tasks_wake_in_order_at_their_exact_virtual_times() -> None:
@@ -63,7 +63,7 @@ def test_a_task_keeps_its_context() -> None:
 
 def test_a_long_run_reports_its_progress_and_a_short_one_does_not(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: a long run reports the virtual hours done and the time left. A short run reports nothing."""
-    monkeypatch.setattr("tools.sim.hours.LOG_EVERY_S", 0.001)
+    monkeypatch.setattr("tools.lab.sim.hours.LOG_EVERY_S", 0.001)
     loop = VirtualLoop(limit_s=1e6)
     loop.now = 7200.0
     said = io.StringIO()

@@ -12,14 +12,14 @@ from rich.console import Console
 
 from tests.support.effort import few
 from tests.support.sim_repeats import digests_elsewhere
-from tools.sim import ringschedules
-from tools.sim.batch import Totals, run_seeds
-from tools.sim.command import sim, tell
-from tools.sim.controls import CONTROLS, hunt, sound
-from tools.sim.machinefaults import MACHINE_FAULTS
-from tools.sim.result import Result
-from tools.sim.workload import Habits
-from tools.sim.world import LEAST_FAULTS, LEAST_OPERATIONS, Options, Schedule, run_seed
+from tools.lab.sim import ringschedules
+from tools.lab.sim.batch import Totals, run_seeds
+from tools.lab.sim.command import sim, tell
+from tools.lab.sim.controls import CONTROLS, hunt, sound
+from tools.lab.sim.machinefaults import MACHINE_FAULTS
+from tools.lab.sim.result import Result
+from tools.lab.sim.workload import Habits
+from tools.lab.sim.world import LEAST_FAULTS, LEAST_OPERATIONS, Options, Schedule, run_seed
 
 SEEDS = few(26, 200)
 SCHEDULED = few(4, 20)
@@ -96,7 +96,7 @@ def test_the_same_seed_gives_the_same_run() -> None:
 
 def test_the_same_seed_gives_the_same_run_in_another_process() -> None:
     """Goal: the same seed gives the same run in another process."""
-    assert digests_elsewhere("tools.sim.world", "run_seed", 9) == {run_seed(9).digest}
+    assert digests_elsewhere("tools.lab.sim.world", "run_seed", 9) == {run_seed(9).digest}
 
 
 @pytest.mark.parametrize("name", CONTROLS)
@@ -224,8 +224,8 @@ def test_the_replay_command_of_a_failed_seed_has_the_options_of_its_run(
     def bad(seed: int, options: object, story: bool = False) -> Result:
         return Result(seed, ["broken"], 0, 0.0, "", Counter(), Counter(), Counter(), [])
 
-    monkeypatch.setattr("tools.sim.command.run_seed", bad)
-    monkeypatch.setattr("tools.sim.command._run_with_progress", bad)
+    monkeypatch.setattr("tools.lab.sim.command.run_seed", bad)
+    monkeypatch.setattr("tools.lab.sim.command._run_with_progress", bad)
     result = CliRunner().invoke(sim, [*command.split(), "--seed", "7"])
     named = f"registers {command}" if command.startswith("--") else command
     assert f"(replay: atoll sim {named} --seed 7 --story)" in result.output

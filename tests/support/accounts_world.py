@@ -6,7 +6,7 @@ import asyncio
 import re
 from typing import Any
 
-from peer.accounts.mails import Mail
+from peer.accounts.mail.texts import Mail
 from peer.accounts.records import User
 from peer.accounts.sealing import Sealer
 from peer.accounts.service import AccountOptions, Accounts

@@ -12,7 +12,7 @@ import pytest
 from tests.support.cluster_tools import content
 from tests.support.cluster_world import ClusterWorld
 from tests.support.waiting import wait_until
-from tools.chaos.machines import NoDisk, small_disk
+from tools.lab.chaos.machines import NoDisk, small_disk
 
 MIB = 1 << 20
 ILL = 2

@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import Any
 
 from peer.backup.options import DEFAULT
-from peer.state.backups import BackupReport
-from tools.sim.backup_world import BackupOptions, BackupWorld, run_backup_seed
-from tools.sim.object_store import Store
+from peer.reports.backups import BackupReport
+from tools.lab.sim.backup_world import BackupOptions, BackupWorld, run_backup_seed
+from tools.lab.sim.object_store import Store
 
 Schedule = Callable[[BackupWorld], Awaitable[None]]
 BUCKETS = ("extra-a", "extra-b")

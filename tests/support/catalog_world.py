@@ -13,29 +13,29 @@ from unittest.mock import AsyncMock, patch
 
 import pyotp
 
-from peer.accounts.factors import TOTP
 from peer.accounts.keys import Given
 from peer.accounts.links import LinkTarget
 from peer.accounts.networks import Origin
 from peer.accounts.records import DISABLED, OPERATOR, Grant, Limits
 from peer.accounts.sealing import Sealer
 from peer.accounts.service import Accounts
+from peer.accounts.signin.factors import TOTP
 from peer.accounts.users import NewUser
 from peer.api.arguments import decode
 from peer.backup.catalog.areas import Catalog
 from peer.backup.restore.catalog import CatalogRestore
 from peer.backup.restore.steps import Entry, Note, Outcome, Step
+from peer.backup.target.names import ACCOUNTS, BUCKETS
 from peer.bucketsettings import table
 from peer.bucketsettings.cors import Cors, CorsRule
 from peer.bucketsettings.policies import BucketPolicy
 from peer.notifications.targets import Targets
 from peer.objects import notifications
 from peer.objects.callers import acting_for
+from peer.objects.encryption.masters import Masters, missing_master
 from peer.objects.heads import ENABLED, SUSPENDED
-from peer.objects.lifecycle import Lifecycle
-from peer.objects.masters import Masters, missing_master
+from peer.objects.lifecycle.rules import Lifecycle
 from peer.objects.store import Objects
-from peer.offsite.names import ACCOUNTS, BUCKETS
 from peer.replication.agreement.levels import READS
 from tests.support.accounts_world import PASSWORD, Plain
 from tests.support.replication_chunks import Store, simulate_stores

@@ -18,8 +18,8 @@ import pytest
 from peer.runtime.settings import PeerConfig
 from tests.support.cluster_world import ClusterWorld
 from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster
-from tools.cli.profiles import write_profile
 from tools.cli.root import run
+from tools.clikit.profiles import write_profile
 
 
 @dataclass(frozen=True)

@@ -17,7 +17,7 @@ from peer.errors import NotFound
 from tests.support.cluster_world import ClusterWorld
 from tests.support.effort import few
 from tests.support.waiting import DEADLINE_S, wait_until
-from tools.sim.background import Background
+from tools.lab.sim.background import Background
 
 MIB = 1 << 20
 PACE_S = few(50, 20) / 1000

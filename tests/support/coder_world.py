@@ -21,11 +21,11 @@ from ring.code import Code
 from ring.epoch import Epoch
 from ring.hashing import partition_of
 from ring.placement import place
-from tools.sim.cluster import SimPeer
-from tools.sim.founding import PARTITION_POWER, REPLICAS, founding_epoch, member
-from tools.sim.object_end import BUCKET
-from tools.sim.object_store import Body, Store
-from tools.sim.object_world import CHUNK_BYTES, ObjectOptions, ObjectWorld
+from tools.lab.sim.cluster import SimPeer
+from tools.lab.sim.founding import PARTITION_POWER, REPLICAS, founding_epoch, member
+from tools.lab.sim.object_end import BUCKET
+from tools.lab.sim.object_store import Body, Store
+from tools.lab.sim.object_world import CHUNK_BYTES, ObjectOptions, ObjectWorld
 
 LEAST_BYTES = 100
 SELDOM_S = 3600.0

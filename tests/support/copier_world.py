@@ -8,15 +8,15 @@ from typing import Any, cast
 
 from peer.backup.copier import Copier, Synced
 from peer.backup.items import NOTHING_NOTED, Changed, Item
+from peer.backup.target import marks
+from peer.backup.target.ciphers import PLAIN, Cipher
+from peer.backup.target.folders import Folder, folders_in, read_folder
+from peer.backup.target.names import folder_of, slot_of
+from peer.backup.target.records import read_content, read_record
+from peer.backup.target.store import Store
 from peer.base.times import DAY_US
-from peer.offsite import marks
-from peer.offsite.ciphers import PLAIN, Cipher
-from peer.offsite.folders import Folder, folders_in, read_folder
-from peer.offsite.names import folder_of, slot_of
-from peer.offsite.records import read_content, read_record
-from peer.offsite.store import Store
 from peer.replication.env import Env
-from tools.sim.target import MemoryStore
+from tools.lab.sim.target import MemoryStore
 
 SALT = bytes(range(32))
 START_US = 20_000 * DAY_US

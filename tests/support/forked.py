@@ -42,8 +42,10 @@ from tools.dev.layout import peer_environment
 PR_SET_CHILD_SUBREAPER = 36
 MESSAGE_BYTES = 200_000
 IMPORTED = (
-    "uvloop", "peer.runtime.run", "tools.cli.peer_command", "tools.cli.status", "tools.cli.cluster", "tools.cli.repair",
-    "tools.cli.recover", "tools.cli.buckets", "tools.cli.objects", "tools.cli.serve_command", "peer.machine.supervisor",
+    "uvloop", "peer.runtime.run", "tools.cli.machine.peer_command", "tools.cli.cluster.status",
+    "tools.cli.cluster.commands", "tools.cli.cluster.repair",
+    "tools.cli.machine.recover", "tools.cli.data.buckets", "tools.cli.data.objects", "tools.cli.machine.serve_command",
+    "peer.machine.supervisor",
 )  # fmt: skip
 """The modules that peers and the most frequent commands of tests need. Commands import others themselves."""
 READ_AT_START = ("PYTHON", "LC_", "LANG", "TZ", "LD_", "MALLOC_", "SSL_", "OPENSSL_", "AIOHTTP_")

@@ -14,7 +14,7 @@ from botocore.awsrequest import AWSResponse
 from urllib3 import HTTPResponse
 
 from tests.support.s3_inside import ACCESS_KEY, SECRET_KEY, Inside
-from tools.cli.import_command import Import, Wanted
+from tools.cli.data.import_command import Import, Wanted
 from tools.importing import places
 from tools.importing.places import Place
 from tools.importing.plan import buckets_of, plan

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+from peer.objects.encryption.masters import Masters
 from peer.objects.heads import Head
-from peer.objects.masters import Masters
 from peer.objects.store import Objects
 from tests.support.objects_world import Body
 from tests.support.replication_chunks import Store, simulate_stores

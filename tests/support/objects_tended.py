@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from peer.objects.lifecycle import SETTING, Lifecycle
+from peer.objects.lifecycle.rules import SETTING, Lifecycle
+from peer.objects.lifecycle.upkeep import Upkeep
 from peer.objects.store import Objects
-from peer.objects.upkeep import Upkeep
 from peer.replication.keys import OBJECT, Space
 from tests.support.objects_world import Body
 from tests.support.replication_chunks import LARGE, Store

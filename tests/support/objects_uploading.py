@@ -5,9 +5,9 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from peer.objects.completion import RequestedPart
 from peer.objects.heads import Head
-from peer.objects.parts import Part
+from peer.objects.multipart.completion import RequestedPart
+from peer.objects.multipart.parts import Part
 from peer.objects.store import Objects
 from tests.support.objects_world import Body, whole
 from tests.support.replication_chunks import Store

@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 from peer.errors import NotFound
 from peer.objects.conditions import Conditions
 from peer.objects.heads import ENABLED, NEVER, Head
-from peer.objects.history import History
 from peer.objects.store import Objects
+from peer.objects.versions.history import History
 from peer.replication.keys import unescaped
 from tests.support.objects_world import Body, objects_of
 from tests.support.replication_chunks import Store, simulate_stores

@@ -30,8 +30,8 @@ from peer.client import AsyncClient, Client, Event, Profile
 from peer.client.calls import Call
 from peer.client.model import TAGS
 from peer.machine.settings import MachineConfig
+from peer.reports.records import Backup, BackupCheck
 from peer.runtime.settings import PeerConfig
-from peer.state.records import Backup, BackupCheck
 from tests.support import tui_canned
 from tools.cli.root import cli, run
 from tools.importing import places
@@ -102,7 +102,7 @@ HANDED_TO: dict[str, dict[str, Any]] = {
     "dev corrupt": {"tools.dev.layout.load": SimpleNamespace(place=lambda name: PLACE), "tools.dev.rot.flip_bits": 1},
     "demo": {"_layout": None, "Guide": Stopped},
     "top": {"tui.source.Live": None, "tui.source.Recorded": None, "_run": Stopped},
-    "status": {"tools.cli.watch.Changes": SimpleNamespace(apply=lambda *_: [], tick=lambda _: [])},
+    "status": {"tools.cli.cluster.watch.Changes": SimpleNamespace(apply=lambda *_: [], tick=lambda _: [])},
     "events": {"asyncio.timeout": nullcontext()},
     "import": {
         "tools.importing.plan.buckets_of": ["box"],
@@ -118,18 +118,18 @@ HANDED_TO: dict[str, dict[str, Any]] = {
         ),
     },
     "backup check": {
-        "tools.cli.backup_restore._source": SimpleNamespace(close=int), "tools.cli.backup_restore._identities": "identities",
+        "tools.cli.backup.restore._source": SimpleNamespace(close=int), "tools.cli.backup.restore._identities": "identities",
         "tools.restoring.proof.Proof": SimpleNamespace(run=print),
     },
     "recover export": {"Export": nullcontext(SimpleNamespace(objects=list, problems=[], peers=1))},
     "recover epoch": {"plan": OVERRIDE, "write": None},
     "recover root": {
         "peer.runtime.settings.is_initialised": True, "new_root_key": ("new", "secret"),
-        "tools.cli.local_peer.local_client": nullcontext(SimpleNamespace(members=list, set_root_key=lambda *_: 0)),
+        "tools.clikit.local_peer.local_client": nullcontext(SimpleNamespace(members=list, set_root_key=lambda *_: 0)),
     },
     "key root": {"new_root_key": ("new", "secret")},
-    "login": {"tools.cli.login_sso.sign_in": "token"},
-    "bench": {"tools.bench.run.run": Stopped},
+    "login": {"tools.cli.admin.login_sso.sign_in": "token"},
+    "bench": {"tools.lab.bench.run.run": Stopped},
     "chaos": {"Run": Stopped, "measure": ([], [])},
     "sim gossip": {"measure": Stopped, "stalls": ""},
     "sim ring": {"measure": Stopped, "space_rows": Stopped},
@@ -287,8 +287,8 @@ class OptionWorld:
         patch(Profile, "tls_context", lambda profile: self._note(profile.ca_file))
         patch("peer.client.trust.trust", self._noting())
         patch("peer.client.trust.fetch_authority", self._noting(b"authority"))
-        patch("tools.cli.parallel.ThreadPoolExecutor", pool)
-        patch("tools.cli.output.print_table", self._noting())  # drawing it is slow
+        patch("tools.clikit.parallel.ThreadPoolExecutor", pool)
+        patch("tools.clikit.output.print_table", self._noting())  # drawing it is slow
         patch(click, "confirm", self._noting(True))
         patch(click, "prompt", self._noting("peer-2"))
 

@@ -21,7 +21,7 @@ from typing import Any
 from peer.client import AsyncClient, Event
 from tests import FIXTURES
 from tests.support.cluster_world import ClusterWorld
-from tools.cli.events import recorded
+from tools.cli.cluster.events import recorded
 
 DATA = FIXTURES
 PEERS = 5

@@ -18,7 +18,7 @@ from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.rows import Write
 from peer.storage.segments import Phase
 from peer.storage.sqlite import SqliteRows
-from tools.chaos.ailments import NoAilment, make_read_only
+from tools.lab.chaos.ailments import NoAilment, make_read_only
 
 
 def unexpected(reason: str) -> None:

@@ -13,7 +13,7 @@ STEPS = (
     "peer.status.vitals:Vitals.check",
     "peer.status.looplag:LoopLag.beat",
     "peer.status.looplag:LoopLag.check",
-    "peer.objects.bucketkeys:BucketKeys.check_master",
+    "peer.objects.encryption.bucketkeys:BucketKeys.check_master",
     "peer.replication.timekeeper:Timekeeper._say",
     "peer.replication.agreement.identity:Identity.report_to",
     "peer.replication.garbage.purge:Purge.rest_s",

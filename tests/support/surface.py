@@ -27,9 +27,9 @@ from peer.api import routes
 from tests import ROOT
 from tests.support.cluster_world import ClusterWorld
 from tests.support.waiting import wait_until
-from tools.cli import exits
-from tools.cli.config_file import option_keys
 from tools.cli.root import cli
+from tools.clikit import exits
+from tools.clikit.config_file import option_keys
 
 RECORD = ROOT / "tests" / "data" / "released.json"
 MODULES = ("peer.client", "peer.errors")
@@ -99,7 +99,7 @@ def read(page: str) -> Surface:
     found.has.update(
         f"exit code {number}: {name}" for name, number in vars(exits).items() if type(number) is int
     )
-    for path in sorted([*(ROOT / "peer").rglob("*.py"), *(ROOT / "tools" / "cli").rglob("*.py")]):
+    for path in sorted([*(ROOT / "peer").rglob("*.py"), *(ROOT / "tools").glob("cli*/**/*.py")]):
         text = path.read_text()
         found.has.update(f"environment {name}" for name in re.findall(r"\bATOLL_[A-Z_]*[A-Z]\b", text))
         found.has.discard("environment ATOLL_UNSAFE_FOR_TESTS")

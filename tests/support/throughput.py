@@ -19,14 +19,14 @@ import uvloop
 
 from tests.support.cluster_world import ClusterWorld
 from tests.support.s3_comparison import Account
-from tools.bench.blocking import Act, LargeClient, LargeLoad
-from tools.bench.bodies import Bodies
-from tools.bench.load import Load
-from tools.bench.sources import Put, S3Heads
-from tools.bench.stats import Round
-from tools.bench.target import Peer, Target
-from tools.bench.wire import Endpoint
-from tools.bench.workloads import LARGE, LARGE_CLIENTS, Plan, Runner
+from tools.lab.bench.blocking import Act, LargeClient, LargeLoad
+from tools.lab.bench.bodies import Bodies
+from tools.lab.bench.load import Load
+from tools.lab.bench.sources import Put, S3Heads
+from tools.lab.bench.stats import Round
+from tools.lab.bench.target import Peer, Target
+from tools.lab.bench.wire import Endpoint
+from tools.lab.bench.workloads import LARGE, LARGE_CLIENTS, Plan, Runner
 
 BUCKET = "bench"
 ROUNDS = 5

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from peer.accounts.counting import Counting
-from peer.accounts.usage import Amount, MissingRows, Usage
+from peer.accounts.quotas.counting import Counting
+from peer.accounts.quotas.usage import Amount, MissingRows, Usage
 from peer.objects.store import Objects
 from tests.support.objects_world import Body
 from tests.support.replication_chunks import Store, simulate_stores
 from tests.support.replication_world import World
-from tools.sim.object_end import weighed
+from tools.lab.sim.object_end import weighed
 
 
 class Gateway:

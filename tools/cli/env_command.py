@@ -13,10 +13,10 @@ from peer.client.model import NodeInfo
 from peer.client.peers import normal_url
 from peer.client.profile import Profile
 from peer.errors import Denied, Invalid, Unavailable
-from tools.cli.common_options import connects, current, lists
-from tools.cli.output import write
-from tools.cli.rules import COMMAND, excludes, output
-from tools.cli.session import client_of, resolve
+from tools.clikit.common_options import connects, current, lists
+from tools.clikit.output import write
+from tools.clikit.rules import COMMAND, excludes, output
+from tools.clikit.session import client_of, resolve
 
 REGION = "us-east-1"
 

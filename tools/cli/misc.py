@@ -8,8 +8,8 @@ import platform
 import click
 
 from peer import __version__
-from tools.cli.common_options import COMPLETE, current, lists
-from tools.cli.output import write
+from tools.clikit.common_options import COMPLETE, current, lists
+from tools.clikit.output import write
 
 
 @click.command()

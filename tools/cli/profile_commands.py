@@ -13,11 +13,11 @@ from peer.client.peers import normal_url
 from peer.client.profile import Profile, config_path, read_profiles
 from peer.client.sync import Client
 from peer.errors import AtollError, Invalid
-from tools.cli import profiles
-from tools.cli.common_options import connects, current, lists, profile_names
-from tools.cli.output import Column, emit
-from tools.cli.rules import COMMAND, excludes
-from tools.cli.session import given_keys, members_of, note
+from tools.clikit import profiles
+from tools.clikit.common_options import connects, current, lists, profile_names
+from tools.clikit.output import Column, emit
+from tools.clikit.rules import COMMAND, excludes
+from tools.clikit.session import given_keys, members_of, note
 
 MOST_OTHERS = 8
 """How many other machines `add` tries. Commands learn the rest from whichever answers."""

@@ -16,13 +16,13 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
+from peer.base.rootkey import new_root_key
 from peer.base.system import exists
 from peer.errors import AtollError, Invalid
-from peer.state.root import new_root_key
 from peer.storage.datadir import KEY_FILE, ROOT_FILE
 from peer.storage.durable import write_file
-from tools.cli.exits import USAGE
-from tools.cli.session import keys_in
+from tools.clikit.exits import USAGE
+from tools.clikit.session import keys_in
 
 _ROOT = ("ATOLL_ROOT_ACCESS_KEY", "ATOLL_ROOT_SECRET_KEY")
 

@@ -3,7 +3,7 @@
 command            `atoll dev` and its commands
 run, view          from the first check until the last peer has ended; what is shown meanwhile
 cluster, launch    the processes; a child that dies with its parent
-layout, owner      directories, ports, command lines and pid files; whose process a pid is
+layout             directories, ports, command lines and pid files
 settings, profile  the user's variables that peers get; the profile `dev`
 firstlink          signs the first operator in
 server, rot        breaks peers on purpose; damages a disk

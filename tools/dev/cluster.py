@@ -20,7 +20,8 @@ from typing import NamedTuple, cast
 import aiohttp
 
 from peer.client.trust import Trust
-from tools.cli.exits import UNAVAILABLE
+from tools.clikit.exits import UNAVAILABLE
+from tools.clikit.owner import signal_child
 from tools.dev.layout import (
     DevError,
     Layout,
@@ -34,7 +35,6 @@ from tools.dev.layout import (
     room_for_one,
     signal_peer,
 )
-from tools.dev.owner import signal_child
 
 STARTING_POLL_S = 0.05
 FORMING_POLL_S = 0.2

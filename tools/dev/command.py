@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tools.cli.common_options import Folder
-from tools.cli.rules import Case, excludes
+from tools.clikit.common_options import Folder
+from tools.clikit.rules import Case, excludes
 
 if TYPE_CHECKING:
     from tools.dev.layout import Layout, Place

@@ -19,8 +19,8 @@ from typing import Any
 import click
 
 from peer.client import AsyncClient, AtollError, ClusterInfo, NotFound
-from tools.cli.exits import sentence
-from tools.cli.output import seconds_text, size_text, write
+from tools.clikit.exits import sentence
+from tools.clikit.output import seconds_text, size_text, write
 from tools.dev.cluster import DevCluster, Peer
 from tools.dev.layout import DevError, Layout, check_ports
 from tools.dev.run import signals

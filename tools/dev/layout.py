@@ -19,10 +19,10 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
+from peer.base.rootkey import ROOT_OFF
 from peer.base.textfile import read_text
 from peer.errors import Invalid
-from peer.state.root import ROOT_OFF
-from tools.dev.owner import owner_of, signal_owner
+from tools.clikit.owner import owner_of, signal_owner
 
 if TYPE_CHECKING:
     from peer.client.trust import Trust
@@ -147,7 +147,7 @@ class Layout:
         keys = self.credentials()
         if keys[0] != ROOT_OFF:
             return keys
-        from tools.cli.local_peer import machine_pass
+        from tools.clikit.local_peer import machine_pass
 
         return machine_pass(self.places[0].directory)
 

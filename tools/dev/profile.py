@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from peer.base.rootkey import new_root_key
 from peer.client.profile import config_path
 from peer.errors import AtollError
-from peer.state.root import new_root_key
 from tools.dev.firstlink import ADMIN
 from tools.dev.layout import DevError, Layout, is_running, load
 
@@ -114,7 +114,7 @@ def _tell_how_to_reach(data: Path, say: Callable[[str], None]) -> None:
 def _name(layout: Layout, keys: Keys) -> str | None:
     """Write the profile `dev` and PLACE_FILE for this cluster, and make the profile the default. Returns the name of
     the previous default; None if there was none."""
-    from tools.cli.profiles import keep_file, write_profile
+    from tools.clikit.profiles import keep_file, write_profile
 
     endpoints = [place.api_url for place in layout.places]
     ca_file = str(layout.ca_file) if layout.ca_file is not None else None
@@ -127,7 +127,7 @@ def _hand_back(ours: Path, other: Path | None, default: str | None) -> None:
     """Point the profile `dev` at the cluster in `other` if that runs. Otherwise, if `dev` is still the default profile,
     make `default` the default again; if that is None or `dev` itself, leave no default. Does nothing unless the profile
     still names the cluster in `ours`."""
-    from tools.cli.profiles import set_default
+    from tools.clikit.profiles import set_default
 
     if _named() != ours:
         return  # a cluster that was started later has the profile

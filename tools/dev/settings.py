@@ -21,7 +21,7 @@ WITHOUT_OPTION = frozenset({"ATOLL_ROOT_SECRET_KEY", "ATOLL_SMTP_PASSWORD", "ATO
 
 def peer_settings() -> dict[str, str]:
     """The variables of this process that are settings of a peer, except OF_DEV and FIXED."""
-    from tools.cli.peer_command import peer
+    from tools.cli.machine.peer_command import peer
 
     flags = (flag for option in peer.params for flag in option.opts if flag.startswith("--"))
     names = {"ATOLL_" + flag[2:].upper().replace("-", "_") for flag in flags} | WITHOUT_OPTION

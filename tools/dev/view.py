@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.state.root import ROOT_OFF
-from tools.cli.output import clean
+from peer.base.rootkey import ROOT_OFF
+from tools.clikit.output import clean
 from tools.dev.cluster import Peer
 from tools.dev.firstlink import ADMIN
 from tools.dev.layout import DevError, Layout, Place

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from contextlib import closing
 
-from tools.cli.parallel import Tally
-from tools.cli.progress import Transfers
+from tools.clikit.parallel import Tally
+from tools.clikit.progress import Transfers
 from tools.importing.copying import Copier, Terms
 from tools.importing.descriptions import Reader
 from tools.importing.keys import Pass

@@ -11,9 +11,9 @@ from itertools import islice
 from tempfile import TemporaryFile
 from typing import IO, Any
 
-from tools.cli.differences import merged
-from tools.cli.parallel import Tally, run_parallel
-from tools.cli.progress import Transfers
+from tools.clikit.differences import merged
+from tools.clikit.parallel import Tally, run_parallel
+from tools.clikit.progress import Transfers
 from tools.importing.copying import Progress
 from tools.importing.histories import Version, histories
 from tools.importing.keys import ONLY_HERE, Key, Pass, Task, report_hiding

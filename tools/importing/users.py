@@ -33,7 +33,7 @@ NEW, SAME, DIFFERS, LEFT = "new", "there already", "differs", "not imported"
 PLURAL: Final = {"policy": "policies", "group": "groups"}
 
 
-class Outcome(NamedTuple):
+class AccountResult(NamedTuple):
     kind: str
     name: str
     state: str
@@ -59,7 +59,7 @@ class UserImport:
         self._states: dict[tuple[str, str], str] = {}
         self._names: set[str] = set()
 
-    def run(self, export: Export) -> list[Outcome]:
+    def run(self, export: Export) -> list[AccountResult]:
         client, tenant = self._client, self._tenant
         groups = {one.name: sorted(one.policies) for one in client.groups(tenant=tenant)}
         policies = {one.name: one.text for one in self._policies}
@@ -84,7 +84,7 @@ class UserImport:
             self._take(name, person, export)
             if number % PROGRESS_EVERY == 0:
                 self._say(f"{number:,} of {len(wanted.users):,} users")
-        return [Outcome(*about, state) for about, state in self._states.items()]
+        return [AccountResult(*about, state) for about, state in self._states.items()]
 
     def summary(self) -> str:
         new = Counter(kind for (kind, _), state in self._states.items() if state == NEW)

@@ -10,15 +10,15 @@ from collections.abc import Iterator
 from datetime import datetime
 from urllib.parse import urlsplit
 
-from peer.client.restoring import Outcome
+from peer.backup.target.ciphers import Cipher
+from peer.client.restoring import EntryResult
 from peer.client.sync import Client
 from peer.errors import AtollError, Invalid, NotFound
-from peer.offsite.ciphers import Cipher
-from tools.cli.common_options import current
-from tools.cli.exits import DONE, PARTLY
-from tools.cli.output import Records, clean, count_text, size_text
-from tools.cli.progress import Steps, Transfers
-from tools.cli.session import confirm, note
+from tools.clikit.common_options import current
+from tools.clikit.exits import DONE, PARTLY
+from tools.clikit.output import Records, clean, count_text, size_text
+from tools.clikit.progress import Steps, Transfers
+from tools.clikit.session import confirm, note
 from tools.restoring.plan import (
     TOO_LATE,
     Amount,
@@ -331,7 +331,7 @@ def _fate(plan: Plan, client: Client) -> str:
     return "; the bucket keeps the present contents as versions"
 
 
-def _compare(outcomes: Iterator[tuple[Version, Outcome]], steps: Steps, dry_run: bool) -> Due:
+def _compare(outcomes: Iterator[tuple[Version, EntryResult]], steps: Steps, dry_run: bool) -> Due:
     """Count what the cluster lacks. A dry run prints each version."""
     due, records = Due(), Records(steps.write)
     for version, outcome in outcomes:

@@ -6,16 +6,16 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from typing import Any
 
+from peer.backup.target.names import Record, folder_of
+from peer.backup.target.records import Described
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, NotFound
-from peer.offsite.names import Record, folder_of
-from peer.offsite.records import Described
-from tools.cli.exits import DONE, PARTLY
-from tools.cli.output import Records, clean, count_text
-from tools.cli.parallel import Tally, run_parallel
-from tools.cli.progress import Transfers
-from tools.cli.repair import damaged_name, each_damaged
-from tools.cli.session import note
+from tools.clikit.damaged import damaged_name, each_damaged
+from tools.clikit.exits import DONE, PARTLY
+from tools.clikit.output import Records, clean, count_text
+from tools.clikit.parallel import Tally, run_parallel
+from tools.clikit.progress import Transfers
+from tools.clikit.session import note
 from tools.restoring.sending import entry_of
 from tools.restoring.source import Source
 

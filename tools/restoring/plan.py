@@ -6,13 +6,13 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 
+from peer.backup.target.folders import Folder
+from peer.backup.target.marks import CLAIMED_US, Claim, Claims, encrypted_bucket
+from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, folder_of, key_of, prefix_of
+from peer.backup.target.records import Described
 from peer.client.model import format_time
 from peer.errors import AtollError, Invalid, NotFound
-from peer.offsite.folders import Folder
-from peer.offsite.marks import CLAIMED_US, Claim, Claims, encrypted_bucket
-from peer.offsite.names import ACCOUNTS, BUCKETS, Record, folder_of, key_of, prefix_of
-from peer.offsite.records import Described
-from tools.cli.moments import moment_text
+from tools.clikit.moments import moment_text
 from tools.restoring.source import Damaged, Source
 
 TOO_LATE = "that time is after the one up to which the backup is complete; changes in between may be missing"

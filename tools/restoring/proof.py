@@ -11,18 +11,18 @@ import random
 from collections.abc import Iterator
 from contextlib import closing
 
+from peer.backup.target.ciphers import Cipher
+from peer.backup.target.folders import Folder
+from peer.backup.target.inventory import REMOVED, lines_of, state_of
+from peer.backup.target.inventory_check import Listed, Loss
+from peer.backup.target.names import Content, Record, is_area
+from peer.backup.target.records import Described
 from peer.errors import AtollError, Unavailable
-from peer.offsite.ciphers import Cipher
-from peer.offsite.folders import Folder
-from peer.offsite.inventory import REMOVED, lines_of, state_of
-from peer.offsite.inventory_check import Listed, Loss
-from peer.offsite.names import Content, Record, is_area
-from peer.offsite.records import Described
-from tools.cli.exits import DEGRADED, DONE, PARTLY
-from tools.cli.output import clean, count_text, emit_one, size_text
-from tools.cli.parallel import Tally, run_parallel
-from tools.cli.progress import Steps, Transfers
-from tools.cli.session import note
+from tools.clikit.exits import DEGRADED, DONE, PARTLY
+from tools.clikit.output import clean, count_text, emit_one, size_text
+from tools.clikit.parallel import Tally, run_parallel
+from tools.clikit.progress import Steps, Transfers
+from tools.clikit.session import note
 from tools.restoring.plan import doubts_about, exactly, label_of, size_of, unrecorded, when
 from tools.restoring.shortfall import NAMED_MOST, limits_of, search, text_of
 from tools.restoring.source import Damaged, Source

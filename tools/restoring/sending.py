@@ -9,14 +9,14 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Any, NamedTuple
 
-from peer.client.restoring import Outcome
+from peer.backup.target.folders import Folder
+from peer.backup.target.names import ACCOUNTS, Record, prefix_of
+from peer.backup.target.records import Described
+from peer.client.restoring import EntryResult
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable
-from peer.offsite.folders import Folder
-from peer.offsite.names import ACCOUNTS, Record, prefix_of
-from peer.offsite.records import Described
-from tools.cli.parallel import Tally, run_parallel
-from tools.cli.progress import Transfers
+from tools.clikit.parallel import Tally, run_parallel
+from tools.clikit.progress import Transfers
 from tools.restoring.plan import Part, Plan, Scope, label_of, listed, size_of, unrecorded
 from tools.restoring.source import Damaged
 
@@ -114,20 +114,20 @@ class Restore:
         quiet = Restore(self._plan, self._client, self._jobs, lambda _: None, self._claimed_us)
         quiet._accounts((*BEFORE_BUCKETS, *AFTER_BUCKETS), dry=True)
 
-    def preview(self, *, every: bool) -> Iterator[tuple[Version, Outcome]]:
+    def preview(self, *, every: bool) -> Iterator[tuple[Version, EntryResult]]:
         """What the cluster would do with each version; without `every`, only in buckets that it has. Changes nothing."""
         for part in self._plan.parts:
             if (every or self._exists(part.scope.destination)) and self._open(part, dry=True):
                 for batch in self._versions(part, None):
                     yield from self._ask(batch, dry=True)
 
-    def contents(self) -> Iterator[tuple[Version, Outcome]]:
+    def contents(self) -> Iterator[tuple[Version, EntryResult]]:
         """As `preview` would be in an empty cluster. It asks none."""
         for part in self._plan.parts:
             if not isinstance(part.bucket, Described):
                 self._fail(part.scope.bucket, part.bucket)
             for batch in self._versions(part, None):
-                yield from ((one, Outcome("missing", wants_content=bool(one.size))) for one in batch)
+                yield from ((one, EntryResult("missing", wants_content=bool(one.size))) for one in batch)
 
     def run(self, backup_id: str, progress: Transfers, *, may_replace: bool) -> None:
         """Restore all that can be. After any failure it is not noted as finished (BACKUP-3)."""
@@ -174,7 +174,7 @@ class Restore:
             progress.expect(-part.amount.versions, -part.amount.size)
             return
 
-        def send(versions: list[Version]) -> list[Outcome | AtollError]:
+        def send(versions: list[Version]) -> list[EntryResult | AtollError]:
             return [self._send(one, progress) for one in versions]
 
         def stop() -> None:
@@ -249,7 +249,7 @@ class Restore:
                     if outcome.outcome != "missing":
                         self._count(version, outcome, progress, sent=False)
                     elif outcome.replaces:
-                        self._count(version, Outcome("left", OVERTAKEN), progress, sent=False)
+                        self._count(version, EntryResult("left", OVERTAKEN), progress, sent=False)
                     else:
                         (wanting if outcome.wants_content else due).append(version)
             for version, outcome in self._ask(due):
@@ -260,7 +260,7 @@ class Restore:
             for _, versions in groupby(wanting, lambda one: one.described.key):
                 yield list(versions)
 
-    def _send(self, version: Version, progress: Transfers) -> Outcome | AtollError:
+    def _send(self, version: Version, progress: Transfers) -> EntryResult | AtollError:
         item, moved = progress.begin(version.name, version.size), 0
 
         def blocks() -> Iterator[bytes]:
@@ -276,30 +276,32 @@ class Restore:
 
         with ExitStack() as reading:
             try:
-                outcome: Outcome | AtollError = self._step("version", [version.entry], content=blocks)[0]
+                outcome: EntryResult | AtollError = self._step("version", [version.entry], content=blocks)[0]
             except AtollError as error:
                 outcome = error
-        item.end(worked=isinstance(outcome, Outcome) and outcome.outcome == "restored")
+        item.end(worked=isinstance(outcome, EntryResult) and outcome.outcome == "restored")
         return outcome
 
     def _count(
-        self, version: Version, outcome: Outcome | AtollError, progress: Transfers, *, sent: bool = True
+        self, version: Version, outcome: EntryResult | AtollError, progress: Transfers, *, sent: bool = True
     ) -> None:
-        is_restored = isinstance(outcome, Outcome) and outcome.outcome == "restored"
+        is_restored = isinstance(outcome, EntryResult) and outcome.outcome == "restored"
         moved = version.size if is_restored and sent else 0
         progress.expect(is_restored - 1, moved - size_of(version.found.record))
         if isinstance(outcome, AtollError) or outcome.outcome not in ("restored", "there"):
             error = (
                 outcome if isinstance(outcome, AtollError) else Conflict(outcome.why or "it is still missing")
             )
-            is_unfit = isinstance(outcome, Outcome) and outcome.outcome == "left" and outcome.why != OVERTAKEN
+            is_unfit = (
+                isinstance(outcome, EntryResult) and outcome.outcome == "left" and outcome.why != OVERTAKEN
+            )
             self.unfit += is_unfit
             is_told = (
                 is_unfit
                 and self.only_current
                 and (not version.found.current or version.found.record.is_marker)
             )
-            if is_told or (isinstance(outcome, Outcome) and self._is_tiring(outcome.why)):
+            if is_told or (isinstance(outcome, EntryResult) and self._is_tiring(outcome.why)):
                 self.tally.failed += 1
             else:
                 self._fail(version.name + _which(version.found), error)
@@ -366,7 +368,7 @@ class Restore:
 
     def _ask(
         self, versions: Sequence[Version], *, step: str = "version", dry: bool = False
-    ) -> list[tuple[Version, Outcome]]:
+    ) -> list[tuple[Version, EntryResult]]:
         """Send entries without their contents. One that the cluster refuses does not hold the others back."""
         try:
             outcomes = self._step(step, [one.entry for one in versions], dry=dry) if versions else []
@@ -374,14 +376,14 @@ class Restore:
             if error.status in (401, 403) or error.code in ("NoSuchBucket", "RestoreNotBegun"):
                 raise
             if len(versions) == 1:
-                return [(versions[0], Outcome("left", str(error)))]
+                return [(versions[0], EntryResult("left", str(error)))]
             half = len(versions) // 2
             return self._ask(versions[:half], step=step, dry=dry) + self._ask(
                 versions[half:], step=step, dry=dry
             )
         return list(zip(versions, outcomes, strict=True))
 
-    def _step(self, step: str, entries: Sequence[dict[str, Any]], **more: Any) -> Sequence[Outcome]:
+    def _step(self, step: str, entries: Sequence[dict[str, Any]], **more: Any) -> Sequence[EntryResult]:
         for pause_s in (*PAUSES_S, None):
             try:
                 return self._client.restore_step(step, entries, **more)

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
+from peer.backup.target.folders import Folder
+from peer.backup.target.inventory import REMOVED
+from peer.backup.target.inventory_check import InventoryCheck, Listed, Loss
+from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of, key_of, prefix_of
 from peer.errors import NotFound
-from peer.offsite.folders import Folder
-from peer.offsite.inventory import REMOVED
-from peer.offsite.inventory_check import InventoryCheck, Listed, Loss
-from peer.offsite.names import ACCOUNTS, BUCKETS, folder_of, key_of, prefix_of
-from tools.cli.output import count_text
+from tools.clikit.output import count_text
 from tools.restoring.plan import MINUTE_US, Scope, label_of, listed, unrecorded, when
 from tools.restoring.source import Source
 

@@ -9,15 +9,15 @@ from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
 from typing import TypeVar
 
+from peer.backup.target import marks, records
+from peer.backup.target.ciphers import PLAIN, Cipher
+from peer.backup.target.folders import Folder, folders_in, read_folder
+from peer.backup.target.inventory_check import InventoryCheck, Listed, Loss
+from peer.backup.target.names import Record
+from peer.backup.target.opening import open_to_read
+from peer.backup.target.records import Described
+from peer.backup.target.store import Address, Credentials, TargetError
 from peer.errors import AtollError, Corrupt, Denied, Invalid, NotFound, Unavailable
-from peer.offsite import marks, records
-from peer.offsite.ciphers import PLAIN, Cipher
-from peer.offsite.folders import Folder, folders_in, read_folder
-from peer.offsite.inventory_check import InventoryCheck, Listed, Loss
-from peer.offsite.names import Record
-from peer.offsite.opening import open_to_read
-from peer.offsite.records import Described
-from peer.offsite.store import Address, Credentials, TargetError
 
 T = TypeVar("T")
 RECORDS_AT_ONCE = 16

@@ -11,8 +11,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapp
 from typing import Any, Final, NamedTuple
 
 from peer.accounts import providers, records
-from peer.accounts.factors import TOTP
-from peer.accounts.proofs import APP, MARKING, RECOVERY, marking_of
 from peer.accounts.records import (
     ACTIVE,
     DELETING,
@@ -28,18 +26,20 @@ from peer.accounts.records import (
     decode,
 )
 from peer.accounts.sealing import Sealer
+from peer.accounts.signin.factors import TOTP
+from peer.accounts.signin.proofs import APP, MARKING, RECOVERY, marking_of
+from peer.accounts.signin.throttles import NETWORKS, SIGNED_IN
 from peer.accounts.tables import GIVEN_LEVEL, IDENTITY_LEVEL, LEVEL, SHARDS, Table
 from peer.accounts.tenants import MADE_FOR
-from peer.accounts.throttles import NETWORKS, SIGNED_IN
 from peer.accounts.users import WANTED
 from peer.backup.catalog.states import Reading, State, rows_in, to_json, without
 from peer.backup.items import NOTHING_NOTED, Item
+from peer.backup.target.names import ACCOUNTS
 from peer.base.caches import remember
 from peer.notifications import targets
-from peer.objects.bucketkeys import KEYS_ID, Policy, policy_row
 from peer.objects.callers import ID_BYTES
+from peer.objects.encryption.bucketkeys import KEYS_ID, Policy, policy_row
 from peer.objects.heads import Bucket
-from peer.offsite.names import ACCOUNTS
 from peer.replication.keys import PREFIX_BYTES, SYSTEM, Space
 from peer.replication.replica import Replica
 

@@ -11,12 +11,12 @@ from peer.backup.catalog.accounts import KINDS, AccountsArea
 from peer.backup.catalog.buckets import OF_RIGHTS, BucketsArea
 from peer.backup.catalog.states import rows_in
 from peer.backup.items import Area
-from peer.objects.bucketkeys import KEYS_ID
+from peer.backup.target.marks import encrypted_bucket
+from peer.backup.target.names import ACCOUNTS, BUCKETS
+from peer.objects.encryption.bucketkeys import KEYS_ID
 from peer.objects.heads import BUCKET_ID_BYTES, Bucket, bucket_names
 from peer.objects.settings import SETTINGS_ID
 from peer.objects.store import Objects
-from peer.offsite.marks import encrypted_bucket
-from peer.offsite.names import ACCOUNTS, BUCKETS
 from peer.replication.keys import PREFIX_BYTES, SYSTEM
 from peer.replication.replica import Replica
 

@@ -11,16 +11,16 @@ from typing import Final
 from peer.access.rules import PRINCIPALS
 from peer.backup.catalog.states import Reading, State, rows_in, to_json, without
 from peer.backup.items import NOTHING_NOTED, Item
+from peer.backup.target.names import BUCKETS
 from peer.bucketsettings.places import InRegister
 from peer.bucketsettings.table import SETTINGS
 from peer.errors import Unavailable
-from peer.objects import lifecycle
 from peer.objects.buckets import RIGHTS
 from peer.objects.heads import Bucket, bucket_names
+from peer.objects.lifecycle import rules
 from peer.objects.rights import TRIES
 from peer.objects.settings import settings_space
 from peer.objects.store import Objects
-from peer.offsite.names import BUCKETS
 from peer.replication.replica import Replica
 
 LOCAL: Final = ("id", "name", "generation", "state", "deleting_us", "gates", "key_number")
@@ -33,7 +33,7 @@ CLUSTER: Final = "principals of"
 """Among the rights in a state: the cluster whose canonical ids the principals are."""
 OF_RIGHTS: Final = "rights-"
 _USUAL: Final = {
-    lifecycle.SETTING,
+    rules.SETTING,
     *(one.place.name for one in SETTINGS if isinstance(one.place, InRegister)),
 }
 """Read even if they are not listed: a tombstone says when the setting was removed."""

@@ -1,4 +1,4 @@
-"""Takes in what a restore sends. Versions of objects go to `peer.objects.restoring`.
+"""Takes in what a restore sends. Versions of objects go to `peer.objects.versions.from_backup`.
 
 steps       what a restore sends, and what it is answered; start here
 catalog     the steps that concern no object

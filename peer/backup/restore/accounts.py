@@ -9,7 +9,6 @@ from typing import Any, Final
 
 from peer.accounts import tenants, users
 from peer.accounts.names import MOST_CHARACTERS, claim, folded
-from peer.accounts.proofs import MARKING
 from peer.accounts.providers import Provider
 from peer.accounts.records import (
     ROOT_USER,
@@ -25,6 +24,7 @@ from peer.accounts.records import (
 )
 from peer.accounts.service import Accounts
 from peer.accounts.shelf import row_of
+from peer.accounts.signin.proofs import MARKING
 from peer.accounts.tables import IDENTITY_LEVEL, Table
 from peer.backup.catalog.accounts import ENCRYPTION, SUBJECTS, Kind, creation_of, kind_of, rebound
 from peer.backup.catalog.states import Reading, State, from_json, typed, understanding
@@ -32,8 +32,8 @@ from peer.backup.restore.steps import Outcome
 from peer.errors import Conflict
 from peer.notifications.targets import Target
 from peer.objects.callers import OPERATORS
+from peer.objects.encryption.masters import MissingMaster
 from peer.objects.levels import need
-from peer.objects.masters import MissingMaster
 from peer.objects.store import Objects
 from peer.replication.replica import Replica
 

@@ -22,15 +22,16 @@ from peer.backup.restore.steps import Outcome
 from peer.bucketsettings.places import InRecord, InRegister, InRights
 from peer.bucketsettings.table import LIFECYCLE, SETTINGS
 from peer.errors import Conflict, NotFound
-from peer.objects import lifecycle, notifications
+from peer.objects import notifications
 from peer.objects.buckets import MAX_SHARDS, RIGHTS
 from peer.objects.callers import OPERATORS
+from peer.objects.encryption.masters import MissingMaster
 from peer.objects.heads import ACL, ENABLED, NEVER, SUSPENDED, Bucket
 from peer.objects.levels import need
-from peer.objects.locks import LOCK, Default
-from peer.objects.masters import MissingMaster
+from peer.objects.lifecycle import rules as lifecycle
 from peer.objects.names import check_bucket_name
 from peer.objects.store import Objects
+from peer.objects.versions.locks import LOCK, Default
 from peer.replication.replica import Replica
 
 LEVEL: Final = 3

@@ -42,7 +42,7 @@ from peer.replication.ballot import NONE
 from peer.replication.env import Env, Reply, RowStore, Write, durable
 from peer.replication.messages import CONFLICT, EPOCH_GET, FAILED, OK, status_of
 from peer.replication.quorum import Send, ask
-from peer.state.records import PastEpoch
+from peer.reports.records import PastEpoch
 from ring.epoch import Epoch
 
 HISTORY_KEPT = 1000

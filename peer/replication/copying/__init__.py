@@ -1,8 +1,8 @@
 """Finds the differences between two owners and fetches them. The cost is in proportion to the differences.
 
-Start at `sync`.
+Start at `reconcile`.
 
-sync            compares digests with another owner, lists what differs, fetches it
+reconcile       compares digests with another owner, lists what differs, fetches it
 digests         16 hashes for each partition, which show what an owner holds
 registersync    registers as a dataset to copy; `healing.chunksync` is the other dataset
 

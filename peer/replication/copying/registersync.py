@@ -10,7 +10,7 @@ from typing import Any
 from peer.errors import Corrupt, Full, ReadOnly, Unavailable
 from peer.replication.ballot import NONE
 from peer.replication.copying.digests import Digests
-from peer.replication.copying.sync import Pulled
+from peer.replication.copying.reconcile import Pulled
 from peer.replication.env import Env, RowStore
 from peer.replication.keys import OBJECT, partition_in, ranges_of
 from peer.replication.messages import BUSY, CONFLICT, NO_ROOM, OK, READ_ONLY

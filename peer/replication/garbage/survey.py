@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from blake3 import blake3
 
-from peer.replication.copying.sync import ASK_S, PARTITIONS_MOST
+from peer.replication.copying.reconcile import ASK_S, PARTITIONS_MOST
 from peer.replication.env import Cluster, Env
 from peer.replication.messages import COPY_DIGESTS, REGISTERS
 from peer.replication.quorum import Round

@@ -24,7 +24,7 @@ from itertools import chain
 from math import ceil
 
 from peer.errors import AtollError
-from peer.replication.copying.sync import Copies, Pulled
+from peer.replication.copying.reconcile import Copies, Pulled
 from peer.replication.env import Env
 from peer.replication.healing.fragmentsync import fellow_holders, seat_in
 from peer.replication.messages import CHUNKS, FRAGMENTS, REGISTERS

@@ -20,7 +20,7 @@ from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import KEYS_END, NAME_END, chunk_partition, copy_key
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.copying.digests import Digests
-from peer.replication.copying.sync import Pulled
+from peer.replication.copying.reconcile import Pulled
 from peer.replication.env import Env, durable
 from peer.replication.garbage.attempt_state import AttemptStates
 from peer.replication.throttle import Throttle

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from peer.errors import Corrupt
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.copying.digests import Digests
-from peer.replication.copying.sync import Pulled
+from peer.replication.copying.reconcile import Pulled
 from peer.replication.garbage.attempt_state import AttemptStates
 from peer.replication.healing.chunksync import MISSING_MOST, ChunkDataset
 from peer.replication.keys import key_in

@@ -18,7 +18,7 @@ from typing import Any
 from peer.errors import AtollError, Corrupt, Full, Unavailable
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import FRAGMENTS, NAME_END, chunk_partition, copy_key
-from peer.replication.copying.sync import Pulled
+from peer.replication.copying.reconcile import Pulled
 from peer.replication.env import durable, read_rows
 from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.hints import CHUNK, FRAGMENT, PAGE, REGISTER, TARGET_BYTES, Item, chunk_value, size_in

@@ -29,7 +29,7 @@ from functools import partial
 from typing import Any
 
 from peer.errors import Unavailable
-from peer.replication.copying.sync import ASK_S, CopyFailed, Pulled, differing_leaves
+from peer.replication.copying.reconcile import ASK_S, CopyFailed, Pulled, differing_leaves
 from peer.replication.env import Write, read_rows
 from peer.replication.keys import OBJECT
 from peer.replication.messages import FLOORS, REGISTERS

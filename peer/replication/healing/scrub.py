@@ -43,7 +43,7 @@ from peer.replication.chunks.rows import (
     decode_reference,
 )
 from peer.replication.chunks.store import ChunkStore
-from peer.replication.copying.sync import Dataset
+from peer.replication.copying.reconcile import Dataset
 from peer.replication.env import Done, durable, read_rows
 from peer.replication.garbage.orphans import holders_of, live_sets
 from peer.replication.healing.chunksync import ChunkDataset

@@ -29,7 +29,7 @@ from peer.replication.healing.transition import Holding, Transition
 from peer.replication.messages import CHUNKS, FRAGMENTS
 from peer.replication.replica import Replica
 from peer.replication.workers import Workers
-from peer.state.report import HealingReport
+from peer.reports.report import HealingReport
 from ring.epoch import Epoch
 from ring.eviction import EVICT_AFTER_S
 from ring.hashing import partition_of

@@ -30,7 +30,7 @@ from peer.replication import messages
 from peer.replication.agreement.epochs import tag_of
 from peer.replication.agreement.progress import CLEAN
 from peer.replication.agreement.progress import MERGED as IS_MERGED
-from peer.replication.copying.sync import PARTITIONS_MOST, CopyFailed
+from peer.replication.copying.reconcile import PARTITIONS_MOST, CopyFailed
 from peer.replication.env import Reply, RowStore, Write, durable, read_rows
 from peer.replication.healing.merging import Merging
 from peer.replication.keys import partition_in, ranges_of

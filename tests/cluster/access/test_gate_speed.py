@@ -16,7 +16,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from tests.support.cluster_world import ClusterWorld
-from tools.bench.target import cpu_of_pid
+from tools.lab.bench.target import cpu_of_pid
 
 ROUNDS, REQUESTS, CLIENTS = 32, 320, 16
 HOME = "arn:aws:s3:::homes/${aws:username}/*"

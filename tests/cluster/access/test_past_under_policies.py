@@ -13,7 +13,7 @@ from peer.client import Client, Denied, Grant
 from tests.support.cli_runner import Atoll
 from tests.support.cluster_world import ClusterWorld
 from tests.support.rewinds import Drive, now, told
-from tools.cli import exits
+from tools.clikit import exits
 
 DENIED = "AccessDenied"
 

@@ -16,10 +16,10 @@ import boto3
 import pytest
 from botocore.exceptions import ClientError
 
+from peer.base.rootkey import ROOT_OFF
 from peer.client import Client
 from peer.client.profile import read_profiles
 from peer.errors import AtollError, Conflict, Denied, UnknownOutcome
-from peer.state.root import ROOT_OFF
 from tests.support import forked
 from tests.support.cli_runner import Atoll
 from tests.support.cluster_world import PATIENCE_S, ClusterWorld
@@ -27,7 +27,7 @@ from tests.support.losing_relay import losing_relay
 from tests.support.machine_world import ACCESS, SECRET, MachineWorld
 from tests.support.provider import Provider
 from tests.support.waiting import wait_until
-from tools.cli.profiles import write_profile
+from tools.clikit.profiles import write_profile
 from tools.dev.layout import Layout, peer_environment
 from tools.dev.view import heading_lines, panel_lines
 

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from peer.accounts.first import make_first
 from peer.accounts.records import ACTIVE, OPERATOR, USER, User
+from peer.accounts.signin.first import make_first
 from peer.accounts.users import NewUser
 from tests.support.accounts_world import PASSWORD, accounts_of
 from tests.support.cluster_world import ClusterWorld

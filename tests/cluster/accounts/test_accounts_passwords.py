@@ -8,7 +8,7 @@ import secrets
 
 import pytest
 
-from peer.accounts.passwords import MOST_BYTES, Argon2, check_password
+from peer.accounts.signin.passwords import MOST_BYTES, Argon2, check_password
 from peer.errors import Invalid
 from tests.support.cluster_world import Answer, ClusterWorld
 

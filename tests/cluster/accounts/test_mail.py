@@ -18,11 +18,11 @@ from aiohttp import web
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import SMTP, AuthResult, Envelope, LoginPassword, Session
 
-from peer.accounts.hook import CodeHook
-from peer.accounts.mails import Mail
+from peer.accounts.mail.hook import CodeHook
+from peer.accounts.mail.smtp import Smtp
+from peer.accounts.mail.texts import Mail
 from peer.accounts.names import check_email
 from peer.accounts.records import USER, User
-from peer.accounts.smtp import Smtp
 from peer.errors import Invalid, Unavailable
 from peer.runtime.mail import carrier_of
 from peer.runtime.settings import PeerConfig

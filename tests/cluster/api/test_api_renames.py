@@ -15,7 +15,7 @@ from tests.support.cluster_world import ClusterWorld
 from tests.support.earlier import BEFORE_RENAMES, earlier_code, replace_code
 from tests.support.openapi_check import check
 from tests.support.waiting import wait_until
-from tools.cli.share import links_following
+from tools.cli.data.share import links_following
 
 
 def rename(world: ClusterWorld, bucket: str, key: str, to_key: str, peer: int = 0, **more: Any) -> Any:

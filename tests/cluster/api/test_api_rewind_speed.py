@@ -15,7 +15,7 @@ from peer.client import AsyncClient
 from tests.support.cluster_world import ClusterWorld
 from tests.support.rewinds import Drive, now
 from tests.support.throughput import store_small
-from tools.bench.target import cpu_of_pid
+from tools.lab.bench.target import cpu_of_pid
 
 KEYS = 100_000
 CLIENTS = 32

@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from peer.offsite.folder_store import FolderStore
-from peer.offsite.folders import folders_in
-from peer.offsite.names import key_of
+from peer.backup.target.folder_store import FolderStore
+from peer.backup.target.folders import folders_in
+from peer.backup.target.names import key_of
 from tests.support.cluster_steps import command
 from tests.support.cluster_world import ClusterWorld
 from tests.support.earlier import BEFORE_RENAMES, earlier_code, replace_code

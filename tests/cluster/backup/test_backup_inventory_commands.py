@@ -19,9 +19,9 @@ from typing import Any
 import pyrage
 import pytest
 
-from peer.offsite.folder_store import FolderStore
-from peer.offsite.names import time_text
-from peer.offsite.store import TargetError
+from peer.backup.target.folder_store import FolderStore
+from peer.backup.target.names import time_text
+from peer.backup.target.store import TargetError
 from tests import ROOT
 from tests.support import other_stores
 from tests.support.cli_runner import Atoll, Ran

@@ -17,18 +17,18 @@ from pathlib import Path
 
 import pytest
 
+from peer.backup.target.marks import Claim, Claims
+from peer.backup.target.names import time_text
 from peer.base.times import DAY_US
 from peer.client import Client
 from peer.errors import NotFound
-from peer.offsite.marks import Claim, Claims
-from peer.offsite.names import time_text
 from tests.support import forked
 from tests.support.cli_runner import Atoll, Ran
 from tests.support.cli_watching import interruptible
 from tests.support.cluster_world import ClusterWorld
 from tests.support.drills import Target, backed_up, claimed_at_target, site, succeed
 from tests.support.waiting import wait_until
-from tools.cli.profiles import write_profile
+from tools.clikit.profiles import write_profile
 from tools.dev.layout import peer_environment
 from tools.restoring import sending
 from tools.restoring.command import is_local

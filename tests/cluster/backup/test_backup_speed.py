@@ -18,15 +18,15 @@ from statistics import median
 import pytest
 import uvloop
 
-from peer.offsite.opening import open_store
-from peer.offsite.store import Address, Credentials
+from peer.backup.target.opening import open_store
+from peer.backup.target.store import Address, Credentials
 from tests.support import other_stores
 from tests.support.cluster_world import ClusterWorld
 from tests.support.drills import Target, claim_of, succeed
 from tests.support.s3_comparison import Account
 from tests.support.throughput import BUCKET, LINGER_S, Servers, in_turns, proc_sum, store_small
 from tests.support.waiting import wait_until
-from tools.bench.workloads import LARGE, LARGE_CLIENTS
+from tools.lab.bench.workloads import LARGE, LARGE_CLIENTS
 
 pytestmark = pytest.mark.full
 Record = Callable[[str, object], None]

@@ -15,7 +15,7 @@ from blake3 import blake3
 
 from peer.base.etag import etag_of
 from peer.client import Client
-from peer.client.restoring import Outcome
+from peer.client.restoring import EntryResult
 from tests.support.cluster_world import ClusterWorld
 from tests.support.openapi_check import check
 from tests.support.s3_world import boto
@@ -35,7 +35,7 @@ def entry(bucket: str, content: bytes = CONTENT, key: str = "k", **state: Any) -
     }  # fmt: skip
 
 
-def send(client: Client, one: dict[str, Any], content: bytes = CONTENT) -> Outcome:
+def send(client: Client, one: dict[str, Any], content: bytes = CONTENT) -> EntryResult:
     return client.restore_step("version", [one], content=lambda: iter([content]))[0]
 
 
@@ -58,9 +58,9 @@ def test_an_s3_client_finds_all_that_a_version_had(cluster: ClusterWorld, bucket
     marker = one | {"version": NEWER, "size": None, "hash": None, "current": True}
     marker["state"] = {"modified_us": THEN_US + 1, "marker": True, "batch": "label"}
     with cluster.client() as client:
-        wanted = [Outcome("missing", wants_content=True), Outcome("restored")]
+        wanted = [EntryResult("missing", wants_content=True), EntryResult("restored")]
         assert client.restore_step("version", [one, marker]) == wanted
-        assert [send(client, one), send(client, one)] == [Outcome("restored"), Outcome("there")]
+        assert [send(client, one), send(client, one)] == [EntryResult("restored"), EntryResult("there")]
         wait_until(lambda: [one.bytes for one in client.usage() if one.name == bucket] == [len(CONTENT)])
     listed = s3.list_object_versions(Bucket=bucket)
     assert [(it["VersionId"], it["IsLatest"]) for it in listed["DeleteMarkers"]] == [(NEWER, True)]

@@ -20,7 +20,7 @@ from tests.support.cluster_world import Answer, ClusterWorld
 from tests.support.earlier import earlier_code
 from tests.support.openapi_check import check
 from tests.support.s3_world import boto, code_of
-from tools.cli.profiles import write_profile
+from tools.clikit.profiles import write_profile
 
 Json = dict[str, Any]
 WITHOUT_ROUTES = "aed6d1a4"

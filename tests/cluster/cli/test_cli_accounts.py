@@ -13,7 +13,8 @@ from peer.client.profile import load_profile
 from tests.support.api_steps import PASSWORD, post
 from tests.support.cli_runner import Atoll
 from tests.support.cluster_world import ClusterWorld
-from tools.cli import common_options, top
+from tools.cli.cluster import top
+from tools.clikit import common_options
 
 
 @pytest.fixture

@@ -26,10 +26,11 @@ from tests import ROOT
 from tests.support.cli_runner import Atoll, started_peers
 from tests.support.effort import examples
 from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, Upload, fake_cluster
-from tools.cli import profiles, root
-from tools.cli.exits import remedy
-from tools.cli.localtree import Shadows, Unmappable, parts_of
-from tools.cli.parallel import HOPELESS, Tally
+from tools.cli import root
+from tools.clikit import profiles
+from tools.clikit.exits import remedy
+from tools.clikit.localtree import Shadows, Unmappable, parts_of
+from tools.clikit.parallel import HOPELESS, Tally
 
 
 @pytest.fixture
@@ -60,8 +61,8 @@ def test_version_and_help_import_no_heavy_modules() -> None:
         "textual",
         "rich.progress",
         "tools.dev.command",
-        "tools.bench",
-        "tools.cli.put",
+        "tools.lab.bench",
+        "tools.cli.data.put",
     ]
     script = (
         "import sys; from tools.cli.root import run; code = run(sys.argv[1:])\n"
@@ -489,7 +490,7 @@ def test_rm_skips_the_later_targets_after_it_gave_up(
     atoll.use(cluster)
     for key in (*(f"a/{number}" for number in range(HOPELESS)), "b/0"):
         assert atoll("put", "-", f"box/{key}", stdin=b"x").code == 0
-    monkeypatch.setattr("tools.cli.parallel.PAGE", 1)
+    monkeypatch.setattr("tools.clikit.parallel.PAGE", 1)
     monkeypatch.setattr(Client, "delete_many", Mock(side_effect=Unavailable("no peer answers")))
     ran = atoll("rm", "-r", "box/a", "box/b", "--yes", "--jobs", "1")
     assert ran.code == 5 and "gave up" in ran.err and "skipped box/b" in ran.err, ran.err

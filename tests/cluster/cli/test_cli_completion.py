@@ -17,8 +17,9 @@ import pytest
 
 from tests.support.cli_runner import Atoll
 from tests.support.fake_api import FakeCluster, fake_cluster
-from tools.cli import candidates, completing, root
-from tools.cli.common_options import COMPLETE
+from tools.cli import completing, root
+from tools.clikit import candidates
+from tools.clikit.common_options import COMPLETE
 from tools.dev.layout import Layout, peer_environment
 
 DEADLINE_S = 60.0

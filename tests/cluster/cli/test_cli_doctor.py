@@ -11,17 +11,17 @@ import pytest
 
 from peer.client.model import format_time, parse_time
 from peer.client.people import KeyInfo
+from peer.reports.records import Node
 from peer.runtime import examine
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
 from peer.runtime.settings import PeerConfig
-from peer.state.records import Node
 from peer.status import standing
 from peer.storage.syscalls import FileSystem
 from tests.support.cli_runner import Atoll, Ran
 from tests.support.cluster_world import ClusterWorld
 from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, fake_cluster
 from tests.support.ports import free_base
-from tools.cli import checkup
+from tools.cli.cluster import checkup
 
 NOW = parse_time("2026-01-01T00:00:00Z")
 

@@ -20,9 +20,9 @@ from tests.support.cli_runner import Atoll
 from tests.support.cluster_world import ClusterWorld
 from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, fake_cluster
 from tests.support.ports import free_port
-from tools.cli.common_options import Settings
-from tools.cli.profiles import set_token, write_profile
-from tools.cli.session import resolve
+from tools.clikit.common_options import Settings
+from tools.clikit.profiles import set_token, write_profile
+from tools.clikit.session import resolve
 
 
 class Listener(ThreadingHTTPServer):

@@ -12,8 +12,8 @@ from peer.status import answers, opinions, work
 from tests.support.api_listening import check
 from tests.support.cluster_world import ClusterWorld
 from tests.support.recordings import BYTES_MOST, DATA, STORIES
-from tools.cli.events import as_text
-from tools.cli.events import recorded as recorded_line
+from tools.cli.cluster.events import as_text
+from tools.cli.cluster.events import recorded as recorded_line
 from tui.source import recorded
 
 MADE_HERE = ("connected", "unreachable")

@@ -20,10 +20,10 @@ from peer.client import bodies
 from peer.client.model import META_PREFIX as META
 from tests.support.cli_runner import Atoll
 from tests.support.fake_api import FakeCluster, fake_cluster
-from tools.cli import progress
-from tools.cli.output import json_text
-from tools.cli.parallel import terminable
-from tools.cli.put import type_of
+from tools.cli.data.put import type_of
+from tools.clikit import progress
+from tools.clikit.output import json_text
+from tools.clikit.parallel import terminable
 
 
 @pytest.fixture

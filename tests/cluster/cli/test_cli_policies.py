@@ -23,9 +23,11 @@ from tests.support.cluster_world import PATIENCE_S, ClusterWorld
 from tests.support.documents import FENCE
 from tests.support.s3_world import boto, code_of
 from tests.support.waiting import wait_until
-from tools.cli import apply_changes, candidates, completing, exits, root
-from tools.cli.apply import apply_at_start, wishes
-from tools.cli.common_options import COMPLETE
+from tools.cli import completing, root
+from tools.cli.apply import changes
+from tools.cli.apply.command import apply_at_start, wishes
+from tools.clikit import candidates, exits
+from tools.clikit.common_options import COMPLETE
 
 SECRET = "very-secret-words"
 READING = '{"Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}]}'
@@ -256,7 +258,7 @@ def test_a_limit_moves_without_a_moment_in_which_none_holds(
         )
 
     def pause(seconds: float) -> None:
-        if seconds == apply_changes.TRUSTED_S:
+        if seconds == changes.TRUSTED_S:
             del cached[:-1]
         else:
             time.sleep(seconds)
@@ -266,8 +268,8 @@ def test_a_limit_moves_without_a_moment_in_which_none_holds(
         desk.root.tenant(team)
     made = desk.apply(store(key='["p"]'))
     assert made.code == 0 and made.lines == planned.lines and "policy p: created, tenant team" in made.lines
-    monkeypatch.setattr(apply_changes, "time", SimpleNamespace(sleep=pause))
-    monkeypatch.setattr("tools.cli.apply._log", lambda *_: look())
+    monkeypatch.setattr(changes, "time", SimpleNamespace(sleep=pause))
+    monkeypatch.setattr("tools.cli.apply.command._log", lambda *_: look())
     for text in (
         store(user='["p"]'), store(groups='["a"]', a='["p"]'), store(groups='["b"]', b='["p"]'),
         store(key='["backup"]'), store(user='["readonly", "p"]'), store(key='["readonly", "p"]'),

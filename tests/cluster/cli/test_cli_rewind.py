@@ -22,7 +22,7 @@ from peer.client.wire import error_of
 from tests.support.cli_runner import Atoll, Ran
 from tests.support.cli_watching import interruptible
 from tests.support.cluster_world import ClusterWorld
-from tools.cli import rewind
+from tools.cli.data import rewind
 
 THEN = {"2026/gone": b"gone", "2026/edited": b"first", "2026/same": b"same", "2026-old/a": b"old"}
 NOW = {"2026/edited": b"second", "2026/new": b"new", "2026/same": b"same", "2026-old/a": b"newer"}

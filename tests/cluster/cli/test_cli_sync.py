@@ -15,11 +15,11 @@ from peer.client.model import META_PREFIX
 from peer.errors import Unavailable
 from tests.support.cli_runner import Atoll
 from tests.support.fake_api import FakeCluster, fake_cluster
-from tools.cli import sync
-from tools.cli.differences import Entry, Protected, pairs
-from tools.cli.filetimes import same_time
-from tools.cli.localtree import LocalFile, LocalTree, Unmappable, walk
-from tools.cli.sync_ways import Down
+from tools.cli.data import sync
+from tools.cli.data.sync_ways import Down
+from tools.clikit.differences import Entry, Protected, pairs
+from tools.clikit.filetimes import same_time
+from tools.clikit.localtree import LocalFile, LocalTree, Unmappable, walk
 
 
 @pytest.fixture

@@ -15,9 +15,9 @@ from peer.errors import Conflict, Denied, NotFound, UnknownOutcome
 from tests.support.cli_runner import Atoll
 from tests.support.cluster_world import ClusterWorld
 from tests.support.waiting import wait_until
-from tools.cli import du, versions
-from tools.cli.profiles import write_profile
-from tools.cli.versions import TRIES, _bring_back
+from tools.cli.data import du, versions
+from tools.cli.data.versions import TRIES, _bring_back
+from tools.clikit.profiles import write_profile
 
 
 @pytest.fixture
@@ -222,7 +222,7 @@ def test_restore_asks_or_warns_before_it_drops_a_null_version(
     restore = ("restore", f"{bucket}/k", "--version", suspended_with_a_null_version(atoll, bucket))
     assert "for good" not in atoll("restore", f"{bucket}/k", "--version", "null").err
     with monkeypatch.context() as terminal:
-        terminal.setattr("tools.cli.session.can_ask", lambda: True, raising=False)
+        terminal.setattr("tools.clikit.session.can_ask", lambda: True, raising=False)
         assert atoll(*restore, stdin=b"n\n").code == 6 and atoll("cat", f"{bucket}/k").raw == b"null"
     script = atoll(*restore)
     assert script.code == 0 and "for good" in script.err and atoll("cat", f"{bucket}/k").raw == b"kept"
@@ -264,7 +264,7 @@ def test_restore_asks_with_a_limited_key_whether_or_not_it_may_read_the_settings
     write_profile("limited", [cluster.api_url(0)], key["access_key"], key["secret_key"], True)
     if not readable:
         monkeypatch.setattr(Client, "bucket", Mock(side_effect=Denied("not for this key")))
-    monkeypatch.setattr("tools.cli.session.can_ask", lambda: True)
+    monkeypatch.setattr("tools.clikit.session.can_ask", lambda: True)
     for arguments in ((place,), (place, "--version", kept), ("-r", bucket)):
         ran = atoll("restore", *arguments, stdin=b"n\n")
         assert ran.code == 6 and "for good" in ran.err and ("may not read" in ran.err) != readable

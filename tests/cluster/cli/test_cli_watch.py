@@ -22,9 +22,10 @@ from peer.client.following import CONNECTED, UNREACHABLE, Event
 from tests.support.cli_watching import watching
 from tests.support.cluster_world import ClusterWorld
 from tests.support.waiting import wait_until
-from tools.cli import cluster_text, watch
-from tools.cli.changes import SELDOM_S, STALE_S, Change, Changes
-from tools.cli.profiles import write_profile
+from tools.cli.cluster import text as cluster_text
+from tools.cli.cluster import watch
+from tools.cli.cluster.changes import SELDOM_S, STALE_S, Change, Changes
+from tools.clikit.profiles import write_profile
 
 STAMP = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ"
 BEGINNING = datetime(2026, 1, 1, tzinfo=UTC)

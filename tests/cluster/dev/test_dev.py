@@ -21,7 +21,7 @@ from click.testing import CliRunner
 from peer.client.profile import Profile, load_profile
 from tests.support.dev_world import cluster_of, command_of, is_gone, layout_in, start_by_hand
 from tests.support.waiting import DEADLINE_S, until, wait_until
-from tools.cli.profiles import write_profile
+from tools.clikit.profiles import write_profile
 from tools.dev.cluster import DevCluster, Peer, Readiness
 from tools.dev.command import dev
 from tools.dev.layout import (

@@ -21,8 +21,8 @@ from tests.support.cluster_tools import MIB
 from tests.support.cluster_world import ClusterWorld
 from tests.support.s3_world import boto
 from tests.support.waiting import wait_until
-from tools.cli import import_command
-from tools.cli.profiles import write_profile
+from tools.cli.data import import_command
+from tools.clikit.profiles import write_profile
 from tools.importing import taking
 
 

@@ -19,7 +19,7 @@ from tests.support.cli_runner import Atoll, Ran
 from tests.support.cluster_world import ClusterWorld
 from tests.support.s3_comparison import Account
 from tests.support.waiting import wait_until
-from tools.cli import import_command
+from tools.cli.data import import_command
 from tools.importing import copying
 
 pytestmark = pytest.mark.full

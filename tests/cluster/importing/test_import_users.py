@@ -23,7 +23,7 @@ from tests.support.cli_runner import Atoll, Ran
 from tests.support.cluster_world import ClusterWorld
 from tests.support.minio_rights import GROUPS, HOLDERS, SERVICES, document, secret_of, statement, zipped
 from tests.support.s3_comparison import Account
-from tools.cli.exits import DENIED, NOT_FOUND, PARTLY
+from tools.clikit.exits import DENIED, NOT_FOUND, PARTLY
 
 EXPORT = Path(__file__).parents[2] / "data" / "minio-iam.zip"
 """What `minio_rights.export` got from MinIO RELEASE.2025-01-20."""

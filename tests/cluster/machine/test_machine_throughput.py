@@ -12,9 +12,9 @@ import uvloop
 
 from tests.support.machine_world import ACCESS, SECRET, MachineWorld
 from tests.support.throughput import proc_sum
-from tools.bench.bodies import Bodies
-from tools.bench.target import Target, cpu_of_pid, find_target
-from tools.bench.workloads import BY_NAME, Plan, Runner, Workload
+from tools.lab.bench.bodies import Bodies
+from tools.lab.bench.target import Target, cpu_of_pid, find_target
+from tools.lab.bench.workloads import BY_NAME, Plan, Runner, Workload
 
 ROUNDS = 3
 SETTLE_S, IDLE_S = 360, 60

@@ -19,7 +19,7 @@ from tests.support.ledgers import NUMBER, Ledger, check_ledgers
 from tests.support.loop_disks import Shelf, cut_off, frozen
 from tests.support.machine_world import Machine, MachineWorld
 from tests.support.waiting import wait_until
-from tools.chaos.network import Network, NoNetwork
+from tools.lab.chaos.network import Network, NoNetwork
 
 pytestmark = pytest.mark.full
 

@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
+from peer.backup.target.s3_requests import Bucket
+from peer.backup.target.store import Address, Credentials
 from peer.client.trust import trust
-from peer.offsite.s3_requests import Bucket
-from peer.offsite.store import Address, Credentials
 from peer.oidc.remote import Remote
 
 pytestmark = pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is missing")

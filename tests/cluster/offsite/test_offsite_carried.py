@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from peer.offsite.marks import Marks
-from peer.offsite.opening import open_store
-from peer.offsite.store import Address, Credentials
+from peer.backup.target.marks import Marks
+from peer.backup.target.opening import open_store
+from peer.backup.target.store import Address, Credentials
 from tests.support import other_stores
 from tests.support.copier_world import ODD_KEYS, CopierWorld
 from tests.support.s3_comparison import Account

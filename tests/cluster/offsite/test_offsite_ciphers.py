@@ -15,9 +15,9 @@ import pytest
 from cryptography.hazmat.primitives import serialization as forms
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
+from peer.backup.target.ciphers import SLICE_BYTES, for_identities, for_recipient
+from peer.backup.target.store import TargetError
 from peer.errors import Invalid
-from peer.offsite.ciphers import SLICE_BYTES, for_identities, for_recipient
-from peer.offsite.store import TargetError
 from tests.support.s3_programs import found
 from tests.support.scripted_store import blocks_of
 

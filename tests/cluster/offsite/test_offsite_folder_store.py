@@ -16,9 +16,9 @@ from typing import Any
 
 import pytest
 
-from peer.offsite import folder_store
-from peer.offsite.folder_store import FolderStore
-from peer.offsite.store import TargetError
+from peer.backup.target import folder_store
+from peer.backup.target.folder_store import FolderStore
+from peer.backup.target.store import TargetError
 from tests import ROOT
 from tests.support.scripted_store import blocks_of
 from tests.support.waiting import wait_until
@@ -187,7 +187,7 @@ def test_ntfs_with_windows_names_gets_no_new_backup(root: Path, monkeypatch: pyt
 def test_a_killed_writer_leaves_no_half_file_and_is_cleaned_up_after(store: FolderStore, root: Path) -> None:
     program = f"""
 import asyncio, os
-from peer.offsite.folder_store import FolderStore
+from peer.backup.target.folder_store import FolderStore
 async def blocks():
     yield bytes(2_000_000)
     os.kill(os.getpid(), 9)

@@ -21,12 +21,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from peer.backup.target import s3_requests, s3_store
+from peer.backup.target.opening import open_store
+from peer.backup.target.store import Address, Credentials, Store, TargetError
 from peer.errors import Invalid
 from peer.notifications.guard import guarded_socket
 from peer.notifications.webhook import Resolver
-from peer.offsite import s3_requests, s3_store
-from peer.offsite.opening import open_store
-from peer.offsite.store import Address, Credentials, Store, TargetError
 from tests.support.certificates import new_authority, put_pair
 from tests.support.rpc_world import Run
 from tests.support.scripted_store import KEYS, Heard, Step, blocks_of, listing, refusal, reply, scripted

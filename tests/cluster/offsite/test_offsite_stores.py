@@ -17,11 +17,11 @@ import pytest
 import uvloop
 
 from peer.backup.reaching import guarded_store
+from peer.backup.target import escaping, folder_store, s3_past, s3_requests, s3_store
+from peer.backup.target.names import folder_of
+from peer.backup.target.opening import open_store, open_to_read
+from peer.backup.target.store import Address, Credentials, Store, TargetError
 from peer.errors import Invalid
-from peer.offsite import escaping, folder_store, s3_past, s3_requests, s3_store
-from peer.offsite.names import folder_of
-from peer.offsite.opening import open_store, open_to_read
-from peer.offsite.store import Address, Credentials, Store, TargetError
 from tests.support import other_stores
 from tests.support.s3_comparison import Account
 from tests.support.scripted_store import blocks_of

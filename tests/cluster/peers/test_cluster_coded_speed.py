@@ -17,7 +17,7 @@ from tests.support.cluster_world import FEW, ClusterWorld
 from tests.support.other_stores import minio_cluster
 from tests.support.throughput import BUCKET, Servers, in_turns, own_network, proc_sum
 from tests.support.waiting import wait_until
-from tools.bench.workloads import LARGE
+from tools.lab.bench.workloads import LARGE
 
 pytestmark = pytest.mark.full
 

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from peer.objects.heads import Head
-from peer.objects.history import column_of
+from peer.objects.versions.history import column_of
 from peer.replication.ballot import counter_of
 from peer.replication.keys import HISTORY, OBJECT, Space
 from peer.replication.registers.index import GONE, INDEX_TABLE, entry_of
@@ -28,7 +28,7 @@ from peer.storage.sqlite import SqliteRows
 from tests.support.cluster_world import ClusterWorld
 from tests.support.storage_tools import commit_wait
 from tests.support.waiting import wait_until
-from tools.bench.target import cpu_of_pid
+from tools.lab.bench.target import cpu_of_pid
 
 Figure = Callable[[str, object], None]
 

@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 
 from peer.client import Client
-from peer.objects.masters import fingerprint_of
+from peer.objects.encryption.masters import fingerprint_of
 from tests.support.cluster_world import ClusterWorld
 from tests.support.kill_loads import wait_same
 from tests.support.photos import photo
 from tests.support.s3_world import boto
 from tests.support.waiting import wait_until
-from tools.cli.exits import PARTLY
+from tools.clikit.exits import PARTLY
 
 MASTER, NEWER = bytes(range(32)).hex(), bytes(range(32, 64)).hex()
 SECRET = b"nobody may read this on a disk. "

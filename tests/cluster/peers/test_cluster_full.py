@@ -12,9 +12,9 @@ import pytest
 from tests.support.cluster_tools import MIB, content
 from tests.support.cluster_world import Answer, ClusterWorld
 from tests.support.waiting import wait_until
-from tools.chaos.machines import NoDisk, small_disk
 from tools.dev.layout import DevError
 from tools.dev.rot import fill_disk
+from tools.lab.chaos.machines import NoDisk, small_disk
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting a small disk needs root")
 

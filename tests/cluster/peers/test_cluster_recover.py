@@ -37,8 +37,8 @@ from tests.support.kill_loads import wait_same
 from tests.support.replication_world import member, ring_of
 from tests.support.ring_changes import audit
 from tests.support.waiting import wait_until
-from tools.cli.localtree import LocalTree
-from tools.cli.recover import _Written
+from tools.cli.machine.recover import _Written
+from tools.clikit.localtree import LocalTree
 
 KIB = 1024
 OBJECTS = {

@@ -26,10 +26,10 @@ from tests.support.certificates import TestAuthority, key_pem, new_authority, ne
 from tests.support.cluster_world import ClusterWorld
 from tests.support.earlier import BEFORE_RELEASE, earlier_code
 from tests.support.waiting import wait_until
-from tools.bench.blocking import LargeClient
-from tools.bench.bodies import Bodies
-from tools.bench.target import find_target
 from tools.dev.layout import peer_environment
+from tools.lab.bench.blocking import LargeClient
+from tools.lab.bench.bodies import Bodies
+from tools.lab.bench.target import find_target
 
 BIG = os.urandom(10_000_000)
 SMALL_CLUSTER = ("--partition-power", "8")

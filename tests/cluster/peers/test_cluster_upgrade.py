@@ -25,7 +25,7 @@ from tests.support.kill_loads import Reader
 from tests.support.ledgers import NUMBER, Ledger, check_ledgers
 from tests.support.s3_world import boto
 from tests.support.waiting import wait_until
-from tools.cli.profiles import write_profile
+from tools.clikit.profiles import write_profile
 
 STEADY = [900, 30_000, 300_000, 2 * MIB + 7]
 HEALTHY_S = 60.0

@@ -20,7 +20,7 @@ from tests.support.cli_runner import Atoll
 from tests.support.cluster_world import ClusterWorld
 from tests.support.s3_world import boto, code_of
 from tests.support.waiting import wait_until
-from tools.cli.profiles import write_profile
+from tools.clikit.profiles import write_profile
 
 DENIED = (403, "AccessDenied")
 _numbers = itertools.count(1)

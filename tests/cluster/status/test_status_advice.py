@@ -24,7 +24,7 @@ from tests.support.machine_world import MachineWorld
 from tests.support.storage_tools import refuse_or_skip
 from tests.support.waiting import wait_until
 from tests.support.webhook_world import Hook
-from tools.chaos.ailments import make_writable
+from tools.lab.chaos.ailments import make_writable
 from tui.model import cluster_of, headline
 
 MIB = 1 << 20

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from peer.state import records
+from peer.reports import records
 from tests.support.cluster_world import ClusterWorld
 from tests.support.machine_world import FEW, MachineWorld
 from tests.support.openapi_check import check

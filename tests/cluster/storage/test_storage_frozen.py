@@ -20,7 +20,7 @@ from tests.support.ailing_world import (
 )
 from tests.support.loop_disks import THAWS_S, frozen
 from tests.support.waiting import wait_until
-from tools.chaos.machines import NoDisk, small_disk
+from tools.lab.chaos.machines import NoDisk, small_disk
 
 MIB = 1 << 20
 

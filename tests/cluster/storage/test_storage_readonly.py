@@ -26,8 +26,8 @@ from peer.storage.segments import Limits
 from peer.storage.sqlite import SqliteRows
 from tests.support.storage_tools import refuse_or_skip, settle
 from tests.support.waiting import wait_until
-from tools.chaos.ailments import make_writable
-from tools.chaos.machines import NoDisk, small_disk
+from tools.lab.chaos.ailments import make_writable
+from tools.lab.chaos.machines import NoDisk, small_disk
 
 MIB = 1 << 20
 

@@ -29,20 +29,20 @@ from tests.support.cluster_world import ClusterWorld
 from tests.support.effort import examples
 from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
 from tests.support.s3_calls import call_of
-from tools.bench import beside
-from tools.bench.blocking import LargeClient, LargeLoad
-from tools.bench.bodies import STAMP, Bodies
-from tools.bench.figures import FIGURES, judge
-from tools.bench.floor import Floor, bare_server, group_commit, http_server, segment_append
-from tools.bench.load import MORE, Load
-from tools.bench.report import Report, number
-from tools.bench.run import Access, Options, _clean_up, _disk_notes, run
-from tools.bench.sources import Delete, Get, Head, Heads, List, Put, S3Folders, S3Heads, S3List, S3Range
-from tools.bench.stats import Result, Round, percentile, summarise
-from tools.bench.target import BenchError, Target, _pid, cpu_of_pid, find_target, reads_of_pid
-from tools.bench.wire import Connection, Endpoint, ask
-from tools.bench.workloads import BY_NAME, COMPARED, Plan, Runner, forget_files
 from tools.cli.root import run as atoll
+from tools.lab.bench import beside
+from tools.lab.bench.blocking import LargeClient, LargeLoad
+from tools.lab.bench.bodies import STAMP, Bodies
+from tools.lab.bench.figures import FIGURES, judge
+from tools.lab.bench.floor import Floor, bare_server, group_commit, http_server, segment_append
+from tools.lab.bench.load import MORE, Load
+from tools.lab.bench.report import Report, number
+from tools.lab.bench.run import Access, Options, _clean_up, _disk_notes, run
+from tools.lab.bench.sources import Delete, Get, Head, Heads, List, Put, S3Folders, S3Heads, S3List, S3Range
+from tools.lab.bench.stats import Result, Round, percentile, summarise
+from tools.lab.bench.target import BenchError, Target, _pid, cpu_of_pid, find_target, reads_of_pid
+from tools.lab.bench.wire import Connection, Endpoint, ask
+from tools.lab.bench.workloads import BY_NAME, COMPARED, Plan, Runner, forget_files
 
 QUICK = Plan(clients=4, rounds=2, seconds=0.1, warm_up_s=0.02, deadline_s=10.0, keys=25, verify=True)
 
@@ -353,7 +353,7 @@ def test_folders_ranges_parts_and_deletions_run_on_a_real_peer(
     """Goal: each of these workloads succeeds and has a CPU time, and a range counts at least its own bytes as read,
     although the cache is warm."""
     for name, value in (("FOLDERS", 4), ("BATCH", 5), ("LARGE", 2 << 20)):
-        monkeypatch.setattr(f"tools.bench.workloads.{name}", value)
+        monkeypatch.setattr(f"tools.lab.bench.workloads.{name}", value)
     monkeypatch.setitem(BY_NAME, "s3-put-parts", replace(BY_NAME["s3-put-parts"], size=20 << 20))
     names = [name for name, one in BY_NAME.items() if one.s3 and one.clients == 1]
     with ClusterWorld(tmp_path, 1, replicas=1) as world:
@@ -560,8 +560,8 @@ def test_large_workloads_succeed_and_a_note_replaces_an_unmeasurable_cold_read(
     small = {name: BY_NAME[name] for name in ("put-64m", "get-64m", "get-64m-cold")}
     for name, workload in small.items():
         monkeypatch.setitem(BY_NAME, name, type(workload)(name, workload.kind, (1 << 20) + 1, 2))
-    monkeypatch.setattr("tools.bench.workloads.MAX_PREPARED", 4 << 20)
-    monkeypatch.setattr("tools.bench.workloads._open_files", lambda pid: [])
+    monkeypatch.setattr("tools.lab.bench.workloads.MAX_PREPARED", 4 << 20)
+    monkeypatch.setattr("tools.lab.bench.workloads._open_files", lambda pid: [])
     access = Access(cluster.urls, ACCESS_KEY, SECRET_KEY)
     report = asyncio.run(run(Options(list(small), QUICK, tmp_path), access, lambda words: None))
     assert [result.name for result in report.results] == ["put-64m", "get-64m"]
@@ -618,7 +618,7 @@ def test_name_and_jsonl_output_print_a_line_for_each_comparison(
 ) -> None:
     """Goal: with `--beside`, `-o name` and `-o jsonl` print a line for each comparison."""
     report = Report({}, {}, beside=[beside.summarise(BY_NAME["head"], [(100.0, 80.0, 400.0)])])
-    monkeypatch.setattr("tools.bench.run.run", AsyncMock(return_value=report))
+    monkeypatch.setattr("tools.lab.bench.run.run", AsyncMock(return_value=report))
     command = ["bench", "--beside", "--start", "1", "-o"]
     assert atoll([*command, "name"]) == 0 and capsys.readouterr().out == "head\n"
     assert atoll([*command, "jsonl"]) == 0 and json.loads(capsys.readouterr().out)["s3_of_api"] == 0.8
@@ -661,7 +661,7 @@ def test_a_sqlite_error_while_measuring_the_floor_becomes_a_bench_error(
 ) -> None:
     """Goal: an error of SQLite, as on a full disk, becomes a message of the bench, and nothing is left behind."""
     full = sqlite3.OperationalError("database or disk is full")
-    monkeypatch.setattr("tools.bench.floor.group_commit", Mock(side_effect=full))
+    monkeypatch.setattr("tools.lab.bench.floor.group_commit", Mock(side_effect=full))
     with pytest.raises(BenchError, match=r"cannot measure the floor in .*disk is full"):
         asyncio.run(run(Options([], QUICK, tmp_path, floor=True), None, lambda _: None))
     assert not list(tmp_path.iterdir())

@@ -17,12 +17,12 @@ from tests.support.cluster_world import ClusterWorld
 from tests.support.earlier import BEFORE_INVENTORIES, earlier_code, runs
 from tests.support.other_stores import minio_alone, minio_cluster, seaweedfs_cluster
 from tests.support.throughput import BUCKET, LINGER_S, Servers, own_network, proc_sum
-from tools.bench.bodies import Bodies
-from tools.bench.figures import FIGURES
-from tools.bench.report import number
-from tools.bench.stats import Result, Round, summarise
-from tools.bench.target import BenchError
-from tools.bench.workloads import BY_NAME, RANGED, Plan, Runner
+from tools.lab.bench.bodies import Bodies
+from tools.lab.bench.figures import FIGURES
+from tools.lab.bench.report import number
+from tools.lab.bench.stats import Result, Round, summarise
+from tools.lab.bench.target import BenchError
+from tools.lab.bench.workloads import BY_NAME, RANGED, Plan, Runner
 
 pytestmark = pytest.mark.full
 

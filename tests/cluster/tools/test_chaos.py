@@ -22,11 +22,20 @@ from tests.support.cluster_tools import content
 from tests.support.cluster_world import FEW, ClusterWorld
 from tests.support.ports import free_base
 from tests.support.waiting import wait_until
-from tools.chaos.faults import FAULTS, Fault
-from tools.chaos.load import BUCKET, DELETED, Operation, State, Worker, availability, body, longest_outage_s
-from tools.chaos.machines import Machines
-from tools.chaos.network import Network, NoNetwork
-from tools.chaos.run import Plan, Run
+from tools.lab.chaos.faults import FAULTS, Fault
+from tools.lab.chaos.load import (
+    BUCKET,
+    DELETED,
+    Operation,
+    State,
+    Worker,
+    availability,
+    body,
+    longest_outage_s,
+)
+from tools.lab.chaos.machines import Machines
+from tools.lab.chaos.network import Network, NoNetwork
+from tools.lab.chaos.run import Plan, Run
 
 
 @pytest.fixture(scope="module")
@@ -213,11 +222,11 @@ def test_moved_bytes_exclude_what_peers_received_before_the_fault(
         if away != "restarted after it answered":
             silent.add("struck")
 
-    monkeypatch.setattr("tools.chaos.run.CALM_S", 0.0)
-    monkeypatch.setattr("tools.chaos.run.audit", lambda _: Mock(bytes=0))
-    monkeypatch.setattr("tools.chaos.run.await_whole", heal)
+    monkeypatch.setattr("tools.lab.chaos.run.CALM_S", 0.0)
+    monkeypatch.setattr("tools.lab.chaos.run.audit", lambda _: Mock(bytes=0))
+    monkeypatch.setattr("tools.lab.chaos.run.await_whole", heal)
     monkeypatch.setattr(
-        "tools.chaos.run.moved_bytes",
+        "tools.lab.chaos.run.moved_bytes",
         lambda _: {name: n for name, n in received.items() if name not in silent},
     )
     run = Run(Plan(hold_s=0.0), tmp_path, lambda _: None)
@@ -377,9 +386,9 @@ def test_a_run_with_a_code_fails_if_fragments_are_not_there_in_the_end(
 ) -> None:
     monkeypatch.setitem(FAULTS, "kill", replace(FAULTS["kill"], begin=begin))
     if says_done:
-        monkeypatch.setattr("tools.chaos.run.coding_is_done", lambda _: True)
+        monkeypatch.setattr("tools.lab.chaos.run.coding_is_done", lambda _: True)
     else:
-        monkeypatch.setattr("tools.chaos.run.HEAL_S", 30.0)
+        monkeypatch.setattr("tools.lab.chaos.run.HEAL_S", 30.0)
     plan = replace(short("2+1", 3, "kill"), clients=1, kill_each=False)
     problems = Run(plan, large_path, lambda _: None).run().problems
     assert any(problem in one for one in problems), problems
@@ -389,10 +398,10 @@ def test_the_seed_chooses_the_same_peers_whatever_a_fault_draws(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: `corrupt` draws as many numbers as the stored data asks for. That does not change the later choices."""
-    monkeypatch.setattr("tools.chaos.run.CALM_S", 0.0)
-    monkeypatch.setattr("tools.chaos.run.audit", lambda _: Mock(bytes=0))
-    monkeypatch.setattr("tools.chaos.run.await_whole", lambda *_: 1.0)
-    monkeypatch.setattr("tools.chaos.run.moved_bytes", lambda _: {})
+    monkeypatch.setattr("tools.lab.chaos.run.CALM_S", 0.0)
+    monkeypatch.setattr("tools.lab.chaos.run.audit", lambda _: Mock(bytes=0))
+    monkeypatch.setattr("tools.lab.chaos.run.await_whole", lambda *_: 1.0)
+    monkeypatch.setattr("tools.lab.chaos.run.moved_bytes", lambda _: {})
 
     def struck(draws: int) -> list[int]:
         peers: list[int] = []

@@ -22,7 +22,7 @@ from tests.support.screens.__main__ import VICTIM, dev_cluster, kill
 from tests.support.screens.content import fill
 from tests.support.screens.scenes import SCENES
 from tests.support.screens.taking import Stage
-from tools.sim.background import Background
+from tools.lab.sim.background import Background
 
 SIZE = (1440, 1020)
 OBJECT_BYTES = 20_000

@@ -12,15 +12,15 @@ import pytest
 
 import tests
 from peer.accounts import providers
-from peer.accounts.factors import SecondFactorRequired
 from peer.accounts.fresh import TRUSTED_S
 from peer.accounts.names import check_name
 from peer.accounts.networks import Origin
 from peer.accounts.passes import PASS_S, VIEWS
-from peer.accounts.passwords import check_password
 from peer.accounts.principal import READ, WRITE
 from peer.accounts.records import ACTIVE, DISABLED, OPERATOR, Grant, Reference
-from peer.accounts.signin import LINK_S
+from peer.accounts.signin.factors import SecondFactorRequired
+from peer.accounts.signin.flow import LINK_S
+from peer.accounts.signin.passwords import check_password
 from peer.accounts.users import NEW_FOR_S, SLACK_S, WANTED_FOR_S, NewUser
 from peer.errors import Conflict, Denied, Invalid, NotFound
 from peer.notifications.targets import SPACE as TARGETS

@@ -18,7 +18,7 @@ from peer.accounts.networks import Origin
 from peer.accounts.providers import Rights, Rule, rights_of, subject_key
 from peer.accounts.records import DISABLED, OPERATOR, USER, VIEWER, decode, encode
 from peer.accounts.service import AccountOptions, Accounts
-from peer.accounts.throttles import STEPS
+from peer.accounts.signin.throttles import STEPS
 from peer.errors import AtollError, Invalid
 from peer.objects.callers import OPERATORS
 from peer.oidc.flow import Failed
@@ -28,7 +28,7 @@ from peer.oidc.service import Oidc
 from tests.support.accounts_world import Plain
 from tests.support.catalog_world import NEW, OLD, Cluster, in_cluster
 from tests.support.provider import AUDIENCE, CLIENT, Provider
-from tools.cli.providers import rule_in, rule_text
+from tools.cli.admin.providers import rule_in, rule_text
 
 OWN = Rights(None, USER, ())
 

@@ -9,15 +9,15 @@ from typing import Any
 
 import pytest
 
-from peer.accounts.quotas import IDLE_S, SETTLE_S, Ledger
+from peer.accounts.quotas.enforcement import IDLE_S, SETTLE_S, Ledger
+from peer.accounts.quotas.usage import Amount
 from peer.accounts.records import UNLIMITED, Limits
 from peer.accounts.service import Accounts
-from peer.accounts.usage import Amount
 from peer.accounts.users import NewUser
 from peer.errors import AtollError, Denied
 from peer.objects.callers import CALLER, ROOT, Caller
 from peer.objects.heads import ENABLED, LIMITS, USER
-from peer.objects.locks import LOCK, Default
+from peer.objects.versions.locks import LOCK, Default
 from peer.objects.weights import bucket_label, user_label
 from peer.replication.messages import USAGE
 from tests.support.accounts_world import accounts_of

@@ -13,14 +13,14 @@ import pyotp
 import pytest
 
 from peer.accounts.audit import FAILURES_MOST, MORE
-from peer.accounts.factors import EMAIL, HOOK, STEP_S, TOTP, SecondFactorRequired
 from peer.accounts.networks import Origin, network_of
 from peer.accounts.principal import Principal
-from peer.accounts.proofs import Proofs
 from peer.accounts.records import ACTIVE, DISABLED, NEW, User
-from peer.accounts.registration import CONFIRM, OPEN
 from peer.accounts.service import Accounts
-from peer.accounts.throttles import PRESSURE, WINDOW_S
+from peer.accounts.signin.factors import EMAIL, HOOK, STEP_S, TOTP, SecondFactorRequired
+from peer.accounts.signin.proofs import Proofs
+from peer.accounts.signin.registration import CONFIRM, OPEN
+from peer.accounts.signin.throttles import PRESSURE, WINDOW_S
 from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser
 from peer.errors import AtollError, Denied
 from peer.objects.callers import OPERATORS, Caller

@@ -7,11 +7,11 @@ import asyncio
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.accounts.usage import Amount, MissingRows
+from peer.accounts.quotas.usage import Amount, MissingRows
 from peer.errors import AtollError
 from peer.objects.callers import CALLER, OPERATORS, SYSTEM, Caller
-from peer.objects.completion import RequestedPart
 from peer.objects.heads import ENABLED, NEVER, SUSPENDED
+from peer.objects.multipart.completion import RequestedPart
 from peer.objects.weights import bucket_label, user_label
 from peer.replication.messages import USAGE
 from tests.support.effort import examples

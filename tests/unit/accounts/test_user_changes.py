@@ -18,8 +18,8 @@ from peer.client.people import UserInfo
 from peer.errors import Conflict
 from tests.support.accounts_world import accounts_of
 from tests.support.replication_world import Peer, World, simulate
-from tools.cli.apply_changes import Comparison
-from tools.cli.apply_wishes import read_wishes
+from tools.cli.apply.changes import Comparison
+from tools.cli.apply.wishes import read_wishes
 
 
 async def patch(peer: Peer, accounts: Accounts, **fields: Any) -> Any:

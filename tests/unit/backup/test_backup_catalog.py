@@ -16,15 +16,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import peer
-from peer.accounts.factors import SecondFactorRequired
 from peer.accounts.links import LinkTarget
 from peer.accounts.records import Tenant, User
+from peer.accounts.signin.factors import SecondFactorRequired
 from peer.accounts.users import NewUser
 from peer.backup.catalog.areas import CARRIED, key_of_row
 from peer.backup.catalog.states import LEFT_OUT, from_json, to_json
+from peer.backup.target.names import ACCOUNTS, BUCKETS
 from peer.bucketsettings import table
 from peer.objects.heads import Bucket
-from peer.offsite.names import ACCOUNTS, BUCKETS
 from peer.replication import keys
 from tests.support.accounts_world import PASSWORD
 from tests.support.catalog_world import HERE, NEW, OLD, Cluster, code_of, fill, in_cluster, lost

@@ -12,15 +12,15 @@ from unittest.mock import patch
 import pytest
 
 from peer.access.rules import PRINCIPALS, owner_of
-from peer.accounts.factors import SecondFactorRequired
 from peer.accounts.keys import Given
 from peer.accounts.records import OPERATOR, UNLIMITED
+from peer.accounts.signin.factors import SecondFactorRequired
 from peer.accounts.users import NewUser
 from peer.backup.records import BackupTable, open_secrets
+from peer.backup.target.names import ACCOUNTS, BUCKETS
 from peer.bucketsettings import table
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound, Unavailable
 from peer.objects.callers import OPERATORS, acting_for
-from peer.offsite.names import ACCOUNTS, BUCKETS
 from tests.support.accounts_world import PASSWORD
 from tests.support.catalog_world import HERE, NEW, NOTE, OLD, THIRD, Cluster, code_of, fill, in_cluster, lost
 

@@ -13,17 +13,17 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from peer.backup.items import Changed
+from peer.backup.target import marks
+from peer.backup.target.ciphers import PLAIN, for_identities
+from peer.backup.target.folders import Folder, Horizon, folders_in
+from peer.backup.target.names import Content, Record, folder_of, parse
+from peer.backup.target.store import Entry, TargetError
 from peer.base.times import DAY_US
 from peer.errors import Corrupt, Unavailable
-from peer.offsite import marks
-from peer.offsite.ciphers import PLAIN, for_identities
-from peer.offsite.folders import Folder, Horizon, folders_in
-from peer.offsite.names import Content, Record, folder_of, parse
-from peer.offsite.store import Entry, TargetError
 from tests.support.copier_world import ODD_KEYS, START_US, CopierWorld
 from tests.support.effort import examples
+from tools.lab.sim.target import File
 from tools.restoring.plan import unrecorded
-from tools.sim.target import File
 
 KEY = b"a.jpg"
 KINDS = ["put", "put", "version", "marker", "tag", "tag", "remove", "remove", "day", "lose", "cut"]

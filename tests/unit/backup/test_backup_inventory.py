@@ -17,16 +17,16 @@ from hypothesis import strategies as st
 
 from peer.backup.options import DEFAULT
 from peer.backup.stocktaking import Stocktaking
+from peer.backup.target import inventory_check
+from peer.backup.target.folders import folders_in
+from peer.backup.target.inventory import INVENTORIES
+from peer.backup.target.inventory_check import InventoryCheck, Loss
+from peer.backup.target.marks import Marks
+from peer.backup.target.names import Gone, folder_of
+from peer.backup.target.opening import open_store
+from peer.backup.target.store import Address, Entry, Store, TargetError
 from peer.base.times import DAY_US, SECOND_US
 from peer.errors import Invalid
-from peer.offsite import inventory_check
-from peer.offsite.folders import folders_in
-from peer.offsite.inventory import INVENTORIES
-from peer.offsite.inventory_check import InventoryCheck, Loss
-from peer.offsite.marks import Marks
-from peer.offsite.names import Gone, folder_of
-from peer.offsite.opening import open_store
-from peer.offsite.store import Address, Entry, Store, TargetError
 from tests.support.copier_world import ODD_KEYS, START_US, CopierWorld
 from tests.support.effort import examples
 

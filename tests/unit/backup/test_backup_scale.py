@@ -17,10 +17,10 @@ from peer.backup.comparison import Comparison, Plan
 from peer.backup.copier import Copier
 from peer.backup.items import Item
 from peer.backup.options import DEFAULT
-from peer.offsite.ciphers import PLAIN
-from peer.offsite.names import Content, Record, Sent, folder_of
-from peer.offsite.records import Described, digest_of
-from peer.offsite.store import Entry
+from peer.backup.target.ciphers import PLAIN
+from peer.backup.target.names import Content, Record, Sent, folder_of
+from peer.backup.target.records import Described, digest_of
+from peer.backup.target.store import Entry
 from tests.support.throughput import proc_sum
 
 SIZES = (10_000, 1_000_000)

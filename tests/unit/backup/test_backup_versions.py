@@ -15,24 +15,24 @@ from peer.backup.copier import Copier
 from peer.backup.items import Changed, Item
 from peer.backup.objects import BucketArea, key_of_row
 from peer.backup.states import LAST_US, saved_of, state_of
+from peer.backup.target.ciphers import PLAIN
 from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.times import DAY_US
 from peer.bucketsettings import table
 from peer.errors import AtollError, Invalid, NotFound
 from peer.objects import callers
-from peer.objects.completion import RequestedPart
+from peer.objects.encryption.masters import Masters
 from peer.objects.events import events_space
 from peer.objects.heads import CHUNKS, ENABLED, NEVER, NULL, SUSPENDED, Bucket, Head, place_in, version_at
-from peer.objects.history import Row
 from peer.objects.layout import PART_LISTS, named_in
-from peer.objects.locks import COMPLIANCE, GOVERNANCE, UNLOCKED, Lock
-from peer.objects.masters import Masters
-from peer.objects.naming import NAMING
+from peer.objects.multipart.completion import RequestedPart
 from peer.objects.notifications import RULES, Rule, stored
-from peer.objects.restoring import Content, Result, _Versions
+from peer.objects.references import NAMING
 from peer.objects.store import Objects
 from peer.objects.upload import Sealed
-from peer.offsite.ciphers import PLAIN
+from peer.objects.versions.from_backup import Content, Result, _Versions
+from peer.objects.versions.history import Row
+from peer.objects.versions.locks import COMPLIANCE, GOVERNANCE, UNLOCKED, Lock
 from peer.replication.chunks.rows import split_names
 from peer.replication.messages import ACCEPT, DROP, NO_GATE
 from tests.support.copier_world import SALT, restored
@@ -44,7 +44,7 @@ from tests.support.replication_chunks import Store, simulate_stores
 from tests.support.replication_collected import PASS_S, collected
 from tests.support.replication_world import POWER, World
 from tests.support.waiting import until
-from tools.sim.target import MemoryStore
+from tools.lab.sim.target import MemoryStore
 
 KEY = b"a/key"
 CHUNKED = 1000  # times a word, more than lies beside a head

@@ -19,9 +19,9 @@ import peer
 from peer.base.buffers import BufferPool
 from peer.errors import AtollError
 from peer.objects.callers import as_system
-from peer.objects.masters import Masters
+from peer.objects.encryption.masters import Masters
 from peer.objects.store import Objects
-from peer.replication.copying.sync import Pulled
+from peer.replication.copying.reconcile import Pulled
 from peer.replication.fragments.names import fragment_name
 from peer.replication.healing.chunksync import ChunkDataset
 from tests.support.replication_chunks import LARGE, Store

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.base.pace import LONG_S, Pace
-from tools.cli import progress
+from tools.clikit import progress
 
 
 def estimates(remaining: Callable[[int], float], end_s: int) -> dict[int, float]:

@@ -11,10 +11,11 @@ import pytest
 
 from peer.bucketsettings.table import SETTINGS
 from peer.client import Grant, Invalid
-from tools.cli import bucket_settings, buckets, keys, policies, providers, tenants, users
-from tools.cli.apply import Wishes, wishes
-from tools.cli.apply_wishes import KINDS
-from tools.cli.common_options import CLUSTER
+from tools.cli.admin import keys, policies, providers, tenants, users
+from tools.cli.apply.command import Wishes, wishes
+from tools.cli.apply.wishes import KINDS
+from tools.cli.data import bucket_settings, buckets
+from tools.clikit.common_options import CLUSTER
 
 SECRET = "very-secret-words"
 KEY = '[keys.loki]\nuser = "ann"\nsecret-file = "secret"\n'

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from peer.errors import Invalid
-from peer.objects.lifecycle import Lifecycle
+from peer.objects.lifecycle.rules import Lifecycle
 from peer.s3.lifecycle import _read
 from peer.s3.xml import read
 from tests.support.s3_calls import Recorder
-from tools.cli.aws_forms import cors_from_aws, lifecycle_from_aws
+from tools.cli.data.aws_forms import cors_from_aws, lifecycle_from_aws
 
 TAG = {"Key": "a", "Value": "b"}
 RULE = {"Status": "Enabled", "Expiration": {"Days": 3}}

@@ -18,10 +18,10 @@ import pytest
 
 from tests.support.effort import FULL
 from tests.support.option_world import OptionWorld, Seen, commands
-from tools.cli.common_options import CLUSTER
-from tools.cli.exits import USAGE
 from tools.cli.root import cli
-from tools.cli.rules import COMMAND, Rule, rules_of
+from tools.clikit.common_options import CLUSTER
+from tools.clikit.exits import USAGE
+from tools.clikit.rules import COMMAND, Rule, rules_of
 
 COMMANDS = dict(commands())
 LINES = {

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 import pytest
 
 from peer.errors import Invalid
-from tools.cli.moments import moment_text, read_moment
+from tools.clikit.moments import moment_text, read_moment
 
 NOW = datetime(2026, 12, 26, 12, 0, tzinfo=UTC)  # a Saturday, 13:00 in Berlin
 BERLIN = "CET-1CEST,M3.5.0,M10.5.0/3"

@@ -10,8 +10,8 @@ import pytest
 
 from peer.access.identity import check_policy
 from peer.client import Invalid
-from tools.cli.apply_wishes import read_wishes
-from tools.cli.policy_files import read_policy
+from tools.cli.admin.policy_files import read_policy
+from tools.cli.apply.wishes import read_wishes
 
 GOOD = {"Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::b/grün/*"}]}
 TEXT = json.dumps(GOOD, indent=2, ensure_ascii=False)

@@ -11,7 +11,7 @@ import pytest
 from tests.support.accounts_world import accounts_of
 from tests.support.import_world import Store, both, moved, new, old
 from tests.support.s3_inside import HOST, request_of
-from tools.cli.import_command import Import
+from tools.cli.data.import_command import Import
 from tools.importing.plan import plan
 
 __all__ = ["both", "new", "old"]

@@ -11,7 +11,7 @@ import pytest
 
 from peer.errors import Denied
 from tests.support.import_world import Store, both, moved, new, old
-from tools.cli.import_command import Import
+from tools.cli.data.import_command import Import
 from tools.importing import copying
 from tools.importing.histories import history
 from tools.importing.places import Place

@@ -26,7 +26,7 @@ from peer.storage.datadir import DataDir
 from ring.changes import drained, joined, removed
 from tests import ROOT
 from tests.support.disk_model import peers, states
-from tools.cli.serve_command import serve
+from tools.cli.machine.serve_command import serve
 
 NOWHERE = Whereabouts("", "", "nas", False)
 JOIN = (("nas-2", 7402),)

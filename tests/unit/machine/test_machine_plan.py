@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from peer.errors import Invalid, StartupError
 from peer.machine import disks
 from peer.machine.disks import Plan
-from peer.machine.naming import new_name, numbers_in
+from peer.machine.peer_options import new_name, numbers_in
 from peer.machine.roster import NOTE_FILE
 from peer.machine.whereabouts import Whereabouts
 from peer.runtime.settings import PeerConfig

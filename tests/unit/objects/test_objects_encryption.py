@@ -10,14 +10,14 @@ import pytest
 
 from peer.base.etag import etag_of
 from peer.errors import AtollError, Corrupt, NotFound, UnknownOutcome
-from peer.objects import upkeep
-from peer.objects.ciphers import BucketCipher
-from peer.objects.completion import RequestedPart
+from peer.objects.encryption.ciphers import BucketCipher
+from peer.objects.encryption.masters import MissingMaster, fingerprint_of, masters_in
 from peer.objects.heads import ENABLED, NEVER, NULL, SUSPENDED, Head
-from peer.objects.lifecycle import SETTING, Lifecycle
-from peer.objects.masters import MissingMaster, fingerprint_of, masters_in
-from peer.objects.naming import NAMING
-from peer.objects.upkeep import Upkeep
+from peer.objects.lifecycle import upkeep
+from peer.objects.lifecycle.rules import SETTING, Lifecycle
+from peer.objects.lifecycle.upkeep import Upkeep
+from peer.objects.multipart.completion import RequestedPart
+from peer.objects.references import NAMING
 from tests.support.objects_encrypted import CHUNK, LONG, NEW, OLD, SECRET, SHORT, Encrypted, simulate
 from tests.support.objects_tended import complete
 from tests.support.objects_world import Body

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from peer.errors import Unavailable
-from peer.objects.completion import RequestedPart
 from peer.objects.copies import Changes
+from peer.objects.encryption.masters import fingerprint_of
 from peer.objects.heads import ENABLED
-from peer.objects.masters import fingerprint_of
-from peer.objects.naming import NAMING
+from peer.objects.multipart.completion import RequestedPart
+from peer.objects.references import NAMING
 from peer.replication.keys import UPLOAD
 from ring.changes import aborted, completed, joined, joint_of, removed
 from ring.epoch import Epoch

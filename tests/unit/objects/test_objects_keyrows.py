@@ -8,10 +8,10 @@ import pytest
 
 from peer.errors import Corrupt
 from peer.objects.heads import CHUNKS, Bucket, Head, Unsettled, bucket_names
-from peer.objects.history import column_of
 from peer.objects.keyrows import KEY_TABLES, HistoryRow, KeyRow, PartRow, UnsettledRow, read_row
-from peer.objects.naming import attempt_named
-from peer.objects.parts import OPEN, PartRecord, UploadRecord
+from peer.objects.multipart.parts import OPEN, PartRecord, UploadRecord
+from peer.objects.references import attempt_named
+from peer.objects.versions.history import column_of
 from peer.replication.keys import OBJECT, TABLES
 
 BUCKET, KEY, UPLOAD = Bucket(b"bucket-1", "box", 0, 4, 1), b"a\0\1key", b"u" * 20

@@ -11,8 +11,8 @@ import pytest
 from peer.errors import AtollError, Invalid, NotFound
 from peer.objects.heads import ENABLED, Head
 from peer.objects.layout import named_in, names_in_head, names_in_manifest
-from peer.objects.naming import NAMING
-from peer.objects.parts import PartRecord, UploadRows, upload_in
+from peer.objects.multipart.parts import PartRecord, UploadRows, upload_in
+from peer.objects.references import NAMING
 from peer.objects.store import Objects
 from peer.replication.chunks.rows import split_names
 from tests.support.objects_uploading import BUCKET, CHUNK, CONTENT, KEY, Uploading

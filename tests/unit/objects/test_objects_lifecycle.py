@@ -8,7 +8,7 @@ import pytest
 
 from peer.errors import Corrupt, Invalid
 from peer.objects.heads import DELETE_MARKER, INLINE, Head
-from peer.objects.lifecycle import DAY_S, Lifecycle, VersionsOfKey
+from peer.objects.lifecycle.rules import DAY_S, Lifecycle, VersionsOfKey
 
 DAY = round(DAY_S * 1e6)
 NOON = 20_000 * DAY + DAY // 2

@@ -14,7 +14,7 @@ from peer.base.times import DAY_US
 from peer.bucketsettings import table
 from peer.errors import AtollError, Denied, NotFound
 from peer.objects.heads import ENABLED, INLINE, Head
-from peer.objects.locks import GOVERNANCE, LOCK, LOCKED, Default, Lock, locked_as_due
+from peer.objects.versions.locks import GOVERNANCE, LOCK, LOCKED, Default, Lock, locked_as_due
 from tests.support.objects_tended import Cluster
 from tests.support.objects_versioned import KEY, Versioned, simulate
 from tests.support.objects_world import configure

@@ -15,10 +15,10 @@ from peer.base.etag import etag_of
 from peer.errors import AtollError, Conflict, Invalid, NotFound
 from peer.objects import pages
 from peer.objects.commit import Cancelled
-from peer.objects.completion import RENEW_S, Completion, cancel
 from peer.objects.conditions import Conditions
 from peer.objects.heads import CHUNKS, ENABLED, PIECES, Head
-from peer.objects.parts import OPEN, UploadRows, upload_in
+from peer.objects.multipart.completion import RENEW_S, Completion, cancel
+from peer.objects.multipart.parts import OPEN, UploadRows, upload_in
 from tests.support.objects_uploading import BUCKET, CHUNK, CONTENT, KEY, Uploading
 from tests.support.objects_world import Body
 from tests.support.replication_chunks import Store, simulate_stores

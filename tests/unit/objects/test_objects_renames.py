@@ -16,10 +16,10 @@ from peer.errors import AtollError, Conflict, NotFound, UnknownOutcome
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Moved
 from peer.objects.heads import ENABLED, NEVER, SUSPENDED, Destination, Former, Head, Origin
-from peer.objects.locks import COMPLIANCE, LOCK, Default, Lock
 from peer.objects.notifications import RULES, Rule, stored
 from peer.objects.renames import FORMER_MOST, LEASE_S, Intent, renames_space
 from peer.objects.store import Objects
+from peer.objects.versions.locks import COMPLIANCE, LOCK, Default, Lock
 from peer.replication.messages import NO_GATE
 from tests.support import objects_encrypted
 from tests.support.effort import only

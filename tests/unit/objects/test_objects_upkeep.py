@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from peer.errors import NotFound, Unavailable
-from peer.objects import upkeep
 from peer.objects.heads import ENABLED, KEPT, NEVER, SUSPENDED, Bucket, Unsettled
-from peer.objects.history import History
-from peer.objects.lifecycle import SETTING
-from peer.objects.parts import UploadRows
-from peer.objects.upkeep import STARTING_S
+from peer.objects.lifecycle import upkeep
+from peer.objects.lifecycle.rules import SETTING
+from peer.objects.lifecycle.upkeep import STARTING_S
+from peer.objects.multipart.parts import UploadRows
+from peer.objects.versions.history import History
 from peer.replication.ballot import NONE
 from peer.replication.keys import HISTORY, PART, UPLOAD, unescaped
 from peer.replication.messages import ACCEPT

@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 from peer.errors import Conflict, Invalid, NotFound
 from peer.objects import pages
 from peer.objects.heads import ENABLED, INLINE, NEVER, NULL, SUSPENDED, Head, Unsettled
-from peer.objects.history import column_of
 from peer.objects.listing import list_objects
 from peer.objects.store import Objects
-from peer.objects.versionlist import Listed
+from peer.objects.versions.history import column_of
+from peer.objects.versions.listing import Listed
 from peer.objects.writes import TIDYING_MOST
 from peer.replication.messages import SCAN
 from peer.replication.registers import scan

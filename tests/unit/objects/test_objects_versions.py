@@ -10,9 +10,9 @@ import pytest
 from peer.errors import AtollError, Conflict, Corrupt, NotFound, Unavailable
 from peer.objects.conditions import Conditions
 from peer.objects.heads import ENABLED, KEPT, NEVER, NULL, SUSPENDED, Unsettled
-from peer.objects.history import column_of, decoded
-from peer.objects.naming import NAMING
+from peer.objects.references import NAMING
 from peer.objects.store import DeleteMarker
+from peer.objects.versions.history import column_of, decoded
 from peer.replication.env import durable
 from peer.replication.messages import ACCEPT, PREPARE
 from peer.replication.registers.acceptor import FULL_FOR_S

@@ -10,11 +10,11 @@ from collections.abc import AsyncIterator
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.offsite import marks
-from peer.offsite.escaping import MARK, EscapingStore
-from peer.offsite.names import folder_of, prefix_of
-from peer.offsite.store import Entry, Store
-from tools.sim.target import MemoryStore
+from peer.backup.target import marks
+from peer.backup.target.escaping import MARK, EscapingStore
+from peer.backup.target.names import folder_of, prefix_of
+from peer.backup.target.store import Entry, Store
+from tools.lab.sim.target import MemoryStore
 
 PIECES = [b".uploads", b".versions", b"%2Euploads", b"%2Eversions", b"a", b".", b"/", b"/", b"y" * 90]
 keys = st.lists(st.sampled_from(PIECES), min_size=1, max_size=8).map(b"".join)

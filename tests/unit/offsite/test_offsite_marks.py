@@ -11,18 +11,18 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from peer.backup.target import marks
+from peer.backup.target.ciphers import PLAIN, for_identities
+from peer.backup.target.folders import folders_in
+from peer.backup.target.marks import Marks
+from peer.backup.target.records import _decode, digest_of, read_record
+from peer.backup.target.store import Address, TargetError
 from peer.base.times import DAY_US
 from peer.errors import Conflict, Invalid
-from peer.offsite import marks
-from peer.offsite.ciphers import PLAIN, for_identities
-from peer.offsite.folders import folders_in
-from peer.offsite.marks import Marks
-from peer.offsite.records import _decode, digest_of, read_record
-from peer.offsite.store import Address, TargetError
 from tests import ROOT
 from tests.support.copier_world import ODD_KEYS, SALT, START_US, CopierWorld, restored
 from tests.support.effort import examples
-from tools.sim.target import Change, File, MemoryStore
+from tools.lab.sim.target import Change, File, MemoryStore
 
 
 @pytest.mark.parametrize("writes", range(5))

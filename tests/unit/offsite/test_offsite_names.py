@@ -9,9 +9,9 @@ from blake3 import blake3
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.offsite import names
-from peer.offsite.names import Content, Gone, Record, Sent, folder_of, key_of, parse, prefix_of
-from peer.offsite.store import PREFIX_BYTES
+from peer.backup.target import names
+from peer.backup.target.names import Content, Gone, Record, Sent, folder_of, key_of, parse, prefix_of
+from peer.backup.target.store import PREFIX_BYTES
 from tests.support.copier_world import ODD_KEYS
 
 GARAGE_BYTES = 479

@@ -19,8 +19,8 @@ import msgpack
 import pytest
 
 from peer.replication.copying.digests import LEAVES
+from peer.replication.copying.reconcile import Copies, Pulled
 from peer.replication.copying.registersync import RegisterDataset
-from peer.replication.copying.sync import Copies, Pulled
 from peer.replication.env import Done
 from peer.replication.keys import OBJECT, Space, partition_in
 from peer.replication.messages import COPY_DIGESTS, COPY_FETCH, COPY_LEAVES, COPY_LIST, REGISTERS, decode

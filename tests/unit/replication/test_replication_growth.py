@@ -12,16 +12,16 @@ from typing import Any
 import msgpack
 import pytest
 
-from peer.accounts.counting import Counting
+from peer.accounts.quotas.counting import Counting
 from peer.accounts.sweep import Sweep, rules
-from peer.objects import upkeep
-from peer.objects.bucketkeys import KeyId, KeyRecord, Policy, key_row, policy_row
 from peer.objects.damage_search import DamageSearch
+from peer.objects.encryption.bucketkeys import KeyId, KeyRecord, Policy, key_row, policy_row
 from peer.objects.heads import ENABLED, Unsettled
-from peer.objects.lifecycle import SETTING, Lifecycle
-from peer.objects.naming import NAMING
+from peer.objects.lifecycle import upkeep
+from peer.objects.lifecycle.rules import SETTING, Lifecycle
+from peer.objects.lifecycle.upkeep import Upkeep
+from peer.objects.references import NAMING
 from peer.objects.store import Objects
-from peer.objects.upkeep import Upkeep
 from peer.replication.agreement.levels import READS, SEEKS_LEVEL
 from peer.replication.chunks.rows import decode_reference
 from peer.replication.env import durable

@@ -12,7 +12,7 @@ import pytest
 from peer.base.buffers import Lease
 from peer.replication import messages
 from peer.replication.chunks.rows import chunk_key
-from peer.replication.copying.sync import Pulled
+from peer.replication.copying.reconcile import Pulled
 from peer.replication.healing.antientropy import PASS_EVERY_S, AntiEntropy
 from peer.replication.healing.chunksync import AT_ONCE
 from peer.replication.healing.merging import Merging

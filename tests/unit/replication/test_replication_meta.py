@@ -15,10 +15,10 @@ from peer.replication.agreement.proposals import renumbered
 from peer.replication.messages import NO_GATE, PREPARE
 from peer.replication.workers import Workers
 from tests.support.replication_world import KEY, Peer, World, ballot_at, simulate
-from tools.sim.disk import SimDisk, SimRows
-from tools.sim.env import SimEnv
-from tools.sim.loop import VirtualLoop
-from tools.sim.story import Story
+from tools.lab.sim.disk import SimDisk, SimRows
+from tools.lab.sim.env import SimEnv
+from tools.lab.sim.loop import VirtualLoop
+from tools.lab.sim.story import Story
 
 KINDS = (
     b"amnesiac",

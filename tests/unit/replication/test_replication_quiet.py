@@ -11,10 +11,10 @@ from typing import Any
 import msgpack
 import pytest
 
-from peer.accounts.counting import Counting
+from peer.accounts.quotas.counting import Counting
 from peer.objects.heads import ENABLED
-from peer.objects.naming import NAMING
-from peer.objects.upkeep import Upkeep
+from peer.objects.lifecycle.upkeep import Upkeep
+from peer.objects.references import NAMING
 from peer.replication import meta
 from peer.replication.agreement import identity
 from peer.replication.env import durable

@@ -10,8 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.replication.copying.digests import LEAVES, SLICE_ROWS, Digests, entry_of, leaf_of
+from peer.replication.copying.reconcile import ASK_S
 from peer.replication.copying.registersync import RegisterDataset, ranges_of
-from peer.replication.copying.sync import ASK_S
 from peer.replication.keys import SYSTEM, TABLES, Space, partition_in
 from peer.replication.messages import ACCEPT, COPY_LEAVES, COPY_LIST, NO_GATE, OK, PREPARE, REGISTERS
 from peer.replication.registers.coordinator import Assign, Current

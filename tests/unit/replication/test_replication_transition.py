@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from peer.replication.copying.sync import CopyFailed
+from peer.replication.copying.reconcile import CopyFailed
 from peer.replication.healing.transition import SHUN_S, Transition
 from tests.support.replication_world import Peer, World, member, ring_of, simulate
 

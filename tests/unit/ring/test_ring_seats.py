@@ -25,7 +25,7 @@ from ring.shares import fair_shares
 from ring.space import Survives, choose_code, survives, usable_bytes
 from tests.support.effort import examples
 from tests.support.ring_samples import TB, clusters, coded_ring, disks, ids, machines, member, members
-from tools.sim.space_table import moved_by
+from tools.lab.sim.space_table import moved_by
 
 CODES = [Code(k, m) for k in range(2, 9) for m in range(1, min(k, 4) + 1)]
 

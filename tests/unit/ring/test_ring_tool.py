@@ -1,4 +1,4 @@
-"""Goal: `python -m tools.sim.ring_table` measures how balanced tables are and how much moves, and prints whether that is
+"""Goal: `python -m tools.lab.sim.ring_table` measures how balanced tables are and how much moves, and prints whether that is
 within the limits."""
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ import re
 import pytest
 
 from tests import ROOT
-from tools.sim.ring_table import main, measure
+from tools.lab.sim.ring_table import main, measure
 
 
 def test_ten_equal_members_are_measured_as_balanced_with_little_movement() -> None:

@@ -6,8 +6,8 @@ from typing import Any, get_args
 
 import pytest
 
+from peer.backup.target.store import Cause
 from peer.base.remedies import REMEDIES
-from peer.offsite.store import Cause
 from peer.status.backups import CAUSES, Standing, standings
 
 S = 1_000_000

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from peer.base.erasure import PLAIN
 from peer.replication.healing.coder.worker import Coder
 from peer.replication.workers import Worker
-from peer.state import records
+from peer.reports import records
 from peer.status import answers
 from peer.status.health_journal import HealthJournal
 from peer.status.lookup import with_fragments
@@ -27,7 +27,7 @@ from ring.placement import place
 from ring.seats import first_seats
 from tests.support.ring_samples import POWER
 from tests.support.status_machines import SETTLED, Machines
-from tools.cli import cluster_text
+from tools.cli.cluster import text
 from tui import found, partitions, reading
 from tui.model import cluster_of
 
@@ -170,7 +170,7 @@ def test_space_is_counted_in_data_also_of_a_machine_that_never_answered() -> Non
         4 * 10**12,
         4 * 10**11,
     ]
-    assert "code 4+2: 372.5 GiB stored" in cluster_text.summary(told)
+    assert "code 4+2: 372.5 GiB stored" in text.summary(told)
 
 
 @pytest.mark.parametrize("code", ["2+1", ""])
@@ -421,7 +421,7 @@ def test_a_lookup_shows_each_fragment(held: list[Any], copies: bool, word: str, 
     located = {one.id: some for one, some in zip(holders, held, strict=True) if some is not None}
     for letter, one in zip("ABC", holders, strict=True):
         where = where.replace(letter, one.name)
-    assert cluster_text.chunk_cells(with_fragments(chunk, world.view.snapshot(), located))[3:] == [
+    assert text.chunk_cells(with_fragments(chunk, world.view.snapshot(), located))[3:] == [
         word,
         where,
     ]

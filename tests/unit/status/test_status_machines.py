@@ -13,13 +13,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.errors import NotFound
-from peer.state.records import Cluster
+from peer.reports.records import Cluster
 from peer.status.health_journal import HealthJournal
 from peer.status.members import TLS
 from ring.changes import drained, joined, joint_of, removed
 from tests.support.effort import examples
 from tests.support.status_machines import Machines, ring_of
-from tools.cli import cluster_text
+from tools.cli.cluster import text
 
 
 def short(told: Any) -> tuple[str, str, str, list[str]]:
@@ -179,7 +179,7 @@ def test_a_dead_machine_is_one_message_with_the_reason_why_it_stays() -> None:
     assert told["summary"]["todo"]["remedy"] == (
         "Start m3 again. If its disks are lost, start it with empty ones. To go on without it: `atoll node remove m3`."
     )
-    shown = [*cluster_text.summary(told), *map(" ".join, cluster_text.by_machine(told))]
+    shown = [*text.summary(told), *map(" ".join, text.by_machine(told))]
     assert not [line for line in shown if "m3-" in line]
 
 
@@ -215,7 +215,7 @@ def test_each_failed_disk_has_its_line_of_what_to_do() -> None:
     world = Machines(4, 4, 4)
     world.fail("m2-1")
     world.fail("m2-2")
-    assert [line for line in cluster_text.summary(world.told()) if line.startswith("To do")] == [
+    assert [line for line in text.summary(world.told()) if line.startswith("To do")] == [
         "To do: For /mnt/disk1 on m2: mend m2-1.",
         "To do: For /mnt/disk2 on m2: mend m2-2.",
     ]
@@ -230,7 +230,7 @@ def test_a_failed_disk_whose_copies_were_made_anew_is_a_warning() -> None:
     assert told["summary"]["advice"] == [
         "For /mnt/disk2 on m2: mend m2-2. If it is gone for good, restart `atoll serve` without this path."
     ]
-    assert ["  /mnt/disk2", "", "disk failed", "", "", "", ""] in list(cluster_text.by_machine(told))
+    assert ["  /mnt/disk2", "", "disk failed", "", "", "", ""] in list(text.by_machine(told))
 
 
 def test_the_last_notice_of_a_dead_machine_only_gives_paths() -> None:

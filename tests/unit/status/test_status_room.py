@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.support.status_machines import Machines
-from tools.cli import cluster_text
+from tools.cli.cluster import text
 from tui import facts
 from tui.model import cluster_of
 from tui.state import State
@@ -42,7 +42,7 @@ class Filled(Machines):
 def test_the_room_is_what_fits_until_the_first_disk_is_full(world: Filled, gib: int) -> None:
     told = world.told()
     assert told["room"]["bytes"] == pytest.approx(gib * GIB, rel=0.02)
-    assert any(f"room for about {gib} GiB more" in line for line in cluster_text.summary(told))
+    assert any(f"room for about {gib} GiB more" in line for line in text.summary(told))
     state = State()
     state.cluster = cluster_of(told)
     assert facts.fact_lines(state, 80, unicode=True)["room"].plain.endswith(f"for about {gib} GiB more")

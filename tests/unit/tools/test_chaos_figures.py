@@ -8,10 +8,10 @@ from unittest import mock
 
 import pytest
 
-from tools.chaos import mixed, outage, rebuild
-from tools.chaos.figures import Line, of_outage, of_rebuild
-from tools.chaos.load import Operation, Worker
-from tools.chaos.rebuild import Rebuild
+from tools.lab.chaos import mixed, outage, rebuild
+from tools.lab.chaos.figures import Line, of_outage, of_rebuild
+from tools.lab.chaos.load import Operation, Worker
+from tools.lab.chaos.rebuild import Rebuild
 
 
 def test_an_outage_is_summarised_by_errors_rates_and_slowest_requests() -> None:

@@ -28,7 +28,7 @@ from peer.replication.healing.coder.turns import Turn, Turns
 from peer.replication.messages import CODED, OK, REFERENCES
 from peer.replication.replica import Replica
 from peer.replication.workers import Worker
-from peer.state.report import CodingReport
+from peer.reports.report import CodingReport
 from ring.hashing import partition_of
 
 CHUNKS_A_STEP = 64

@@ -1,0 +1,239 @@
+"""What buckets and users hold, added up from the sums of all peers.
+
+Totals are not stored: each peer knows the sums of its own rows (`counting`). One message to every peer is enough, because
+each partition is counted by one of its owners only:
+
+USAGE-1  A partition is counted by its first owner that answers and has all rows. If all owners that answer lack rows, the
+    first of them counts. The message lists the members that are silent or lack rows, so that all owners choose the same
+    one.
+USAGE-2  If another member turns out to be silent or to lack rows, all peers are asked again.
+USAGE-3  While the ring changes, the old owners count.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from typing import Final, NamedTuple
+
+from peer.accounts.quotas.counting import Counting
+from peer.accounts.tables import LEVEL
+from peer.errors import Unavailable
+from peer.objects.heads import BUCKET_ID_BYTES
+from peer.objects.levels import need
+from peer.objects.weights import detail_labels
+from peer.replication import messages
+from peer.replication.agreement.levels import SEEKS_LEVEL
+from peer.replication.env import Reply
+from peer.replication.healing.service import Healing
+from peer.replication.messages import OK, STALE, USAGE
+from peer.replication.quorum import Poll
+from peer.replication.replica import Replica
+
+ASK_S: Final = 1.0
+PASSED_OVER_S: Final = 5.0
+"""A member that did not answer is not asked again for this long."""
+TRIES: Final = 4
+LABELS_MOST: Final = 1000
+
+
+class Amount(NamedTuple):
+    """What something holds, or may hold."""
+
+    bytes: int = 0
+    objects: int = 0
+
+    def plus(self, other: Amount) -> Amount:
+        """The sum of both amounts, field by field."""
+        return Amount(self.bytes + other.bytes, self.objects + other.objects)
+
+
+NOTHING: Final = Amount()
+
+
+class MissingRows(NamedTuple):
+    """Which members may lack rows, as far as one peer knows: itself (`here`), and the members for which it keeps missed
+    changes."""
+
+    here: bool
+    others: Collection[str]
+
+
+def lacks_of(healing: Healing) -> MissingRows:
+    """Which members may lack rows, according to a peer's healing workers."""
+    return MissingRows(healing.behind, healing.handoff.owing)
+
+
+class Totals(NamedTuple):
+    """The answers of all peers, added up."""
+
+    held: list[Amount]
+    """What each label holds."""
+    reserved: list[Amount]
+    """What coordinators have reserved for each account (`quotas`)."""
+    silent: int
+    """How many members did not answer and are not known to be dead."""
+    complete: bool
+    """Whether each partition was counted by an owner that has all its rows."""
+
+
+Reserved = Callable[[Sequence[bytes], bool], list[Amount]]
+
+
+class Usage:
+    """Asks all peers for their sums, and answers the same question for this one. A *label* names the sums of one bucket
+    or user (`peer.objects.weights`). An *account* names the bucket, tenant or user for which coordinators reserve room.
+
+    `lacks()` says which members may lack rows. The attribute `reserved(accounts, tight)` returns what this peer has
+    reserved for accounts; with `tight` it releases the unused part first. `Quotas` sets that attribute when it is made.
+    """
+
+    def __init__(self, replica: Replica, counting: Counting, lacks: Callable[[], MissingRows]) -> None:
+        """Register the handler that answers the USAGE messages of peers."""
+        self._replica = replica
+        self._counting = counting
+        self._lacks = lacks
+        self.reserved: Reserved = lambda accounts, tight: [NOTHING for _ in accounts]
+        self.asked = 0
+        """How often all peers were asked."""
+        self._behind: frozenset[str] = frozenset()
+        self._silent_until_s: dict[str, float] = {}
+        replica.serve(messages.Usage, self._on_usage)
+
+    # --- this peer answers
+
+    def _on_usage(self, message: messages.Usage, reply: Reply) -> None:
+        """Answer with this peer's sums for the partitions that it counts (USAGE-1), its reservations, and which members
+        may lack rows. With `message.tight`, unused reservations are released first."""
+        sums, me = self._counting.sums, self._replica.me
+        silent, behind = frozenset(message.silent), frozenset(message.behind)
+
+        def counts(owners: tuple[str, ...]) -> bool:
+            """Whether this peer counts the partitions that have these owners (USAGE-1)."""
+            answering = [owner for owner in owners if owner not in silent]
+            return (
+                next((owner for owner in answering if owner not in behind), next(iter(answering), "")) == me
+            )
+
+        held = [(0, 0)] * len(message.labels) if sums is None else sums.of(message.labels, counts)
+        lacks = self._lacks()
+        reserved = self.reserved(message.accounts, message.tight)
+        reply((OK, held, reserved, lacks.here or not self._counting.complete, sorted(lacks.others)))
+
+    def first(self) -> Amount:
+        """What all buckets hold in the partitions whose first owner is this peer, as far as they are counted yet."""
+        sums, me = self._replica.acceptor.sums, self._replica.me
+        return (
+            NOTHING
+            if sums is None
+            else Amount(*sums.all(lambda owners: owners[:1] == (me,), BUCKET_ID_BYTES))
+        )
+
+    # --- this peer asks
+
+    async def of(self, labels: Sequence[bytes]) -> tuple[list[Amount], bool]:
+        """Return what each label holds, and whether the count is complete. Raises Unavailable, and 501 below format level
+        3."""
+        found: list[Amount] = []
+        complete = True
+        for at in range(0, len(labels), LABELS_MOST):
+            told = await self.ask(labels[at : at + LABELS_MOST], ())
+            found += told.held
+            complete = complete and told.complete
+        return found, complete
+
+    async def old_and_parts(
+        self, buckets: Sequence[bytes]
+    ) -> tuple[list[tuple[Amount, Amount]] | None, bool]:
+        """As `of`: for each bucket's id, what its old versions and the parts of its uploads hold. None below SEEKS_LEVEL,
+        where not every peer counts them."""
+        if self._replica.epoch.format_level < SEEKS_LEVEL:
+            return None, True
+        held, complete = await self.of([label for bucket in buckets for label in detail_labels(bucket)])
+        return [
+            (Amount(*(max(0, one - other) for one, other in zip(history, kept, strict=True))), parts)
+            for history, kept, parts in zip(held[::3], held[1::3], held[2::3], strict=True)
+        ], complete
+
+    async def total(self, labels: Sequence[bytes], account: bytes, *, tight: bool) -> Totals:
+        """Return what these labels hold together, and what is reserved for an account. `held` and `reserved` of the
+        result have one item each. With `tight`, peers first give up reservations that no request uses. Raises
+        Unavailable, and 501 below format level 3."""
+        told = await self.ask(
+            labels[:LABELS_MOST], (account,), tight=tight
+        )  # reservations first: what is stored meanwhile must not be missed
+        more, complete = await self.of(labels[LABELS_MOST:])
+        total = NOTHING
+        for amount in (*told.held, *more):
+            total = total.plus(amount)
+        return told._replace(held=[total], complete=told.complete and complete)
+
+    async def ask(self, labels: Sequence[bytes], accounts: Sequence[bytes], *, tight: bool = False) -> Totals:
+        """Ask the peers what the labels hold and what is reserved for the accounts, and add up the answers. With
+        `tight`, peers first give up reservations that no request uses.
+
+        Members that are dead, or were silent within PASSED_OVER_S, are not asked. The round is repeated if further
+        members turn out to be silent or to lack rows. Raises Unavailable after TRIES rounds, and 501 below format level
+        3.
+        """
+        replica = self._replica
+        need(replica.epoch, LEVEL)
+        behind = self._behind
+        for _ in range(TRIES):
+            members = {member.id for member in replica.epoch.everybody}
+            dead = {member for member in members if not replica.may_be_alive(member)}
+            silent = dead | members.intersection(self._passed_over())
+            asked = sorted(members - silent)
+            message = (
+                USAGE, replica.tag, list(labels), list(accounts), sorted(silent), sorted(behind & members), tight,
+            )  # fmt: skip
+            self.asked += 1
+            poll = Poll(replica.env, replica.send, message, asked, ASK_S)
+            whole = await poll.run()
+            newer = max((reply[1] for _, reply in poll.refusals if reply[0] == STALE), default=0)
+            if newer > replica.tag:
+                await replica.catch_up(newer)
+            answers = dict(poll.oks)
+            told = {owed for reply in answers.values() for owed in reply[4]}
+            now_behind = frozenset(told.union(member for member, reply in answers.items() if reply[3]))
+            agreed = now_behind <= behind
+            self._behind = behind = now_behind
+            if not whole:
+                refused = [member for member, reply in poll.refusals if reply[0] != STALE]
+                until_s = replica.env.now() + PASSED_OVER_S
+                silent_now = [*refused, *(member for member, _ in poll.silent)]
+                self._silent_until_s.update(dict.fromkeys(silent_now, until_s))
+            elif agreed:
+                return Totals(
+                    _added([reply[1] for reply in answers.values()], len(labels)),
+                    _added([reply[2] for reply in answers.values()], len(accounts)),
+                    len(silent - dead), self._covered(behind | silent),
+                )  # fmt: skip
+        raise Unavailable("the usage is being counted, or the ring is changing; try again", code="SlowDown")
+
+    def _passed_over(self) -> list[str]:
+        """Members that are not asked now, because they were silent or refused within the last PASSED_OVER_S."""
+        now = self._replica.env.now()
+        self._silent_until_s = {
+            one: until_s for one, until_s in self._silent_until_s.items() if until_s > now
+        }
+        return list(self._silent_until_s)
+
+    def _covered(self, out: frozenset[str]) -> bool:
+        """Whether each partition has an owner that is not among these members. While the ring changes, only the old
+        owners count (USAGE-3)."""
+        if not out:
+            return True
+        replica = self._replica
+        partitions = range(1 << replica.epoch.partition_power)
+        return not any(
+            out.issuperset(owners) for owners in {replica.owners_of(p).sets[0] for p in partitions}
+        )
+
+
+def _added(answers: Sequence[Sequence[Sequence[int]]], count: int) -> list[Amount]:
+    """Add up the answers of all peers. Each answer has `count` items, (bytes, objects); the result has their sums in
+    the same order."""
+    return [
+        Amount(sum(answer[at][0] for answer in answers), sum(answer[at][1] for answer in answers))
+        for at in range(count)
+    ]

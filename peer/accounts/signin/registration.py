@@ -1,0 +1,178 @@
+"""Accounts that people make for themselves, if the operators allow it. Each gets a tenant of its own.
+
+OFF       only operators make accounts
+CONFIRM   anybody may make one, and has to confirm its e-mail address with a code that is mailed there
+OPEN      anybody may make one and use it at once, to try Atoll out. If only some domains are allowed, the address has
+          to be confirmed first; a peer that cannot send mails then refuses registrations
+
+REGISTER-1  A registration does not reveal whether an address has an account. It is answered before the address is looked
+    up, and a mail goes to the address in either case: with a code, or with the note that there is an account. An address
+    belongs to an account only once it is confirmed, so nobody can block the address of somebody else. Therefore such
+    accounts have no address where no mails can be sent.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from peer.accounts.audit import Audit
+from peer.accounts.mail.outbox import Outbox
+from peer.accounts.mail.texts import Mails
+from peer.accounts.names import ascii_domain, check_email, deliverable
+from peer.accounts.networks import Origin
+from peer.accounts.records import ACTIVE, DISABLED, NEW, User
+from peer.accounts.signin.passwords import check_password
+from peer.accounts.signin.proofs import CONFIRM as CONFIRMATION
+from peer.accounts.signin.proofs import Proofs, expired
+from peer.accounts.signin.throttles import Throttles
+from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser, Users
+from peer.errors import Conflict, Denied, Invalid, NotFound
+
+OFF, CONFIRM, OPEN = "off", "confirm", "open"
+MAILS_MOST: Final = 5
+"""Mails about registrations that an address gets within an hour."""
+REGISTERED_MOST: Final = 50
+"""Mails about registrations that a network may cause within an hour."""
+
+
+class Registration:
+    """Registers people at one peer. `mode`: OFF, CONFIRM or OPEN. `domains`: the e-mail domains that an address may
+    have; empty: all."""
+
+    def __init__(
+        self, users: Users, proofs: Proofs, throttles: Throttles, outbox: Outbox, mails: Mails, audit: Audit, mode: str,
+        domains: tuple[str, ...],
+    ) -> None:  # fmt: skip
+        self._users = users
+        self._proofs = proofs
+        self._throttles = throttles
+        self._outbox = outbox
+        self._mails = mails
+        self._audit = audit
+        self._lacks_mails = mode != OFF and bool(domains) and not outbox.mails
+        self.mode = OFF if self._lacks_mails else mode
+        self.domains = {domain.lower() for domain in domains}
+        self._ascii_domains = set(map(ascii_domain, domains))
+
+    async def register(
+        self, name: str, email: str, password: str, origin: Origin, operation: bytes = b""
+    ) -> User:
+        """Make an account. If the returned user is NEW, it cannot sign in before `confirm`. In any case the user gets
+        the address only by `confirm`, whose code is mailed in the background if that is possible (`_mail`).
+
+        `operation`: a random id of the request, so that a repeated request makes no second account. Raises Denied
+        (RegistrationClosed, TooManyTries), Invalid, Conflict (NameTaken), Unavailable.
+        """
+        if self.mode == OFF:
+            why = ", because no mail server can confirm your address" if self._lacks_mails else ""
+            raise Denied(f"only operators can make accounts here{why}; ask one", code="RegistrationClosed")
+        new = NewUser(name, self._allowed(email), password=check_password(password), operation=operation)
+        proves = self.mode == CONFIRM or bool(self.domains)
+        user = await (self._begin(new, origin) if proves else self._open(new, origin))
+        await self._audit.note("user.register", user.name, user=user.id, network=origin.network)
+        return user
+
+    async def _open(self, new: NewUser, origin: Origin) -> User:
+        """Make an account that can be used at once, without its e-mail address. If this peer can send mails, ask in the
+        background to confirm the address (`_mail_from`). Otherwise the address is dropped."""
+        user = await self._users.create(new._replace(email=""))
+        if new.email and self._outbox.mails:
+            self._outbox.begin("a mail for a registration", partial(self._mail_from, origin, user, new.email))
+        return user
+
+    async def ask_email(self, user: User, email: str, origin: Origin) -> None:
+        """Mail a code to the new address that a user wants, in the background. If the address has an account, it gets a
+        note instead (`_mail`). Above the limits of `_mail_from`, nothing is sent and nothing is raised. The former
+        address stays until `confirm` gets the code. Raises Invalid if the address is not allowed, or this peer cannot
+        send mails."""
+        email = self._allowed(email)
+        if not email or not self._outbox.mails:
+            raise Invalid(
+                "give an e-mail address"
+                if self._outbox.mails
+                else "this cluster has no mail server; ask an operator",
+                code="InvalidArgument",
+            )
+        self._outbox.begin("a mail for an address", partial(self._mail_from, origin, user, email))
+
+    async def _mail_from(self, origin: Origin, user: User, email: str) -> None:
+        """Count a mail against the limit of the sender's network, then mail the code that confirms the address
+        (`_mail`). Raises Denied if the network has caused REGISTERED_MOST mails within an hour, or the address has got
+        MAILS_MOST."""
+        await self._throttles.take("register", origin.network.encode(), REGISTERED_MOST)
+        await self._mail(user, email)
+
+    async def _begin(self, new: NewUser, origin: Origin) -> User:
+        """Make a NEW account, and ask in the background to confirm its address (`_mail`). If a NEW account has this
+        name and password already, ask again and return that account.
+
+        Raises Conflict if the name is taken otherwise, or if it is too late to confirm that account (USER-3). Raises
+        Denied if the network has caused REGISTERED_MOST mails within an hour.
+        """
+        await self._throttles.take("register", origin.network.encode(), REGISTERED_MOST)
+        try:
+            user = await self._users.create(new._replace(email=""), activate=False)
+        except Conflict:
+            found = await self._users.of_login(new.name)
+            if (
+                found is None
+                or found.state != NEW
+                or not await self._users.hasher.matches(found.password, new.password)
+            ):
+                raise
+            if self._users.confirmable_s(found) <= 0:
+                raise Conflict(
+                    f"the account {found.name!r} was not confirmed in time; choose another name, or register again in "
+                    f"{SLACK_S // 60} minutes",
+                    code="NameTaken",
+                    status=409,
+                ) from None
+            user = found  # the password is right: the same person asks for another mail
+        self._outbox.begin("a mail for a registration", partial(self._mail, user, new.email))
+        return user
+
+    async def _mail(self, user: User, email: str) -> None:
+        """Mail a code that confirms the address. If the address has an account that is not NEW, mail a note about that
+        instead. Raises Denied after MAILS_MOST."""
+        await self._throttles.take("registered", deliverable(email).casefold().encode(), MAILS_MOST)
+        owner = await self._users.of_login(email)
+        if owner is not None and owner.state != NEW:
+            return self._outbox.mail(email, self._mails.known(owner.name))
+        ticket = await self._proofs.begin(user, CONFIRMATION, NEW_FOR_S, about=email)
+        return self._outbox.mail(
+            email, self._mails.confirm(user.name, ticket, self._users.confirmable_s(user))
+        )
+
+    async def confirm(self, code: str, origin: Origin) -> User:
+        """Give a user the address that a mailed code confirms, and activate a NEW user. Return the user; a DISABLED one
+        is not changed. For an ACTIVE user, the code is void once all its sessions were ended, as by a new password,
+        because a thief of the old password may have asked for it. Raises Denied; Conflict if another account has got
+        the address, or another request changes the user's address meanwhile; Unavailable."""
+        proof = await self._proofs.find(CONFIRMATION, code)
+        user = await self._proofs.owner(proof)
+        if user.state == ACTIVE and user.generation != proof.generation:
+            raise expired()
+        if user.state != DISABLED:
+            try:
+                user = await self._users.set_email(user, proof.about)
+                user = await self._users.activate(user.id)
+            except NotFound:
+                raise expired() from None
+        if user.state == ACTIVE:
+            await self._proofs.remove(user.id, CONFIRMATION, proof.id)
+        await self._audit.note("user.confirm", user.name, user=user.id, network=origin.network)
+        return user
+
+    def _allowed(self, email: str) -> str:
+        """Return the e-mail address without blanks around it. Raises Invalid if it is malformed, outside `domains`, or
+        missing where one is needed."""
+        email = check_email(email)
+        if not email and (self.domains or self.mode == CONFIRM):
+            raise Invalid("an account here needs an e-mail address", code="InvalidArgument")
+        mailbox, _, domain = email.rpartition("@")
+        # Mail servers pass ann%other.example@DOMAIN and other.example!ann@DOMAIN on to the other domain.
+        if self.domains and (ascii_domain(domain) not in self._ascii_domains or set(mailbox) & set("%!")):
+            known = ", ".join(sorted(self.domains))
+            raise Invalid(f"an account here needs an e-mail address at {known}", code="DomainNotAllowed")
+        return email

@@ -1,0 +1,502 @@
+"""A target that is a folder of this machine. Several processes may use it at once.
+
+A file is written in INCOMING, synced, and renamed. Only `probe` creates the folder above INCOMING, so nothing is written
+below the empty mount point of a disk that is not there. Symbolic links below the root are never followed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import builtins
+import errno
+import os
+import queue
+import secrets
+import stat
+import threading
+import time
+from collections import deque
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Iterator
+from concurrent.futures import Future
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
+from typing import Any, BinaryIO, Final, TypeVar
+
+from peer.backup.target.store import Entry, TargetError, gather, parts_of, whole
+
+T = TypeVar("T")
+OWN, INCOMING = b".atoll", b".incoming"
+DEADLINE_S: Final = 120.0
+"""For one step, such as a write or a page of a listing."""
+ENDING_S: Final = 5.0
+"""How long an operation waits until its files are closed. It keeps a disk that hangs from delaying a peer's stop."""
+STUCK_MOST: Final = 8
+"""With so many threads past their deadline, no more are started."""
+IDLE_S: Final = 1.0
+"""How long a thread waits for another errand. Starting one holds the event loop up until it runs."""
+BLOCK_BYTES: Final = 1 << 20
+UNSYNCED_BYTES: Final = 32 << 20
+PAGE: Final = 1000
+LEFTOVER_S: Final = 3600
+"""A file in INCOMING that has not grown for so long was left by a crash."""
+PROBED: Final = ("a", "A", "\u00e4", "\U0001f3dd", "a %+=,;'&#()[]~@", "n" * 255)
+"""Names that a file system must take, and keep apart."""
+OF_WINDOWS: Final = "aux"
+"""A name that NTFS refuses if it is mounted with `windows_names`."""
+_MOUNT_ANEW: Final = "if it is NTFS, mount it without the option windows_names"
+_FOLDER: Final = os.O_RDONLY | os.O_DIRECTORY
+_ABSENT: Final = (FileNotFoundError, NotADirectoryError)
+
+
+class _Errand:
+    """A thread for the steps of one operation. It is no executor's, since a disk that hangs must block neither other work
+    nor the exit of the process."""
+
+    def __init__(self, idle: deque[_Runner]) -> None:
+        self.held = ExitStack()
+        """Closed by the thread, after its last step."""
+        self.holds = True
+        """False once it is known that there is nothing to close."""
+        self.is_late = False
+        self._steps: queue.SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = queue.SimpleQueue()
+        try:
+            runner = idle.pop()
+        except IndexError:
+            runner = _Runner(idle)
+        self.thread = runner.thread
+        runner.errands.put(self)
+
+    async def do(self, step: Callable[..., T], *arguments: Any) -> T:
+        return await self._result(self._begin(lambda: step(*arguments)), DEADLINE_S)
+
+    async def do_all(self, step: Callable[[ExitStack], T]) -> T:
+        """As the only step, which saves a turn of the thread for the closing."""
+
+        def alone() -> T:
+            try:
+                return step(self.held)
+            finally:
+                with suppress(OSError):
+                    self.held.close()
+                self.holds = False
+
+        return await self.do(alone)
+
+    async def end(self) -> None:
+        if not self.holds:
+            self._steps.put(None)
+            return
+        closed = self._begin(self.held.close)
+        self._steps.put(None)
+        if not self.is_late:
+            with suppress(_DiskError):
+                await self._result(closed, ENDING_S)
+
+    def _begin(self, step: Callable[[], T]) -> Future[T]:
+        done: Future[T] = Future()
+        done.set_running_or_notify_cancel()
+        self._steps.put((step, done))
+        return done
+
+    async def _result(self, done: Future[T], deadline_s: float) -> T:
+        try:
+            async with asyncio.timeout(deadline_s):
+                return await asyncio.wrap_future(done)
+        except OSError as error:  # TimeoutError is one
+            self.is_late = not done.done()
+            raise _DiskError(error) from None
+
+    def run(self) -> None:
+        for step, done in iter(self._steps.get, None):
+            try:
+                done.set_result(step())
+            except Exception as error:  # noqa: BLE001 - the waiting task gets it
+                done.set_exception(error)
+
+
+class _Runner:
+    """A thread that does one errand after the other. Whoever takes it out of `idle` must give it one."""
+
+    def __init__(self, idle: deque[_Runner]) -> None:
+        self.errands: queue.SimpleQueue[_Errand] = queue.SimpleQueue()
+        self.thread = threading.Thread(target=self._run, args=(idle,), name="backup-folder", daemon=True)
+        self.thread.start()
+
+    def _run(self, idle: deque[_Runner]) -> None:
+        while True:
+            try:
+                errand = self.errands.get(timeout=IDLE_S)
+            except queue.Empty:
+                with suppress(ValueError, IndexError):  # it was taken, or the deque has changed meanwhile
+                    idle.remove(self)
+                    return
+                continue
+            errand.run()
+            if errand.is_late:
+                return
+            idle.append(self)
+
+
+class _DiskError(Exception):
+    """An OSError of a step, as opposed to one of the caller's blocks."""
+
+
+class FolderStore:
+    def __init__(self, folder: str) -> None:
+        self._shown = folder
+        self._root = folder.encode()
+        self._stuck: builtins.list[threading.Thread] = []
+        self._idle: deque[_Runner] = deque()
+        self._sweep_at = 0.0
+
+    async def put(self, name: str, data: bytes) -> None:
+        def write(held: ExitStack) -> None:
+            file, commit = self._begin(held, name)
+            file.write(data)
+            commit()
+
+        async with self._errand("write", name) as errand:
+            await errand.do_all(write)
+
+    async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_about: int) -> None:
+        block, ended = await gather(blocks, BLOCK_BYTES)
+        if ended:
+            await self.put(name, block)
+            return
+        async with self._errand("write", name) as errand:
+            file, commit = await errand.do(self._begin, errand.held, name)
+            unsynced = 0
+            while block:
+                await errand.do(file.write, block)
+                if (unsynced := unsynced + len(block)) >= UNSYNCED_BYTES:
+                    await errand.do(_sync, file)
+                    unsynced = 0
+                block, _ = await gather(blocks, BLOCK_BYTES)
+            await errand.do(commit)
+
+    async def get(self, name: str) -> AsyncGenerator[bytes, None]:
+        async with self._errand("read", name) as errand:
+            file, left = await errand.do(self._open, errand.held, name)
+            while left:
+                if not (block := await errand.do(file.read, min(left, BLOCK_BYTES))):
+                    raise TargetError(f"{self._shown}/{name} became shorter while it was read", "damaged")
+                left -= len(block)
+                yield block
+
+    async def read(self, name: str, most: int) -> bytes:
+        return await whole(self.get(name), most, f"{self._shown}/{name}")
+
+    async def list(self, prefix: str) -> AsyncIterator[builtins.list[Entry]]:
+        async with self._errand("list", prefix) as errand:
+            found = errand.held.enter_context(closing(self._walk(prefix)))
+            more = True
+            while more:
+                page, more = await errand.do(_page, found)
+                errand.holds = more
+                if page:
+                    yield page
+
+    async def folders(self, prefix: str) -> builtins.list[str]:
+        def look(held: ExitStack) -> builtins.list[str]:
+            return sorted(self._subfolders(prefix)) if self._is_folder(held, prefix) else []
+
+        async with self._errand("list", prefix) as errand:
+            return await errand.do_all(look)
+
+    async def delete(self, name: str) -> None:
+        def remove(held: ExitStack) -> None:
+            *above, last = _parts(name)
+            with suppress(*_ABSENT):
+                folder = self._descend(held, above)
+                os.unlink(last, dir_fd=folder)
+                os.fsync(folder)  # pruning relies on the order of its deletions
+                with suppress(OSError):  # not empty
+                    for part in reversed(above):
+                        _move(folder, b"..")
+                        os.rmdir(part, dir_fd=folder)
+
+        async with self._errand("delete", name) as errand:
+            await errand.do_all(remove)
+
+    async def abort_uploads(self, is_dead: Callable[[str], bool]) -> int:
+        """Writers sweep INCOMING by themselves."""
+        return 0
+
+    async def has_versions(self, name: str) -> bool:
+        return False
+
+    async def now_us(self) -> int:
+        def touch(held: ExitStack) -> int:
+            """The times of a network file system are its server's."""
+            try:
+                incoming = self._descend(held, [OWN, INCOMING])
+                os.utime(incoming)
+            except OSError:
+                return time.time_ns() // 1000
+            return os.fstat(incoming).st_mtime_ns // 1000
+
+        async with self._errand("read", "") as errand:
+            return await errand.do_all(touch)
+
+    async def probe(self) -> None:
+        async with self._errand("write", "") as errand:
+            await errand.do_all(self._probe)
+
+    async def close(self) -> None:
+        pass
+
+    @asynccontextmanager
+    async def _errand(self, verb: str, name: str) -> AsyncIterator[_Errand]:
+        self._stuck = [thread for thread in self._stuck if thread.is_alive()]
+        if len(self._stuck) >= STUCK_MOST:
+            raise self._explained(TimeoutError(), verb, name)
+        errand = _Errand(self._idle)
+        try:
+            yield errand
+        except _DiskError as error:
+            raise self._explained(error.args[0], verb, name) from None
+        finally:
+            await errand.end()
+            if errand.is_late:
+                self._stuck.append(errand.thread)
+
+    def _explained(self, error: OSError, verb: str, name: str) -> TargetError:
+        what = f"cannot {verb} {self._shown}/{name}".removesuffix("/")
+        if isinstance(error, TimeoutError):
+            return TargetError(f"{what}: the disk gave no answer within {DEADLINE_S:g} s; check it", "slow")
+        what = f"{what}: {error.strerror}"
+        if error.errno in (errno.ENOSPC, errno.EDQUOT):
+            return TargetError(f"{what}; the disk is full, so make room there", "full")
+        if error.errno in (errno.EACCES, errno.EPERM):
+            return TargetError(f"{what}; give the user with the id {os.getuid()} access to it", "forbidden")
+        if error.errno == errno.EROFS:
+            remedy = "mount it for writing, and under systemd name it in ReadWritePaths"
+            return TargetError(f"{what}; {remedy}", "forbidden")
+        if error.errno in (errno.ENOTDIR, errno.ELOOP, errno.EISDIR):
+            return TargetError(f"{what}; a file, folder or link of somebody else is in the way")
+        if error.errno == errno.EINVAL and verb == "write":
+            return TargetError(f"{what}; the file system refuses this name: {_MOUNT_ANEW}")
+        return TargetError(f"{what}; check the disk")
+
+    # --- what follows runs in the thread of an errand
+
+    def _absent(self, what: str = "is not there") -> TargetError:
+        return TargetError(f"the folder {self._shown} {what}; is its disk mounted?", "no-bucket")
+
+    def _descend(self, held: ExitStack, parts: builtins.list[bytes], *, create: bool = False) -> int:
+        """Open a folder below the root."""
+        try:
+            folder = os.open(self._root, _FOLDER)
+        except FileNotFoundError:
+            raise self._absent() from None
+        except NotADirectoryError:
+            raise TargetError(f"{self._shown} is not a folder", "no-bucket") from None
+        held.callback(os.close, folder)
+        for part in parts:
+            _move(folder, part, create=create)
+        return folder
+
+    def _is_folder(self, held: ExitStack, prefix: str) -> bool:
+        try:
+            self._descend(held, _parts(prefix.removesuffix("/")) if prefix else [])
+        except _ABSENT:
+            return False
+        return True
+
+    def _begin(self, held: ExitStack, name: str) -> tuple[BinaryIO, Callable[[], None]]:
+        """A new file, and the function that gives it its name."""
+        *above, last = _parts(name)
+        try:
+            incoming = self._descend(held, [OWN])
+            _move(incoming, INCOMING, create=True)
+        except FileNotFoundError:
+            raise self._absent("holds no backup") from None
+        self._sweep(incoming)
+        temporary = secrets.token_hex(16).encode()
+        file = os.fdopen(_create(incoming, temporary), "wb")
+        held.callback(_unlink, incoming, temporary)
+        held.enter_context(file)
+
+        def commit() -> None:
+            _sync(file)
+            for left in reversed(range(20)):
+                try:
+                    folder = self._descend(held, above, create=True)
+                    os.rename(temporary, last, src_dir_fd=incoming, dst_dir_fd=folder)
+                    break
+                except FileNotFoundError:  # a deletion has removed an empty folder on the way
+                    if not left:
+                        raise
+            _sync_upwards(folder, len(above))  # whoever has made one of them may not have synced it yet
+
+        return file, commit
+
+    def _sweep(self, incoming: int) -> None:
+        if time.monotonic() >= self._sweep_at:
+            self._sweep_at = time.monotonic() + LEFTOVER_S
+            with suppress(OSError), os.scandir(incoming) as entries:
+                os.utime(incoming)
+                now = os.fstat(incoming).st_mtime
+                for entry in entries:
+                    with suppress(OSError):
+                        if entry.stat(follow_symlinks=False).st_mtime < now - LEFTOVER_S:
+                            os.unlink(entry.name, dir_fd=incoming)
+
+    def _open(self, held: ExitStack, name: str) -> tuple[BinaryIO, int]:
+        *above, last = _parts(name)
+        with suppress(*_ABSENT):
+            folder = self._descend(held, above)
+            if stat.S_ISREG(os.stat(last, dir_fd=folder, follow_symlinks=False).st_mode):
+                fd = os.open(last, os.O_RDONLY | os.O_NOFOLLOW, dir_fd=folder)
+                return held.enter_context(os.fdopen(fd, "rb")), os.fstat(fd).st_size
+        raise TargetError(f"{self._shown}/{name} is missing", "missing")
+
+    def _inside(self, prefix: str) -> Iterator[tuple[str, os.DirEntry[bytes]]]:
+        """The entries of a folder that may be a backup's."""
+        with suppress(*_ABSENT), os.scandir(self._root + b"/" + prefix.encode()) as entries:
+            for entry in entries:
+                with suppress(UnicodeDecodeError):
+                    name = entry.name.decode()
+                    if not entry.is_symlink() and prefix + name not in ("lost+found", ".atoll/.incoming"):
+                        yield name, entry
+
+    def _walk(self, prefix: str) -> Generator[Entry | None, None, None]:
+        """Yield each file, and None for other work. A folder with many subfolders is read twice, not kept in memory."""
+        with ExitStack() as held:
+            if not self._is_folder(held, prefix):
+                return
+        before = os.stat(self._root)
+        stack: builtins.list[Iterator[str]] = [iter([prefix])]
+        while stack:
+            yield None
+            if (folder := next(stack[-1], None)) is None:
+                stack.pop()
+                continue
+            below: builtins.list[str] = []
+            for name, entry in self._inside(folder):
+                if entry.is_file():
+                    with suppress(FileNotFoundError):
+                        found = entry.stat()
+                        yield Entry(folder + name, found.st_size, found.st_mtime_ns // 1000)
+                    continue
+                if len(below) <= PAGE and entry.is_dir():
+                    below.append(f"{folder}{name}/")
+                yield None
+            if below:
+                stack.append(iter(below) if len(below) <= PAGE else self._subfolders(folder))
+        if not os.path.isdir(self._root) or not os.path.samestat(before, os.stat(self._root)):
+            raise self._absent("went away while it was listed")
+
+    def _subfolders(self, prefix: str) -> Iterator[str]:
+        return (f"{prefix}{name}/" for name, entry in self._inside(prefix) if entry.is_dir())
+
+    def _probe(self, held: ExitStack) -> None:
+        with ExitStack() as undo:
+            for path in (self._root, os.path.join(self._root, OWN), os.path.join(self._root, OWN, INCOMING)):
+                try:
+                    os.mkdir(path, 0o700)
+                    undo.callback(_rmdir, path)
+                except FileExistsError:
+                    pass
+                except FileNotFoundError:
+                    raise self._absent("cannot be made, as the one above it is not there") from None
+            self._try_names()
+            with suppress(PermissionError):  # of the folder above the root
+                _sync_upwards(self._descend(held, [OWN]), 2)
+            undo.pop_all()
+
+    def _try_names(self) -> None:
+        with ExitStack() as held:
+            trial = secrets.token_hex(16).encode()
+            incoming = self._descend(held, [OWN, INCOMING])
+            folder = self._descend(held, [OWN, INCOMING, trial], create=True)
+            held.callback(os.rmdir, trial, dir_fd=incoming)
+            for name in PROBED:
+                try:
+                    os.close(_create(folder, name.encode()))
+                except FileExistsError:
+                    raise self._unfit(
+                        f"takes {name!a} for another name, such as one in another case"
+                    ) from None
+                except OSError as error:
+                    if error.errno not in (errno.EINVAL, errno.EILSEQ, errno.ENAMETOOLONG, errno.ENOENT):
+                        raise
+                    raise self._unfit(
+                        f"refuses a name of {len(name)} characters like {name[:20]!a}"
+                    ) from None
+                held.callback(_unlink, folder, name.encode())
+            if {os.fsencode(name) for name in os.listdir(folder)} != {name.encode() for name in PROBED}:
+                raise self._unfit("changes the names of files")
+            # A backup that is there already must still take new settings.
+            if not os.path.exists(os.path.join(self._root, OWN, b"backup.json")):
+                self._try_windows_name(folder)
+
+    def _try_windows_name(self, folder: int) -> None:
+        try:
+            os.close(_create(folder, OF_WINDOWS.encode()))
+        except OSError as error:
+            if error.errno != errno.EINVAL:
+                raise
+            raise TargetError(
+                f"the file system of {self._shown} refuses names such as {OF_WINDOWS!a}, which keys may have; {_MOUNT_ANEW}"
+            ) from None
+        _unlink(folder, OF_WINDOWS.encode())
+
+    def _unfit(self, why: str) -> TargetError:
+        return TargetError(
+            f"the file system of {self._shown} {why}, as exFAT, FAT and Windows shares do; "
+            "a backup needs one like ext4, XFS, Btrfs or ZFS"
+        )
+
+
+def _parts(name: str) -> list[bytes]:
+    return [part.encode() for part in parts_of(name)]
+
+
+def _move(folder: int, name: bytes, *, create: bool = False) -> None:
+    """Make the descriptor stand for a neighbour. One for each level would be hundreds for a deep key."""
+    if create:
+        with suppress(FileExistsError):
+            os.mkdir(name, 0o700, dir_fd=folder)
+    other = os.open(name, _FOLDER | os.O_NOFOLLOW, dir_fd=folder)
+    try:
+        os.dup2(other, folder, inheritable=False)
+    finally:
+        os.close(other)
+
+
+def _sync_upwards(folder: int, levels: int) -> None:
+    os.fsync(folder)
+    for _ in range(levels):
+        _move(folder, b"..")
+        os.fsync(folder)
+
+
+def _create(folder: int, name: bytes) -> int:
+    return os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=folder)
+
+
+def _unlink(folder: int, name: bytes) -> None:
+    with suppress(OSError):
+        os.unlink(name, dir_fd=folder)
+
+
+def _rmdir(path: bytes) -> None:
+    with suppress(OSError):
+        os.rmdir(path)
+
+
+def _sync(file: BinaryIO) -> None:
+    file.flush()
+    os.fsync(file.fileno())
+
+
+def _page(found: Iterator[Entry | None]) -> tuple[list[Entry], bool]:
+    """The next entries, as many as a second gives, and whether more may follow."""
+    page: list[Entry] = []
+    until = time.monotonic() + 1
+    for entry in found:
+        if entry:
+            page.append(entry)
+        if len(page) >= PAGE or time.monotonic() > until:
+            return page, True
+    return page, False

@@ -1,0 +1,61 @@
+"""Encrypts the versions that a bucket held before it was encrypted. Upkeep uses this.
+
+A version keeps its id, times, ETag and metadata. Only its bytes are stored again. Then its head, or its row of history, is
+replaced by one that names the new bytes.
+
+REWRITE-1  A reference says which attempt needs a chunk, and an attempt is dead when no row names it (GARBAGE-1). So the new
+    chunks belong to an attempt of their own, which the head names as its `holder`. From then on the references to the plain
+    chunks are garbage, even if this peer dies before it drops them.
+REWRITE-2  The new attempt does not tell in which row of history its version is. So the references of the new chunks point
+    back to that row, from which garbage collection also finds the head (`naming`).
+"""
+
+from __future__ import annotations
+
+from peer.objects.encryption.bucketkeys import KeyId
+from peer.objects.heads import HOLDER, INLINE, Bucket, Head
+from peer.objects.layout import named_in
+from peer.objects.versions.history import Row
+from peer.objects.writes import Writes
+
+
+class Rewriting:
+    """Encrypts versions that are stored as plain bytes; one for each peer."""
+
+    def __init__(self, writes: Writes) -> None:
+        self._writes = writes
+
+    async def encrypt(self, known: Bucket, key: bytes, version: str) -> bool:
+        """Encrypt a version with its bucket's key, within the workers' limit of bytes a second, and return True. Return
+        False if the version is gone, is a delete marker, or was changed meanwhile. Also return False if it has the key
+        already; an outdated copy in history is then updated (`History.renew`). Raises as `Rekeying.head` and
+        `History.swap`."""
+        writes = self._writes
+        history = writes.history(known, key)
+        found = await history.find(version, want_side=True)
+        if found is None or found.head.is_marker:
+            return False
+        old, new = KeyId(known.id, found.head.key_number), KeyId.of(known)
+        if old.is_as(new):
+            await history.renew(found.head)
+            return False
+        with writes.replica.attempts.one() as attempt:
+            back = history.row if found.head.is_null else history.row_of(Row.of(found.head))
+            head, side = await writes.rekeying.head(
+                found.head, found.side, old, new, attempt, back, writes.replica.throttle.spend
+            )
+            if head.kind != INLINE:
+                more = {**(head.more or {}), HOLDER: attempt}
+                head = head._replace(attempt=found.head.attempt, more=more)
+            done = False
+            try:
+                done = await history.swap(found.head, head, side)
+            finally:
+                if not done and head.kind != INLINE:
+                    writes.abandon(attempt, back, named_in(head))
+        return done
+
+
+def is_plain(bucket: Bucket, head: Head) -> bool:
+    """Whether a version still has to be encrypted: its bucket has a key that it lacks. False for a delete marker."""
+    return head.key_number != bucket.key_number != 0 and not head.is_marker

@@ -1,0 +1,677 @@
+"""The worker that maintains buckets: it carries out lifecycle rules, encrypts what a bucket held before it was
+encrypted, and finishes what crashed peers left undone.
+
+Once an hour each peer walks over all buckets, and in each over the shards of which it is the first living owner. It looks at
+its own copy of the rows, which takes no messages. A row is only a hint that something may have to be done. The job that does
+it reads the register first, so an outdated copy does no harm:
+
+UPKEEP-1  An object or version expires only if it is still as it was judged, tags included (`Conditions.judged`). An old
+    version expires only while it is not the current one. So changes that clients have made since are respected.
+UPKEEP-2  Old versions are judged by a listing of all versions of their key. This peer's copy may still have versions
+    that were removed, which would count as newer ones.
+UPKEEP-3  Rows of deleted buckets are deleted. A bucket counts as deleted if its id is missing in a listing of all
+    buckets that began after the rows were found. Rows are kept while any part of that listing fails.
+UPKEEP-4  A bucket's rows are not read again while its settings and this peer's shards are the same (`Visited`), and nothing
+    in them can have expired. Only the keys whose rows have changed since are examined, unless they number more than
+    CHANGED_MOST. The gates of a partition behind which no row was left are not read again while its digest is the same.
+
+If two peers both consider themselves the first living owner, they do the same work twice, which changes nothing.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from functools import partial
+from itertools import islice, starmap
+from math import inf
+from typing import Any, Final, NamedTuple, assert_never
+
+import msgpack
+from blake3 import blake3
+
+from peer.errors import AtollError, Corrupt, Unavailable
+from peer.objects.buckets import is_changing
+from peer.objects.conditions import Conditions
+from peer.objects.encryption.backfill import is_plain
+from peer.objects.encryption.bucketkeys import keys_space, made_us
+from peer.objects.heads import (
+    BUCKET_ID_BYTES,
+    DELETING,
+    KEPT,
+    NEVER,
+    Bucket,
+    Head,
+    Unsettled,
+    bucket_names,
+    version_at,
+)
+from peer.objects.keyrows import (
+    KEY_TABLES,
+    HeadRow,
+    HistoryRow,
+    KeyRow,
+    PartRow,
+    UnsettledRow,
+    UploadRow,
+    read_row,
+)
+from peer.objects.lifecycle.rules import DAY_S, SETTING, Lifecycle, VersionsOfKey
+from peer.objects.multipart.completion import is_stale
+from peer.objects.multipart.parts import COMPLETING
+from peer.objects.renames import renames_space
+from peer.objects.settings import settings_space
+from peer.objects.store import Objects
+from peer.objects.versions.history import column_of, copy_of
+from peer.objects.versions.listing import VersionLister
+from peer.objects.versions.locks import Lock
+from peer.replication import meta
+from peer.replication.ballot import counter_of
+from peer.replication.env import RowStore, read_rows, warm_rows
+from peer.replication.keys import (
+    GATE,
+    OBJECT,
+    PART,
+    PREFIX_BYTES,
+    UPLOAD,
+    Space,
+    escaped,
+    key_in,
+    prefix_end,
+    shard_prefix,
+)
+from peer.replication.messages import NO_GATE
+from peer.replication.ownrows import OwnRows, intact_payload
+from peer.replication.registers import judges
+from peer.replication.registers.acceptor import Stored
+from peer.replication.registers.gates import gate_passed
+from peer.replication.replica import Replica
+from peer.replication.workers import Job, PassWorker
+
+PASS_EVERY_S: Final = 3600.0
+KEEP_EVERY_S: Final = 5.0
+"""How often the position is made durable."""
+STARTING_S: Final = 30.0
+"""For so long after a start it is no failure if the buckets cannot be listed: the other peers may be starting, too."""
+ROWS_A_PAGE: Final = 500
+SHARDS_A_STEP: Final = 256
+BUCKETS_A_PAGE: Final = 100
+VERSIONS_A_PAGE: Final = 500
+PARTITIONS_A_STEP: Final = 64
+AT_ONCE: Final = 8
+KEY_AGE_S: Final = 3600.0
+"""From this age on, a key without a bucket was left behind. A younger one may belong to a bucket that is being created."""
+STRAYS_MOST: Final = 15_000
+"""How many rows of possibly deleted buckets are examined in one pass. Settings, keys and rows behind closed gates
+each have room for at least a third of them."""
+RENAMES_MOST: Final = 5000
+CHANGED_MOST: Final = 50_000
+KEYS_A_STEP: Final = 100
+_WALK = b"upkeep/walk"
+
+
+class PassPosition(NamedTuple):
+    """The position of a pass, kept durably: the buckets up to the name `done`, and in the next one the rows before `row`."""
+
+    done: str = ""
+    row: bytes = b""
+
+
+class ExaminedBucket(NamedTuple):
+    """The bucket that is being examined, with its lifecycle rules."""
+
+    bucket: Bucket
+    rules: Lifecycle
+
+    @property
+    def tables(self) -> tuple[int, ...]:
+        """Without versions, rules and encryption, only uploads and parts need upkeep."""
+        few = self.bucket.versioning == NEVER and not self.rules.rules and not self.bucket.key_number
+        return (UPLOAD, PART) if few else KEY_TABLES
+
+
+class Visited(NamedTuple):
+    """A visit of a bucket that has left nothing to do before `due_us`."""
+
+    mark: bytes
+    """A hash of the bucket's settings, and of the shards for which this peer was responsible."""
+    due_us: float
+
+
+class Changed(NamedTuple):
+    """What has changed in these `tables` of a bucket since its last visit began."""
+
+    tables: tuple[int, ...]
+    heads: set[bytes]
+    """For each key, the row key of its head."""
+
+
+class Upkeep(PassWorker):
+    """Does one peer's part of the work. `pass_every_s`: from the end of one pass to the beginning of the next; `day_s`: the
+    length of a day in lifecycle rules."""
+
+    name = "upkeep"
+    every_s = 0.5
+    rest_most_s = 60.0
+
+    def __init__(
+        self, replica: Replica, rows: RowStore, objects: Objects, *,
+        pass_every_s: float = PASS_EVERY_S, day_s: float = DAY_S,
+    ) -> None:  # fmt: skip
+        """Load the stored position, so that an interrupted pass goes on. `rows`: this peer's own copies of rows."""
+        super().__init__(replica.env, pass_every_s)
+        self._replica = replica
+        self._rows = rows
+        self._own = OwnRows(replica, rows)
+        self._objects = objects
+        self._day_s = day_s
+        stored = meta.load(rows, _WALK)
+        self._at = PassPosition(*msgpack.unpackb(stored)) if stored else PassPosition()
+        self._buckets: deque[Bucket] = deque()
+        self._list_after: str | None = self._at.done
+        """The name after which the next page of buckets begins; None once all are listed."""
+        self._visit: ExaminedBucket | None = None
+        self._kept_s, self._kept_rows = self.env.now(), 0
+        self._digests = replica.register_dataset.digests
+        self._visited: dict[bytes, Visited] = {}  # by the bucket's id (UPKEEP-4)
+        self._changed: dict[
+            bytes, Changed
+        ] = {}  # by the bucket's id; all rows count as changed without an entry
+        self._changed_keys = 0
+        self._heads: list[bytes] | None = None  # what is left of a visit that examines only changed keys
+        replica.acceptor.watchers.append(self._watch)
+        self._patient_until_s: float | None = None
+        self._listed: set[bytes] = set()  # the ids of the buckets that this pass has met
+        self._mark: bytes | None = None  # of the present visit, unless it has begun in the middle
+        self._mine: set[bytes] = set()  # the shards that the mark covers
+        self._due_us = inf  # when the rows that it has read so far have to be read again
+        self._no_strays: dict[int, bytes] = {}  # partition -> its mark when no row was behind a closed gate
+        self._plain = 0
+        """How many plain versions this pass has found in encrypted buckets, and not encrypted yet."""
+        self._partition = 0 if self._at == PassPosition() else 1 << 16
+        """The next partition to search for rows of deleted buckets. A pass that a restart interrupted has no complete
+        listing of the buckets, so it does not search."""
+        self._strays: dict[bytes, int] = {}
+        """By row whose bucket may be deleted: the generation that its gate accepts."""
+        self.detail = dict.fromkeys(
+            ("passes", "rows", "expired", "tidied", "strays", "encrypted", "plain"), 0
+        )
+
+    def summary(self) -> tuple[Any, Any, Any]:
+        """What need not be read again (UPKEEP-4)."""
+        changed = {id: (one.tables, list(one.heads)) for id, one in self._changed.items()}
+        return self._visited, self._no_strays, changed
+
+    def resume(self, summary: tuple[Any, Any, Any]) -> None:
+        """Go on from the `summary` of the last process."""
+        visited, self._no_strays, changed = summary
+        self._visited = {id: Visited(*one) for id, one in visited.items()}
+        self._changed = {id: Changed(tables, set(heads)) for id, (tables, heads) in changed.items()}
+        self._changed_keys = sum(len(one.heads) for one in self._changed.values())
+
+    def _watch(self, stored: Stored) -> None:
+        self._note_changed(stored.key)
+
+    def _note_changed(self, row: bytes) -> None:
+        """Have the next pass examine the key to which this row belongs."""
+        changed = self._changed.get(_bucket_of(row))
+        if changed is not None and row[0] in changed.tables:
+            self._changed_keys -= len(changed.heads)
+            changed.heads.add(bytes((OBJECT,)) + row[1:PREFIX_BYTES] + key_in(row))
+            self._changed_keys += len(changed.heads)
+            if self._changed_keys > CHANGED_MOST:
+                self._take_changed(max(self._changed, key=lambda id: len(self._changed[id].heads)))
+
+    def _take_changed(self, bucket: bytes) -> set[bytes] | None:
+        changed = self._changed.pop(bucket, None)
+        self._changed_keys -= len(changed.heads) if changed else 0
+        return changed.heads if changed else None
+
+    def start(self) -> None:
+        """Begin a pass that reads everything."""
+        self._visited.clear()
+        self._no_strays.clear()
+        self._patient_until_s = self.env.now()
+        super().start()
+
+    async def step(self) -> bool:
+        """If a pass is due, do its next step, and return whether to go on at once. A pass searches for rows of deleted
+        buckets, then examines the rows of each bucket and does the jobs that they need. Does nothing while the ring
+        changes, or the time is not known."""
+        epoch = self._replica.epoch
+        if not self.env.clocks.known:
+            return False
+        if epoch.previous is not None or self.env.now() < self._next_s:
+            return False  # while owners change, a new one may lack rows
+        if self._partition < 1 << epoch.partition_power:
+            await warm_rows(self.env, self._rows, partial(self._touch_strays, self._partition))
+            self._find_strays()
+            return True
+        if self._patient_until_s is None:
+            self._patient_until_s = self.env.now() + STARTING_S
+        try:
+            visit = await self._next_visit()
+        except Unavailable:
+            if self.env.now() >= self._patient_until_s:
+                raise
+            return False
+        if visit is None:
+            await self._end()
+            return False
+        mark, self._mark = self._mark, None  # it stays so if this step raises
+        jobs, row = await (
+            self._examine(visit) if self._heads is None else self._examine_keys(visit, self._heads)
+        )
+        await self._replica.throttle.each(jobs, self._do, AT_ONCE)
+        self._mark = mark
+        if row:
+            self._at = self._at._replace(row=row)
+        elif not self._heads:
+            self._at, self._visit = PassPosition(visit.bucket.name), None
+            if mark is not None:
+                self._visited[visit.bucket.id] = Visited(mark, self._due_us)
+        if self.env.now() >= self._kept_s + KEEP_EVERY_S and self.detail["rows"] != self._kept_rows:
+            await self._keep()
+        return True
+
+    async def _end(self) -> None:
+        """End a pass: finish interrupted renames, delete the rows of deleted buckets that it found (`_strays`), and set
+        the time of the next pass."""
+        intents = islice(self._rows_of(renames_space(self._power)), RENAMES_MOST)
+        renames = [partial(self._resume_rename, row[PREFIX_BYTES:]) for row, _ in intents]
+        await self._replica.throttle.each(renames, self._do, AT_ONCE)
+        strays = [partial(self._delete_stray, *stray) for stray in self._strays.items()]
+        await self._replica.throttle.each(strays, self._do, AT_ONCE)
+        self._end_pass()
+        self.detail["plain"], self._plain = self._plain, 0
+        self._partition, self._list_after = 0, ""
+        self._strays.clear()
+        self._visited = {id: one for id, one in self._visited.items() if id in self._listed}
+        for id in self._changed.keys() - self._listed:
+            self._take_changed(id)
+        self._listed.clear()
+        self._at = PassPosition()
+        await self._keep()
+
+    async def _keep(self) -> None:
+        """Store the position of the pass durably. A failed commit raises no error."""
+        self._kept_s, self._kept_rows = self.env.now(), self.detail["rows"]
+        await self.keep_position(self._rows, _WALK, self._at)
+
+    # --- the buckets
+
+    async def _next_visit(self) -> ExaminedBucket | None:
+        """Return the bucket to examine now; None at the end of the pass. Lists further buckets as needed, and takes
+        their rows out of `_strays` (UPKEEP-3). A bucket that `_open` does not open is skipped."""
+        while self._visit is None:
+            if not self._buckets:
+                if self._list_after is None:
+                    return None
+                found, self._list_after = await self._objects.buckets.page(self._list_after, BUCKETS_A_PAGE)
+                self._buckets.extend(found)
+                ids = {bucket.id for bucket in found}
+                self._listed |= ids
+                for row in [row for row in self._strays if _bucket_of(row) in ids]:
+                    del self._strays[row]
+                continue
+            bucket = self._buckets.popleft()
+            await self._do(partial(self._open, bucket))
+            if self._visit is None:
+                self._at = PassPosition(bucket.name)
+        return self._visit
+
+    async def _open(self, bucket: Bucket) -> None:
+        """Read a bucket's lifecycle rules and set `_visit`, unless it needs none (UPKEEP-4). If the bucket is being
+        deleted or its settings are changing, leave `_visit` unset. This peer then tries to finish that change, if it is
+        responsible for the bucket's record. Raises Corrupt if the rules cannot be decoded; the pass then skips the whole
+        bucket."""
+        if bucket.state == DELETING or is_changing(bucket):
+            if self._own.is_mine(bucket_names(self._power).row_key(bucket.name.encode())):
+                await self._objects.buckets.find(bucket.name, fresh=True)
+            return
+        content = await self._objects.settings.of(bucket, SETTING)
+        rules = Lifecycle(()) if content is None else Lifecycle.decode(content, self._day_s)
+        visit, mark = ExaminedBucket(bucket, rules), self._mark_of(bucket, content)
+        last, heads = self._visited.get(bucket.id), self._take_changed(bucket.id)
+        self._changed[bucket.id] = Changed(visit.tables, set())
+        if last is None or heads is None or last.mark != mark or last.due_us <= self.env.clocks.cautious_us():
+            self._heads, self._due_us = None, inf
+        elif mine := sorted(
+            (row for row in heads if row[PREFIX_BYTES - 2 : PREFIX_BYTES] in self._mine), reverse=True
+        ):
+            self._heads, self._due_us = mine, last.due_us
+        else:
+            return
+        self._visited.pop(bucket.id, None)
+        self._visit, self._mark = visit, None if _bucket_of(self._at.row) == bucket.id else mark
+
+    def _mark_of(self, bucket: Bucket, rules: bytes | None) -> bytes:
+        """`Visited.mark` as it is now."""
+        mine = [row[-2:] for row in self._shards(bucket) if self._own.is_mine(row)]
+        self._mine = set(mine)
+        settings = [mine, self._replica.tag, bucket.versioning, bucket.key_number, rules, self._day_s]
+        return blake3(msgpack.packb(settings)).digest(8)
+
+    def _shards(self, bucket: Bucket) -> Iterator[bytes]:
+        return (self._shard(bucket, GATE, shard) for shard in range(bucket.shards))
+
+    def _again(self, at_us: float = 0.0) -> None:
+        """Have the present bucket visited again from this time on, even if nothing changes."""
+        self._due_us = min(self._due_us, at_us)
+
+    def _failed(self, error: AtollError) -> None:
+        self._again()
+        super()._failed(error)
+
+    # --- rows of a bucket
+
+    async def _examine(self, visit: ExaminedBucket) -> tuple[list[Job], bytes]:
+        """Examine this peer's next rows of a bucket, in the shards for which it is responsible. Return the jobs that they
+        may need, and the row to go on with, b"" at the end."""
+        bucket, tables = visit.bucket, visit.tables
+        jobs: list[Job] = []
+        row = self._at.row if _bucket_of(self._at.row) == bucket.id else self._shard(bucket, tables[0], 0)
+        for _ in range(SHARDS_A_STEP):
+            if self._own.is_mine(row):
+                page = await self._page(bucket, row, prefix_end(row[:PREFIX_BYTES]))
+                passed = self._judge(visit, page, jobs)
+                if len(page) == ROWS_A_PAGE:
+                    return jobs, max(page[-1][0] + b"\0", passed)
+            elif row[PREFIX_BYTES - 2 : PREFIX_BYTES] in self._mine:
+                self._again()  # it was this peer's when the mark was taken
+            shard = int.from_bytes(row[PREFIX_BYTES - 2 : PREFIX_BYTES], "big")
+            after = [table for table in tables if table > row[0]]
+            if not after and shard + 1 == bucket.shards:
+                return jobs, b""
+            row = self._shard(bucket, after[0], shard) if after else self._shard(bucket, tables[0], shard + 1)
+        return jobs, row
+
+    async def _examine_keys(self, visit: ExaminedBucket, heads: list[bytes]) -> tuple[list[Job], bytes]:
+        """As `_examine`, for the next changed keys, which are taken out of `heads`."""
+        jobs: list[Job] = []
+        enough = self.detail["rows"] + ROWS_A_PAGE
+        for _ in range(min(KEYS_A_STEP, len(heads))):
+            head = heads.pop()
+            for table in visit.tables:
+                start = bytes((table,)) + head[1:PREFIX_BYTES] + escaped(head[PREFIX_BYTES:])
+                start, end = (head, head + b"\0") if table == OBJECT else (start, prefix_end(start))
+                while start:
+                    page = await self._page(visit.bucket, start, end)
+                    passed = self._judge(visit, page, jobs)
+                    start = max(page[-1][0] + b"\0", passed) if len(page) == ROWS_A_PAGE else b""
+            if self.detail["rows"] >= enough:
+                break
+        return jobs, b""
+
+    async def _page(self, bucket: Bucket, start: bytes, end: bytes) -> list[tuple[bytes, bytes]]:
+        """The next rows. If they are cold, the history that `_is_untidy` compares with them is fetched, too."""
+        scan = partial(self._rows.scan, "rows", start, end, ROWS_A_PAGE)
+
+        def touch() -> None:
+            for row, _ in scan():
+                if row[0] == OBJECT and bucket.versioning != NEVER:
+                    first = bucket.history(self._power).row_key(row[PREFIX_BYTES:], b"")
+                    self._rows.scan("rows", first, prefix_end(first), 1)
+
+        return await read_rows(self.env, self._rows, scan, touch=touch)
+
+    def _shard(self, bucket: Bucket, table: int, shard: int) -> bytes:
+        """Return the prefix of the rows in a shard."""
+        return shard_prefix(table, bucket.id, shard, self._power)
+
+    def _judge(self, visit: ExaminedBucket, page: Sequence[tuple[bytes, bytes]], jobs: list[Job]) -> bytes:
+        """Append the jobs that these rows may need to `jobs`. Damaged rows are skipped, and so are those that cannot be
+        decoded, whose error goes to `_failed`. Return a row key below which the scan may skip all rows; b"" if no row
+        was judged."""
+        self.detail["rows"] += len(page)
+        now_us, passed, job = self.env.clocks.cautious_us(), b"", None
+        for row, stored in page:
+            if row >= passed and (payload := intact_payload(row, stored)) is not None:
+                try:
+                    found = read_row(row, payload)
+                    passed, job = self._job_for(visit, found, now_us)
+                    if due_us := self._due_of(visit.rules, found, job is not None, now_us):
+                        self._again(due_us)
+                    else:
+                        self._note_changed(row)
+                except Corrupt as error:  # most likely written by a newer version
+                    self._failed(error)
+                    continue
+                jobs += [] if job is None else [job]
+        return passed
+
+    def _job_for(self, visit: ExaminedBucket, found: KeyRow, now_us: int) -> tuple[bytes, Job | None]:
+        """Return a row key below which the scan may skip all rows, and the first job that this row may need. One job
+        covers the expiry of all old versions of a key, or all parts of an upload."""
+        (bucket, rules), row, key = visit, found.row, found.key
+        match found:
+            case UnsettledRow():
+                return row, partial(self._tidy, bucket, key, found.mark)
+            case HeadRow(head=head):
+                if self._is_untidy(bucket, key, head):
+                    return row, partial(self._tidy, bucket, key, head)
+                if (expiry := rules.expiry(key, head)) and expiry[0] <= now_us:
+                    return row, partial(self._expire, bucket, key, head)
+            case HistoryRow(head=head):
+                if rules.may_be_expired(key, head, now_us):
+                    return prefix_end(found.prefix), partial(self._expire_and_encrypt, visit, found)
+            case UploadRow() if rules.aborts(key, counter_of(found.upload), now_us):
+                return prefix_end(found.prefix), partial(self._abort, bucket, key, found.upload)
+            case UploadRow() | PartRow():
+                end = partial(self._end_upload, bucket, key, found.upload)
+                return prefix_end(found.prefix), end if self._is_left(found) else None
+            case _:
+                assert_never(found)
+        return row, partial(self._encrypt, bucket, key, head) if is_plain(bucket, head) else None
+
+    @staticmethod
+    def _due_of(rules: Lifecycle, found: KeyRow, has_job: bool, now_us: int) -> float:
+        """From when a row has to be judged again, even if it stays as it is; 0: in the next pass. The job of an old
+        version says that itself."""
+        match found:
+            case HistoryRow(head=head):
+                return rules.next_change_us(found.key, head, now_us)
+            case _ if has_job:
+                return 0.0
+            case HeadRow(head=head):
+                expiry = rules.expiry(found.key, head)
+                return min(expiry[0] if expiry else inf, rules.next_change_us(found.key, head, now_us))
+            case UploadRow() if found.record().state == COMPLETING:
+                return 0.0
+            case UploadRow():
+                abortion = rules.abortion(found.key, counter_of(found.upload))
+                return abortion[0] if abortion else inf
+        return inf
+
+    def _is_left(self, found: UploadRow | PartRow) -> bool:
+        """Whether this peer's rows show a completion that was given up, or a part without its upload."""
+        if isinstance(found, PartRow):
+            return self._own.payload(found.upload_row) is None
+        record = found.record()
+        return record.state == COMPLETING and is_stale(record, self.env)
+
+    # --- what is done
+
+    def _is_untidy(self, bucket: Bucket, key: bytes, head: Head) -> bool:
+        """Whether this peer's rows show an unfinished change of the key's versions: a delete marker in the head, a
+        replaced null version in history, or a copy in history that the head does not flag as KEPT."""
+        if head.is_marker:
+            return True
+        if bucket.versioning == NEVER or (head.flags & KEPT and not head.is_null):
+            return False
+        row = bucket.history(self._power).row_key(key, column_of(head.place, head.is_null))
+        copy = self._own.payload(row)
+        return copy is not None and not (head.flags & KEPT and copy == copy_of(head))
+
+    async def _tidy(self, bucket: Bucket, key: bytes, head: Head | Unsettled) -> None:
+        """Finish what was left undone with the versions of a key (`_is_untidy`). `head`: as this peer's copy has it."""
+        history = self._objects.history(bucket, key)
+        if isinstance(head, Unsettled):
+            await history.settle()
+        else:
+            await history.tidy(head)
+            if not head.is_marker and not head.flags & KEPT:
+                await history.note_copy(head)
+        self._did("tidied")
+
+    async def _expire(self, bucket: Bucket, key: bytes, head: Head) -> None:
+        """Delete an expired current version, as a client would: in a bucket with versions, by a delete marker. Raises
+        Conflict or NotFound if it is no longer `head` (UPKEEP-1)."""
+        await self._objects.delete(bucket.name, key, Conditions(judged=head))
+        self._did("expired")
+
+    async def _encrypt(self, bucket: Bucket, key: bytes, head: Head) -> None:
+        """Encrypt a version that the bucket held before it was encrypted. If that raises, the version stays counted in
+        `_plain`."""
+        self._again()
+        self._plain += 1
+        self.detail["plain"] = max(self.detail["plain"], self._plain)
+        if await self._objects.rewriting.encrypt(bucket, key, head.version):
+            self._did("encrypted")
+        self._plain -= 1
+
+    async def _abort(self, bucket: Bucket, key: bytes, upload: bytes) -> None:
+        """Abort a multipart upload, and count it as expired."""
+        await self._objects.multipart.abort(bucket.name, key, version_at(upload))
+        self._did("expired")
+
+    async def _resume_rename(self, attempt: bytes) -> None:
+        await self._objects.renames.resume(attempt)
+        self._did("tidied")
+
+    async def _end_upload(self, bucket: Bucket, key: bytes, upload: bytes) -> None:
+        """Remove the rows of an upload if it turns out to be completed or aborted (`Multipart.tidy`)."""
+        await self._objects.multipart.tidy(bucket, key, upload)
+        self._did("tidied")
+
+    async def _expire_and_encrypt(self, visit: ExaminedBucket, first: HistoryRow) -> None:
+        """Remove the expired old versions of a key. Then encrypt the plain ones that remain in the rows which the scan
+        skips: those from `first` on. A job that fails does not stop the others (`_do`)."""
+        await self._do(partial(self._expire_old, visit, first.key))
+        if visit.bucket.key_number:
+            for found in starmap(read_row, self._own.live(first.prefix, first.row)):
+                if isinstance(found, HistoryRow) and is_plain(visit.bucket, found.head):
+                    await self._do(partial(self._encrypt, visit.bucket, found.key, found.head))
+
+    async def _expire_old(self, visit: ExaminedBucket, key: bytes) -> None:
+        """Remove the old versions of a key that have expired and are not locked (UPKEEP-2). Also remove an expired
+        delete marker that was the key's only version. The first error, such as a Conflict, is raised and leaves the
+        rest to the next pass."""
+        bucket, rules = visit
+        now_us = self.env.clocks.cautious_us()
+        judge, after, more = VersionsOfKey(rules, key, now_us), "", True
+        while more:
+            lister = VersionLister(
+                self._replica, bucket, self._objects.current, prefix=key, delimiter=b"", limit=VERSIONS_A_PAGE
+            )
+            page = await lister.of_key(key, after)
+            for version in page.entries:
+                lock = Lock.of(version.head.more)
+                self._again(rules.next_change_us(key, version.head, now_us))
+                if judge.expired(version.head) and not lock.refusal(self.env.clocks.cautious_us()):
+                    await self._remove(bucket, key, Conditions(judged=version.head, old=True))
+                elif lock.until_us > now_us:
+                    self._again(lock.until_us)
+            after, more = ("", False) if page.next is None else (page.next[1], True)
+        if (marker := judge.useless()) is not None:
+            await self._remove(bucket, key, Conditions(judged=marker))
+
+    async def _remove(self, bucket: Bucket, key: bytes, expired: Conditions) -> None:
+        """Delete the version that `expired` has judged. Raises Conflict or NotFound if it has changed or was removed
+        since."""
+        assert expired.judged is not None
+        self._note_changed(bucket.objects(self._power).row_key(key))
+        await self._objects.delete(bucket.name, key, expired, version=expired.judged.version)
+        self._did("expired")
+
+    def _did(self, what: str) -> None:
+        """Count a finished job under `detail[what]`."""
+        self.detail[what] += 1
+        self.did()
+
+    # --- rows of deleted buckets
+
+    def _find_strays(self) -> None:
+        """Add rows that may belong to deleted buckets to `_strays`: those behind closed gates in the next
+        PARTITIONS_A_STEP partitions and, in the first call of a pass, settings and encryption keys. Only rows for which
+        this peer is responsible are added, up to STRAYS_MOST in all. Rows whose bucket exists are taken out again later
+        (UPKEEP-3)."""
+        partitions = range(self._partition, self._partition + PARTITIONS_A_STEP)
+        self._partition = partitions.stop
+        if not partitions.start:
+            self._note(self._settings(), STRAYS_MOST // 3)
+            self._note(self._keys(), 2 * STRAYS_MOST // 3)
+        for partition in partitions:
+            place = bytes((GATE,)) + partition.to_bytes(2, "big")
+            if partition < 1 << self._replica.epoch.partition_power and self._own.is_mine(place):
+                mark, before = self._digests.mark([partition]), len(self._strays)
+                if mark is None or self._no_strays.get(partition) != mark:
+                    self._note(self._behind_closed_gates(place), STRAYS_MOST)
+                    if mark is not None and len(self._strays) == before < STRAYS_MOST:
+                        self._no_strays[partition] = mark
+
+    def _touch_strays(self, first: int) -> None:
+        """Read the gates and settings that `_find_strays` looks at next (COLD-2)."""
+        prefixes = [bytes((GATE,)) + at.to_bytes(2, "big") for at in range(first, first + PARTITIONS_A_STEP)]
+        for space in () if first else (settings_space(self._power), keys_space(self._power)):
+            prefixes += map(space.prefix, range(space.shards))
+        for prefix in prefixes:
+            next(self._own.live(prefix), None)
+
+    def _note(self, rows: Iterator[tuple[bytes, int]], most: int) -> None:
+        """Add pairs (row key, `gate` for its deletion) to `_strays`, until that has `most` entries in all."""
+        for row, passes in rows:
+            if len(self._strays) >= most:
+                return
+            self._strays[row] = passes
+
+    def _settings(self) -> Iterator[tuple[bytes, int]]:
+        """Yield (row key, NO_GATE) for the settings of buckets for which this peer is responsible."""
+        return ((row, NO_GATE) for row, _ in self._rows_of(settings_space(self._power)))
+
+    def _keys(self) -> Iterator[tuple[bytes, int]]:
+        """Yield (row key, NO_GATE) for the encryption keys for which this peer is responsible. Those younger than
+        KEY_AGE_S are left out: a bucket's key is made before the record of its name."""
+        for row, payload in self._rows_of(keys_space(self._power)):
+            try:
+                made = made_us(row, payload)
+            except Corrupt as error:  # most likely written by a newer version
+                self._failed(error)
+                continue
+            if made is not None and made < self.env.clocks.cautious_us() - KEY_AGE_S * 1e6:
+                yield row, NO_GATE
+
+    def _rows_of(self, space: Space) -> Iterator[tuple[bytes, bytes]]:
+        """Yield (row key, payload) for the live rows in those shards of a space for which this peer is responsible. It
+        begins with a random shard, as there may be more rows than one pass examines."""
+        first = int(self.env.rng.random() * space.shards)
+        for shard in range(first, first + space.shards):
+            prefix = space.prefix(shard % space.shards)
+            if self._own.is_mine(prefix):
+                yield from self._own.live(prefix)
+
+    def _behind_closed_gates(self, place: bytes) -> Iterator[tuple[bytes, int]]:
+        """Yield the rows behind closed gates in a partition, each with the number that passes its gate
+        (`gates.BEHIND`). `place`: the prefix of the partition's gate rows."""
+        for gate, payload in self._own.live(place):
+            passes = gate_passed(payload)
+            if passes < NO_GATE:  # it is closed
+                for table in KEY_TABLES:
+                    yield from ((row, passes) for row, _ in self._own.live(bytes((table,)) + gate[1:]))
+
+    async def _delete_stray(self, row: bytes, passes: int) -> None:
+        """Delete a row of a deleted bucket. `passes`: the number that passes the bucket's closed gate (`gates.BEHIND`),
+        or NO_GATE for a setting or an encryption key."""
+        await self._replica.registers.change(row, judges.delete, gate=passes)
+        self._did("strays")
+
+    @property
+    def _power(self) -> int:
+        """The ring has 2 ** `_power` partitions."""
+        return self._replica.epoch.partition_power
+
+
+def _bucket_of(row: bytes) -> bytes:
+    """Return the id of the bucket that a row belongs to."""
+    at = PREFIX_BYTES if row[:1] < bytes((GATE,)) else 3
+    return row[at : at + BUCKET_ID_BYTES]

@@ -1,0 +1,115 @@
+"""Stores a range of an object as a part of an upload. Chunks that lie completely in the range get new references. Of chunks
+that the range cuts, the bytes are stored again, and so are all bytes if the part has another key than the object."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import NamedTuple
+
+from blake3 import blake3
+
+from peer.errors import Corrupt
+from peer.objects.encryption.bucketkeys import KeyId
+from peer.objects.encryption.ciphers import BucketCipher
+from peer.objects.heads import INLINE, PIECE_MANIFESTS, PIECES, Found
+from peer.objects.layout import Lists, Piece, Pieces
+from peer.objects.upload import BUFFER_WAIT_S, REFERRED_AT_ONCE, EtagOfDigests, Stored, StoredChunk, Uploads
+from peer.replication.chunks.coordinator import Chunks
+
+
+class PartKey(NamedTuple):
+    """The key that a part gets, and its cipher; None if the part is not encrypted."""
+
+    key: KeyId
+    cipher: BucketCipher | None
+
+
+class Excerpt:
+    """Bytes [start, stop) of an object, to be stored as a part. Used like `peer.objects.upload.Upload`."""
+
+    def __init__(
+        self, uploads: Uploads, source: Found, start: int, stop: int, attempt: bytes, back: bytes,
+        opens: BucketCipher | None, seals: PartKey,
+    ) -> None:  # fmt: skip
+        """`attempt` and `back` become the references of the chunks. `opens` decrypts the source; None if it is not
+        encrypted. `seals` encrypts the part."""
+        self._uploads = uploads
+        self._chunks: Chunks = uploads.chunks
+        self._source = source
+        self._start, self._stop = start, stop
+        self._attempt, self._back = attempt, back
+        chunk_bytes = uploads.chunk_bytes
+        kind = source.head.kind
+        self._opens, self._seals = opens, seals.cipher
+        self._same_key = KeyId(source.bucket_id, source.head.key_number).is_as(seals.key)
+        self._sized = kind in (PIECES, PIECE_MANIFESTS) or (kind != INLINE and start % chunk_bytes != 0)
+        self._sized = self._sized or self._seals is not None
+        self._lists = Lists(self._store, chunk_bytes, sized=self._sized)
+        self._names: list[bytes] = []  # of chunks that still need references
+
+    async def _store(self, data: bytes) -> bytes:
+        """Store bytes as one chunk, without encrypting them, and return its name."""
+        return await self._uploads.store(data, self._attempt, self._back)
+
+    async def _store_text(self, data: bytes) -> StoredChunk:
+        """Store some of the object's bytes as a chunk, encrypted if the part is."""
+        with await self._uploads.pool.take(BUFFER_WAIT_S) as lease:
+            lease.fill(data)
+            return await self._uploads.put(lease, self._seals, self._attempt, self._back)
+
+    async def run(self) -> Stored:
+        """Store the range. All chunks have their references when this returns. Raises as `Chunks.get`,
+        `Chunks.refer_all`, `Chunks.put` and `Lists.add`, and Corrupt if the source's chunks do not fit its head or
+        cannot be decrypted."""
+        etag = EtagOfDigests()
+        if self._source.head.kind == INLINE:
+            data = (self._source.inline or b"")[self._start : self._stop]
+            pieces = None
+            if data:
+                await self._add(await self._store_text(data), len(data), etag)
+        else:
+            pieces = Pieces(self._chunks.load, self._source.head, self._uploads.chunk_bytes, self._start)
+        at = self._start
+        while pieces is not None and at < self._stop:
+            piece = await pieces.next()
+            if piece is None:
+                raise Corrupt("an object's head names fewer chunks than its size needs")
+            stop = min(piece.stop, self._stop)
+            await self._add(await self._part_of(piece, at, stop), stop - at, etag)
+            at = stop
+        await self._refer()
+        kind, names = await self._lists.end()
+        value = etag.value()
+        if self._sized:
+            # An upload of the same bytes has other chunks, so the ETag must not have the form of its ETag.
+            value = f"{blake3(value.encode()).hexdigest()[:32]}-0{value.rpartition('-')[2]}"
+        return Stored(kind, names, self._stop - self._start, value, None)
+
+    async def _add(self, chunk: StoredChunk, length: int, etag: EtagOfDigests) -> None:
+        """Append a stored chunk to the part's lists and to `etag`."""
+        etag.add(chunk.name)
+        await self._lists.add(chunk.name, length, chunk.salt)
+
+    async def _part_of(self, piece: Piece, start: int, stop: int) -> StoredChunk:
+        """Return a chunk with the object's bytes [start, stop), which lie in `piece`. That is the piece itself if the
+        range is all of it and the encryption key stays the same; its reference is queued for `_refer`. Otherwise a new
+        chunk is stored."""
+        if self._same_key and (start, stop) == (piece.start, piece.stop):
+            self._names.append(piece.name)
+            if len(self._names) >= REFERRED_AT_ONCE:
+                await self._refer()
+            return StoredChunk(piece.name, piece.name, piece.salt)
+        data = await self._chunks.load(piece.name, piece.length)
+        if self._opens is not None:
+            data = await self._uploads.work(len(data), partial(self._opens.opened, data, piece.salt))
+        return await self._store_text(data[start - piece.start : stop - piece.start])
+
+    async def _refer(self) -> None:
+        """Add references to the reused chunks that `_part_of` has queued, and empty the queue."""
+        await self._chunks.refer_all(self._names, self._attempt, self._back)
+        self._names.clear()
+
+    def names(self) -> list[tuple[bytes, int]]:
+        """Return what was stored or reused so far, as `Lists.names`, for garbage collection in case no part will name
+        it."""
+        return self._lists.names()

@@ -1,0 +1,234 @@
+"""The rows of uploads in parts that are not finished, and what a finished object stores about its parts.
+
+Both kinds of rows lie in the shard of the object's key:
+
+    UPLOAD   escaped key, upload id 20
+             [1, state, renewed, tried, follows, content type, metadata or nil, tags or nil, user id, key number,
+              map of more fields or nil]
+    PART     escaped key, upload id 20, number u16
+             [1, size, etag, modified us, attempt, kind, names, map of more fields or nil]
+
+`kind` and `names` are those of an object's head (`layout`), but never inline. Fields of the last map that this version does
+not know are kept.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+import msgpack
+
+from peer.errors import Corrupt, NotFound
+from peer.objects.heads import SUMS, Bucket, Head, fields_in, place_in
+from peer.objects.layout import PART_LISTS, names_in_head
+from peer.objects.versions.history import GarbageCan
+from peer.replication.keys import escaped, prefix_end
+from peer.replication.registers import judges
+from peer.replication.registers.coordinator import Assign
+from peer.replication.replica import Replica
+
+OPEN, COMPLETING = 1, 2
+PARTS_MOST = 10_000
+KEY_NUMBER = "key"
+"""The optional field of a part with the number of the bucket's key that it is encrypted with."""
+DROPPED_AT_ONCE = 16
+PARTS = "parts"
+"""The optional field of a head with the list of its upload's parts, if the list is short."""
+LIST_IN_HEAD = 512
+"""The longest list of parts, in bytes, that a head holds. A longer one is stored in chunks (`layout.PART_LISTS`)."""
+
+_pack = msgpack.Packer().pack
+
+
+class UploadRecord(NamedTuple):
+    """An upload in parts that is not finished."""
+
+    state: int
+    renewed: bytes
+    """The ballot that was issued when a peer last reported that it works at the completion."""
+    tried: bytes
+    """The ballot that was issued when the present completion began. The id of its operation is computed from it."""
+    follows: bytes
+    """The newest operation in the history of the object's head at that time."""
+    content_type: str
+    metadata: dict[str, str] | None
+    tags: dict[str, str] | None
+    user: bytes = b""
+    key_number: int = 0
+    more: dict[str, Any] | None = None
+
+    def encode(self) -> bytes:
+        """Return the payload of the upload's row."""
+        return bytes(_pack((1, *self)))
+
+    @staticmethod
+    def decode(payload: bytes) -> UploadRecord:
+        """Decode the row of an upload. Raises Corrupt."""
+        return UploadRecord(*fields_in(payload, (11,), "the record of an upload"))
+
+
+class PartRecord(NamedTuple):
+    """One part of an unfinished upload."""
+
+    size: int
+    etag: str
+    modified_us: int
+    attempt: bytes
+    kind: int
+    names: bytes
+    more: dict[str, Any] | None = None
+
+    @property
+    def key_number(self) -> int:
+        """The number of the key that its bytes are encrypted with; 0 if they are plain."""
+        number: int = (self.more or {}).get(KEY_NUMBER, 0)
+        return number
+
+    def encode(self) -> bytes:
+        """Return the payload of the part's row."""
+        return bytes(_pack((1, *self)))
+
+    @staticmethod
+    def decode(payload: bytes) -> PartRecord:
+        """Decode the row of a part. Raises Corrupt."""
+        return PartRecord(*fields_in(payload, (8,), "the record of a part"))
+
+
+class Part(NamedTuple):
+    """A part, as clients see it. `sums`: its checksums, such as "crc32": base64."""
+
+    number: int
+    size: int
+    etag: str
+    modified_us: int
+    sums: dict[str, str] | None
+
+    @staticmethod
+    def of(number: int, record: PartRecord) -> Part:
+        """Return what clients see of the stored part with this number."""
+        sums = (record.more or {}).get(SUMS)
+        return Part(number, record.size, record.etag, record.modified_us, sums)
+
+
+def upload_in(upload: str) -> bytes:
+    """Return the 20 bytes of an upload id that clients see. Raises NotFound (NoSuchUpload) if it is malformed."""
+    place = place_in(upload)
+    if place is None:
+        raise no_such_upload()
+    return place
+
+
+def no_such_upload() -> NotFound:
+    """The error (NoSuchUpload) for an upload that is finished, aborted or unknown."""
+    return NotFound(
+        "there is no such upload: it was finished or aborted, or never begun; check its id and the key",
+        code="NoSuchUpload",
+    )
+
+
+class UploadRows:
+    """The rows of one upload, for one request. `known`: the bucket as the coordinator knows it."""
+
+    def __init__(
+        self, replica: Replica, known: Bucket, key: bytes, upload: bytes, garbage: GarbageCan | None
+    ) -> None:
+        """`upload`: the 20 bytes of the upload's id. `garbage` is told of the chunks of replaced and removed parts."""
+        self.known = known
+        self.key = key
+        self.upload = upload
+        self._registers = replica.registers
+        self._scans = replica.scans
+        self._attempts = replica.attempts
+        self._garbage = garbage
+        power = replica.epoch.partition_power
+        self.head_row = known.objects(power).row_key(key)
+        self._row = known.uploads(power).row_key(key, upload)
+        self._parts = known.parts(power)
+
+    # --- the upload
+
+    async def read(self) -> UploadRecord | None:
+        """Return the upload's record; None if it was never begun, or was removed after a completion or an abort."""
+        payload = (await self._registers.read(self._row, gate=self.known.generation)).payload
+        return None if payload is None else UploadRecord.decode(payload)
+
+    async def create(self, record: UploadRecord) -> None:
+        """Write the upload's record, without checking whether one exists."""
+        await self._registers.change(self._row, lambda _: Assign(record.encode()), gate=self.known.generation)
+
+    async def swap(self, old: UploadRecord, new: UploadRecord | None) -> bool:
+        """Replace the record, or remove it, if it is still `old`. Return whether that was done."""
+        judge = judges.replace(old.encode(), None if new is None else new.encode())
+        return (await self._registers.change(self._row, judge, gate=self.known.generation)).done
+
+    async def remove(self) -> None:
+        """Remove the record, whatever it says."""
+        await self._registers.change(self._row, judges.delete, gate=self.known.generation)
+
+    # --- its parts
+
+    def part_row(self, number: int) -> bytes:
+        """Return the row key of a part. The references of its chunks point back to it."""
+        return self._parts.row_key(self.key, self.upload + number.to_bytes(2, "big"))
+
+    async def put_part(self, number: int, record: PartRecord | None) -> None:
+        """Store the record of a part, in the place of an earlier one; None removes it. The chunks of the earlier one,
+        if it is known, are reported as garbage. Raises Unavailable if the attempt of `record` is no longer open."""
+        wanted = Assign(None if record is None else record.encode())
+        judge = self._attempts.while_open(b"" if record is None else record.attempt, lambda _: wanted)
+        stands = await self._registers.change(self.part_row(number), judge, gate=self.known.generation)
+        if stands.replaced is not None and self._garbage is not None:
+            old = PartRecord.decode(stands.replaced)
+            self._garbage.replaced(old.attempt, *names_in_head(old))
+
+    async def parts(self, after: int, limit: int) -> tuple[list[tuple[int, PartRecord]], bool]:
+        """Return at most `limit` parts with numbers above `after`, in order; and whether there are more."""
+        prefix = escaped(self.key) + self.upload
+        start, end = prefix + (after + 1).to_bytes(2, "big"), prefix_end(prefix)
+        found: list[tuple[int, PartRecord]] = []
+        shard, gate = self._parts.shard_of(self.key), self.known.generation
+        while len(found) <= limit:
+            page = await self._scans.page(self._parts, start, end, limit + 1 - len(found), gate, shard=shard)
+            found += [
+                (int.from_bytes(column[-2:], "big"), PartRecord.decode(payload))
+                for column, payload in page.entries
+            ]
+            if page.bound is None:
+                break
+            start = page.bound + b"\0"
+        return found[:limit], len(found) > limit
+
+    async def drop_parts(self) -> None:
+        """Remove the rows of all parts of the upload, and report their chunks as garbage (`put_part`)."""
+        after, more = 0, True
+        while more:
+            found, more = await self.parts(after, DROPPED_AT_ONCE)
+            await asyncio.gather(*[self.put_part(number, None) for number, _ in found])
+            after = found[-1][0] if found else after
+
+
+# --- what a finished object stores about its parts
+
+
+def encode_parts(parts: Sequence[Part]) -> bytes:
+    """Encode the list of an object's parts: number, size and checksums of each."""
+    return bytes(_pack([(part.number, part.size, part.sums) for part in parts]))
+
+
+def decode_parts(listed: bytes, head: Head) -> list[Part]:
+    """Decode the list of an object's parts. They have no ETags, and the time of `head`. Raises Corrupt."""
+    try:
+        return [
+            Part(number, size, "", head.modified_us, sums) for number, size, sums in msgpack.unpackb(listed)
+        ]
+    except (ValueError, TypeError) as error:
+        raise Corrupt(f"the list of an object's parts cannot be decoded ({error})") from error
+
+
+def list_in(head: Head) -> tuple[bytes, bytes]:
+    """Return (encoded list, b"") if the head holds the list of its parts, (b"", chunk names) if chunks hold it, and
+    (b"", b"") for an object that was stored whole."""
+    more = head.more or {}
+    return more.get(PARTS, b""), more.get(PART_LISTS, b"")

@@ -1,0 +1,541 @@
+"""Puts a version from a backup back, at the place that it had: so it keeps its id, and its order among the others.
+
+That place is old, and may be of another cluster. VERSION-1 and VERSION-3 are there to keep the head above all rows of
+history, and to keep out of history what was never stored. These rules do the same:
+
+RESTORE-1  A version goes into the head only if its place is above those of all versions of its key, and the head has not
+    changed since they were read. Its ballot is above that place, so every later put gets a higher one.
+RESTORE-2  Any other version goes into its row of history, if that is empty (VERSION-4); this is its moment. A removal of
+    the current version may have missed the row. So the head is read again, and if it is below the row, it is settled anew.
+    If the peer dies just then, the repeated request does that.
+RESTORE-3  The old attempt only names the version; garbage collection may know it as dead. The chunks belong to a new
+    attempt, the `holder`, with back pointers as in REWRITE-2. A holder is written at most once, so STATE-1 holds. Every
+    restored head has one, so that no slow peer takes it for a head that it read before the version was removed.
+RESTORE-4  In a bucket with versions nothing is replaced. If the key has another null version, the restored one gets the id
+    of its place. No lock becomes weaker, and a delete marker hides no newer object.
+RESTORE-5  A version that is there, but damaged, is **mended**: its bytes are stored again under a new holder, as in
+    `rewriting`. All else stays, so no lock stands in the way.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from blake3 import blake3
+
+from peer.base.times import DAY_US
+from peer.errors import Abstained, AtollError, Conflict, Invalid, Lost, NotFound
+from peer.objects.commit import HeadChange
+from peer.objects.conditions import Conditions
+from peer.objects.copies import Changes, Copies
+from peer.objects.damage import Damage
+from peer.objects.encryption.bucketkeys import KeyId
+from peer.objects.heads import (
+    ACL,
+    HOLDER,
+    INLINE,
+    KEPT,
+    NEVER,
+    NULL,
+    NULL_VERSION,
+    RESTORED,
+    USER,
+    Bucket,
+    Found,
+    Head,
+    Unsettled,
+    stored_by,
+    version_at,
+)
+from peer.objects.layout import PART_LISTS, too_large
+from peer.objects.levels import need
+from peer.objects.multipart.parts import LIST_IN_HEAD, PARTS, Part, encode_parts
+from peer.objects.names import check_key
+from peer.objects.upload import (
+    Body,
+    Upload,
+    Uploads,
+    VerifiedUploads,
+    incomplete,
+    is_etag_of,
+    read_all,
+    stored_inline,
+)
+from peer.objects.versions.history import (
+    NULL_COLUMN,
+    STANDS,
+    TRIES,
+    History,
+    Row,
+    Say,
+    Version,
+    column_of,
+    contended,
+    decoded,
+    tell_replaced,
+)
+from peer.objects.versions.locks import COMPLIANCE, UNLOCKED, Default, Lock
+from peer.objects.writes import Writes
+from peer.replication.ballot import NONE, counter_of
+from peer.replication.registers.coordinator import Assign, Current, Keep
+
+LEVEL: Final = 3
+"""Peers of lower format levels know no holder, and would collect the chunks."""
+FRESH_US: Final = 7 * DAY_US
+"""For so long a restored version is not read again, so that an interrupted restore goes on quickly."""
+MENDED: Final = "a damaged object is mended"
+AHEAD_MOST_US: Final = 1000 * 365 * DAY_US
+"""How far a place may lie in the future. Later puts get higher ones (RESTORE-1), which must be restorable, too; so the bound
+moves with the clock."""
+_OF_BYTES: Final = (HOLDER, PARTS, PART_LISTS)
+"""The optional fields of a head that change when its bytes are stored again."""
+
+
+class Saved(NamedTuple):
+    """A version as a backup has it. `head` does not say where its bytes are. `encrypted`: its bucket was. `elsewhere`:
+    it had another bucket or key."""
+
+    head: Head
+    parts: list[Part]
+    encrypted: bool
+    elsewhere: bool = False
+
+
+class Content(NamedTuple):
+    """The bytes of a version, and their BLAKE3 in hex; "" if only the sender can check them, before it sends the last."""
+
+    body: Body
+    hash: str
+
+
+@dataclass(slots=True)
+class Result:
+    """What a restore of one version has done, and what is left to do. `why`: for the operator."""
+
+    wrote: bool = False
+    is_due: bool = False
+    is_refused: bool = False
+    wants_content: bool = False
+    replaces: bool = False
+    """Whether a newer object, or newer tags or a newer ACL, give way."""
+    why: str = ""
+
+
+class _Look(NamedTuple):
+    """What a key holds, as far as it concerns one saved version."""
+
+    reading: Current
+    """Of the head, before all else."""
+    head: Head | None
+    top: Head | None
+    """The head, or if that is empty, the newest row of history."""
+    same: Head | None
+    """The version at the saved one's place."""
+    null: bool
+    """Whether the saved one would be the null version."""
+
+
+class Restoring:
+    """One for each peer."""
+
+    def __init__(self, writes: Writes, uploads: Uploads, copies: Copies, damage: Damage) -> None:
+        self.damage = damage
+        self.writes = writes
+        self.uploads = uploads
+        self.copies = copies
+
+    async def put(
+        self, bucket: str, key: bytes, saved: Saved, content: Content | None, *, current: bool, dry: bool = False,
+        read: bool = True, only_mend: bool = False,
+    ) -> Result:  # fmt: skip
+        """Restore a version unless it is there. `current`: also make it the key's object, if need be as a new version.
+        It may be repeated. It sends no event, adds no default retention and obeys no quota. `content` is read only if
+        it is needed; unless it has its size and hash, Invalid is raised and nothing has changed.
+
+        A version that is there is mended if it is listed as damaged or, with `read`, cannot be read. `only_mend`: mend it
+        in any case, and do nothing else."""
+        check_key(key)
+        need(self.writes.replica.epoch, LEVEL)
+        if counter_of(saved.head.place) > self.writes.replica.env.wall_us() + AHEAD_MOST_US:
+            raise Invalid(
+                "this version cannot be restored: its id lies too far in the future", code="InvalidArgument"
+            )
+        with contextlib.ExitStack() as attempts:
+            one = _Restore(self, key, saved, content, attempts, current=current, dry=dry, read=read)
+            return await self.writes.in_bucket(bucket, one.mend if only_mend else one.run)
+
+
+class _Restore:
+    """The restore of one version, over all records of its bucket that it meets."""
+
+    def __init__(
+        self, restoring: Restoring, key: bytes, saved: Saved, content: Content | None, attempts: contextlib.ExitStack, *,
+        current: bool, dry: bool, read: bool,
+    ) -> None:  # fmt: skip
+        self._writes, self._uploads, self._copies = restoring.writes, restoring.uploads, restoring.copies
+        self._replica, self._keys = restoring.writes.replica, restoring.writes.rekeying.keys
+        self._key, self._saved, self._content = key, saved, content
+        self._attempts = attempts
+        self._current, self._dry, self._read = current, dry, read
+        self._damage = restoring.damage
+        self._result = Result()
+        self._began, self._holder = False, b""
+        self._stored: tuple[tuple[KeyId, bytes], Version] | None = None
+        """The key and the row for which the bytes were stored, and the version that names them, until it is written."""
+        self._accepted = False
+
+    async def run(self, known: Bucket) -> Result:
+        """Look at the key and make the next change, until none is left."""
+        versions = _Versions(self._replica, known, self._key, self._writes.garbage)
+        result, saved, above = self._result, self._saved.head, NONE
+        for _ in range(TRIES):
+            look = await versions.look(saved, above)  # first, as the owners refuse an outdated `known`
+            if why := self._refusal(known, look):
+                return replace(result, is_refused=True, why=why)
+            wanted = self._wanted(known, look)
+            is_top = look.top is None or look.top.place <= saved.place or known.versioning == NEVER
+            shown = None if look.head is None or look.head.is_marker else look.head
+            again = self._current and not saved.is_marker and not is_top and not _looks_like(shown, saved)
+            result.replaces |= shown is not None and (again or (known.versioning == NEVER and not look.same))
+            result.replaces |= look.same is not None and not _looks_like(look.same, saved)
+            if self._current and saved.is_marker and not is_top and shown is not None:
+                result.why = "the key was deleted at that time; the object that was stored since stays"
+            is_stranded = look.same is not None and is_top and not _is_current(look)
+            differs = look.same is not None and self._as_saved(wanted, look.same) != look.same
+            if look.same is not None and (damaged := await self._damaged(known, look.same, shown)):
+                mended = await self._mend(known, versions, damaged)
+                if mended.is_due or mended.is_refused:
+                    return mended
+                continue
+            if look.same is not None and not (again or is_stranded or differs):
+                return result
+            wants = look.same is None and saved.size > 0 and self._stored is None
+            if self._dry or (wants and self._content is None):
+                return replace(result, is_due=True, wants_content=wants)
+            if look.same is None:
+                version = await self._store(known, versions, wanted, read_back=bool(look.reading.ballot))
+                above = await (versions.push if is_top else versions.insert)(
+                    look, version, self._note_accepted
+                )
+                if is_top and self._stored is None:
+                    return result
+            elif is_stranded:
+                above = await versions.settle_anew(look)
+                result.wrote = True
+            elif differs:
+                await versions.describe(look.same.version, partial(self._as_saved, wanted))
+                result.wrote = True
+            elif await self._make_current(known, versions, look.same, shown):
+                return replace(result, wrote=True, why="a restored object is current again as a new version")
+        raise contended()
+
+    async def mend(self, known: Bucket) -> Result:
+        """Store the bytes of the saved version again, if the key has it."""
+        versions, saved = self._writes.history(known, self._key), self._saved.head
+        for version in (version_at(saved.place), NULL):
+            found = await versions.find(version)
+            if found is not None and found.head.place == saved.place:
+                if (found.head.etag, found.head.size) != (saved.etag, saved.size) or not saved.size:
+                    return Result(is_refused=True, why="the backup has other bytes under this version's id")
+                return await self._mend(known, versions, found.head)
+        return Result(why="a damaged object was replaced or deleted meanwhile")
+
+    async def _damaged(self, known: Bucket, same: Head, shown: Head | None) -> Head | None:
+        """The saved version if it is damaged, or else a newer one that stands for it as the key's object."""
+        stands_for_it = self._current and shown is not None and _looks_like(shown, self._saved.head)
+        for head in (same, shown) if stands_for_it and shown and shown.place != same.place else (same,):
+            is_fresh = self._replica.env.wall_us() < (head.more or {}).get(RESTORED, 0) + FRESH_US
+            read = self._read and not is_fresh
+            if head.holder != self._holder and await self._damage.fails(known, self._key, head, read=read):
+                return head
+        return None
+
+    async def _mend(self, known: Bucket, versions: History, same: Head) -> Result:
+        """RESTORE-5."""
+        if known.key_number and await self._damage.is_lost(await self._keys.chunk_of(KeyId.of(known))):
+            why = "the key of this encrypted bucket is lost; restore the bucket with --into another one"
+            return Result(is_refused=True, why=why)
+        if self._dry or self._content is None or self._began:
+            return replace(self._result, is_due=True, wants_content=True, why="it is damaged")
+        new, side = await self._store(known, versions, same, read_back=True)
+        for _ in range(TRIES):
+            # Also if the outcome is unknown; the walk of garbage collection decides then.
+            self._accepted = True
+            if await versions.swap(same, same._replace(**_bytes_of(new, same)), side):
+                await self._damage.forget(known.name, self._key, same.place, same.holder)
+                self._result.wrote, self._result.why, self._stored = True, MENDED, None
+                return self._result
+            self._accepted = False
+            found = await versions.find(same.version)  # its tags or its lock have changed
+            if found is None or found.head.holder != same.holder:
+                return self._result
+            same = found.head
+        raise contended()
+
+    def _note_accepted(self) -> None:
+        self._accepted, self._stored, self._result.wrote = True, None, True
+
+    def _refusal(self, known: Bucket, look: _Look) -> str:
+        saved, same = self._saved.head, look.same
+        if same is not None:
+            if (same.etag, same.size, same.is_marker) != (saved.etag, saved.size, saved.is_marker):
+                return "the key has another version with this id"
+            if known.versioning != NEVER:
+                return ""
+        if known.versioning == NEVER and saved.is_marker:
+            return "the bucket keeps no versions, so it has no delete markers"
+        if known.versioning == NEVER and not self._current and same is None:
+            return "the bucket keeps no old versions; enable its versioning first"
+        if self._saved.encrypted and not known.key_number and not saved.is_marker:
+            return "it comes from an encrypted bucket, and this bucket is not encrypted; encrypt it first"
+        if Default.of(known) is None and Lock.of(saved.more).refusal(self._replica.env.clocks.cautious_us()):
+            return "it is locked, and this bucket has no object lock; enable that first"
+        return ""
+
+    def _wanted(self, known: Bucket, look: _Look) -> Head:
+        """The saved head, as this bucket and key can hold it."""
+        head = self._saved.head
+        return head._replace(
+            flags=head.flags & ~NULL_VERSION | (NULL_VERSION if look.null else 0),
+            more=UNLOCKED.into(head.more) if Default.of(known) is None else head.more,
+        )
+
+    def _as_saved(self, wanted: Head, head: Head) -> Head:
+        """Return a version that is there with the tags and ACL of `wanted`, and the stronger of their locks."""
+        if head.place != wanted.place or head.is_marker:
+            return head
+        more = {name: value for name, value in (head.more or {}).items() if name != ACL}
+        more |= {ACL: acl} if (acl := (wanted.more or {}).get(ACL)) else {}
+        lock = _stronger(Lock.of(head.more), Lock.of(wanted.more), self._replica.env.clocks.cautious_us())
+        return head._replace(tags=wanted.tags, more=lock.into(more))
+
+    async def _store(self, known: Bucket, versions: History, head: Head, *, read_back: bool) -> Version:
+        """Store the bytes, once, and return the version that names them. `read_back`: equal chunks may be on the disks,
+        and damaged."""
+        purpose = (KeyId.of(known), versions.row_of(Row.of(head)))
+        if self._stored is not None and self._stored[0] == purpose:
+            return self._stored[1]
+        if self._began:  # the body is used up, and so is the holder (RESTORE-3)
+            raise contended()
+        self._began = True
+        if head.size > self._uploads.largest:
+            raise too_large(self._uploads.largest)
+        if read_back or self._saved.elsewhere:
+            self._uploads = VerifiedUploads(self._uploads)
+        holder = self._holder = self._attempts.enter_context(self._replica.attempts.one())
+        more = {name: value for name, value in (head.more or {}).items() if name not in _OF_BYTES}
+        more |= {HOLDER: holder, RESTORED: self._replica.env.wall_us()}
+        head = head._replace(kind=INLINE, names=b"", salt=b"", more=more)
+        version = Version(head, None) if head.is_marker else await self._upload(known, head, purpose[1])
+        self._stored = purpose, version
+        return version
+
+    async def _upload(self, known: Bucket, head: Head, back: bytes) -> Version:
+        uploads, parts = self._uploads, self._saved.parts
+        cipher = await self._writes.rekeying.keys.cipher(KeyId.of(known))
+        body = _Checked(self._content, head.size)
+        head = head._replace(key_number=known.key_number)
+        if head.size <= uploads.inline_max and not parts:
+            data = await read_all(body, head.size + 1)
+            if not data or is_etag_of(head.etag, data):  # reads check inline bytes by the ETag
+                stored = stored_inline(data, cipher)
+                return Version(head._replace(salt=stored.salt), stored.inline)
+            body.unread(data)
+        upload = Upload(uploads, body, head.holder, back, inline=False, cipher=cipher)
+        lists: list[bytes] = []
+
+        def abandon() -> None:
+            if not self._accepted:
+                self._writes.abandon(head.holder, back, [*upload.names(), (b"".join(lists), 0)])
+
+        self._attempts.callback(abandon)
+        stored = await upload.run()
+        listed, more = encode_parts(parts), dict(head.more or {})
+        if len(listed) > LIST_IN_HEAD:
+            for at in range(0, len(listed), uploads.chunk_bytes):
+                lists.append(await uploads.store(listed[at : at + uploads.chunk_bytes], head.holder, back))
+            more[PART_LISTS] = b"".join(lists)
+        elif parts:
+            more[PARTS] = listed
+        return Version(head._replace(kind=stored.kind, names=stored.names, more=more), None)
+
+    async def _make_current(self, known: Bucket, versions: History, same: Head, shown: Head | None) -> bool:
+        """Copy an old version over the object `shown`. Return False if either has changed."""
+        found = await versions.find(same.version, want_side=True)
+        if found is None or found.head.place != same.place:
+            return False
+        head, side = found
+        more = head.more or {}
+        if head.kind == INLINE and (
+            cipher := await self._writes.rekeying.keys.cipher(KeyId(known.id, head.key_number))
+        ):
+            side = cipher.opened(side or b"", head.salt)
+
+        async def last(change: HeadChange) -> HeadChange:
+            assert change.head is not None
+            copy = change.head._replace(more=stored_by(more.get(USER, b""), change.head.more))
+            return replace(change, head=copy, with_id=True, restores=True)
+
+        unchanged = Conditions(if_none_match=frozenset("*")) if shown is None else Conditions(judged=shown)
+        source = Found(head, side, known.name, self._key, known.id)
+        changes = Changes(acl=more.get(ACL, ""), lock=Lock.of(more))
+        try:
+            await self._copies.commit(
+                source, known.name, self._key, changes, unchanged, gains="none", last=last
+            )
+        except (Conflict, NotFound):
+            return False
+        return True
+
+
+class _Versions(History):
+    """The changes of a key's versions that only a restore makes. They return the ballot above which the head must be
+    read next, or NONE."""
+
+    async def look(self, saved: Head, above: bytes) -> _Look:
+        """Finish an interrupted removal, and read what a restore of `saved` must know."""
+        for _ in range(TRIES):
+            try:
+                reading = await self._read_head(above, want_side=self._known.versioning != NEVER)
+            except Abstained:  # its inline bytes are damaged
+                reading = await self._read_head(above)
+            if not isinstance(head := decoded(reading), Unsettled):
+                break
+            await self.settle()
+        else:
+            raise contended()
+        if head is not None and head.place == saved.place:
+            return _Look(reading, head, head, head, head.is_null)
+        if self._known.versioning == NEVER:
+            return _Look(reading, head, head, None, True)
+        top = head or await self.newest()
+        if top is None or (top.place < saved.place and not saved.is_null and head is None):
+            return _Look(reading, head, top, None, saved.is_null)
+        same = await self._row(column_of(saved.place, False))
+        null = head if head is not None and head.is_null else None
+        if same is None and null is None and (saved.is_null or top.place >= saved.place):
+            null = await self._row(NULL_COLUMN)
+        if same is None and null is not None and null.place == saved.place:
+            same = null
+        return _Look(reading, head, top, same, same.is_null if same else saved.is_null and null is None)
+
+    async def _row(self, column: bytes) -> Head | None:
+        read = await self._registers.read(self.row_of(Row(column)), gate=self._known.generation)
+        return None if read.payload is None else Head.decode(read.payload)
+
+    async def push(self, look: _Look, version: Version, accepted: Callable[[], None]) -> bytes:
+        """Write a version into the head (RESTORE-1)."""
+        if above := await self._keep_head(look):
+            return above
+        head, reading = version.head, look.reading
+
+        def judge(current: Current) -> Any:
+            is_same = current.ballot == reading.ballot and (current.ballot or current.floor < reading.under)
+            return Assign(head.encode(), version.side) if is_same else Keep
+
+        stands = await self._registers.change(
+            self.row, self._replica.attempts.while_open(head.holder, judge), gate=self._known.generation,
+            above=head.place,
+        )  # fmt: skip
+        if stands.done:
+            accepted()
+            if self._known.versioning == NEVER and stands.replaced is not None:
+                tell_replaced(self._garbage, Head.decode(stands.replaced))
+            elif head.is_marker:
+                with contextlib.suppress(AtollError):  # upkeep does it then
+                    await self.tidy(head)
+        return NONE
+
+    async def insert(self, look: _Look, version: Version, accepted: Callable[[], None]) -> bytes:
+        """Write a version into its row of history (RESTORE-2)."""
+
+        def judge(row: Current) -> Say:
+            return Assign(version.head.encode(), version.side) if row.payload is None else STANDS
+
+        said, _ = await self._alter(Row.of(version.head), look.reading, judge, attempt=version.head.holder)
+        if isinstance(said, Assign):
+            accepted()
+        return said if isinstance(said, bytes) else NONE
+
+    async def settle_anew(self, look: _Look) -> bytes:
+        """Make the newest row of history current, as the removal of a version that never existed does (RESTORE-2)."""
+        if above := await self._keep_head(look):
+            return above
+        token = self._registers.clock.next(look.top.place if look.top else NONE)
+        if await self._replace(look.reading.payload, Assign(Unsettled(token, token, False).encode())):
+            await self.settle()
+        return NONE
+
+    async def _keep_head(self, look: _Look) -> bytes:
+        if look.head is None or look.head.flags & KEPT or self._known.versioning == NEVER:
+            return NONE
+        if look.head.kind == INLINE and look.head.size and look.reading.side is None:
+            raise Lost("the current version of this key is damaged; mend it with --damaged, or remove it")
+        return await self.keep(look.reading)  # VERSION-2
+
+
+class _Checked:
+    """A body that raises at its end unless it had its size and its hash."""
+
+    def __init__(self, content: Content | None, size: int) -> None:
+        self._content = content
+        self._size = size
+        self._got = 0
+        self._hash = blake3()
+        self._unread = b""
+
+    def unread(self, data: bytes) -> None:
+        self._unread = data
+
+    async def read(self, *, few: bool = False) -> bytes:
+        if self._unread or self._content is None:
+            piece, self._unread = self._unread, b""
+            return piece
+        piece = await self._content.body.read(few=few)
+        self._got += len(piece)
+        self._hash.update(piece)
+        if self._got > self._size:
+            raise Invalid(
+                f"the content has more than {self._size} bytes; nothing was stored", code="BadDigest"
+            )
+        if not piece and self._got < self._size:
+            raise incomplete(self._got, self._size)
+        if not piece and self._content.hash not in ("", self._hash.hexdigest()):
+            raise Invalid("the content does not have its hash; nothing was stored", code="BadDigest")
+        return piece
+
+    def holds_buffer(self, yes: bool) -> None:
+        if self._content is not None:
+            self._content.body.holds_buffer(yes)
+
+
+def _bytes_of(stored: Head, head: Head) -> dict[str, Any]:
+    """The fields with which `head` names the bytes of `stored`."""
+    more = {name: value for name, value in (head.more or {}).items() if name not in _OF_BYTES}
+    more |= {name: value for name, value in (stored.more or {}).items() if name in _OF_BYTES}
+    return {name: getattr(stored, name) for name in ("kind", "names", "salt", "key_number")} | {"more": more}
+
+
+def _is_current(look: _Look) -> bool:
+    """Whether the head is as it must be if `look.same` is the newest version."""
+    assert look.same is not None
+    return look.same.is_marker if look.head is None else look.head.place == look.same.place
+
+
+def _looks_like(head: Head | None, saved: Head) -> bool:
+    """Whether readers get the same from both."""
+    if head is None or head.described != saved.described:
+        return False
+    return (head.more or {}).get(ACL) == (saved.more or {}).get(ACL)
+
+
+def _stronger(present: Lock, saved: Lock, now_us: int) -> Lock:
+    """The present lock, with the saved hold and the saved retention unless that weakens it."""
+    binds = present.mode == COMPLIANCE and present.until_us > now_us
+    longer = (saved.until_us, saved.mode == COMPLIANCE) > (present.until_us, present.mode == COMPLIANCE)
+    retention = saved if longer and (saved.mode == COMPLIANCE or not binds) else present
+    return retention._replace(held=present.held or saved.held)

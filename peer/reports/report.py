@@ -1,0 +1,180 @@
+"""What a peer tells other peers about itself, as its answer to the message INFO."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+from peer.reports.backups import BackupReport
+from peer.reports.records import Certificate, Condition, Doubt, Named, Network, Pool, Process, WorkerFigures
+
+
+class WorkerReport(WorkerFigures):
+    name: str
+
+
+class CodingReport(TypedDict):
+    """The misplaced bytes of one peer. Those without a reference are garbage, and are left out."""
+
+    looked: bool
+    """Whether it has looked everywhere since its start and the last change of code or seats. If not, there may be more."""
+    copy_bytes: int
+    """Copies that are to become fragments. Each owner counts its own, so a chunk counts once for each replica."""
+    moving_bytes: int
+    """Fragments of another seat or code. Each holder counts its own."""
+    misplaced: int
+    """The number of these fragments."""
+    data_bytes: int
+    """Of `fragment_bytes`, those that are no parity. Over all members that is the data, whatever its codes are."""
+    held_bytes: int
+    """Bytes of all its fragments."""
+
+
+class HealingReport(TypedDict, total=False):
+    behind: bool
+    """Whether the peer may lack writes that it missed."""
+    recovering: bool
+    """Whether it does not vote yet, after an operator's override."""
+    merging: int
+    """Partitions whose registers it has still to merge."""
+    fetching: int
+    """About how many partitions have chunks that it has still to fetch."""
+    moving_s: float | None
+    """About how long `merging` and `fetching` still take; None while that is not known."""
+    compared_s: float | None
+    """Age of the last comparison with all living members; None while one was never compared."""
+    hints: dict[str, int]
+    """By member, the hints kept for it."""
+    dropped_s: float | None
+    """Seconds since a hint was last dropped. A comparison begun later finds what was missed."""
+    missing: int
+    """Chunks that no member could send."""
+    damaged: int
+    """Chunks whose bytes are lost or quarantined here."""
+    damaged_rows: int
+    scrubbed_us: int
+    """When its last scrub ended; 0 if none has."""
+    objects: int
+    """Its rows of objects, tombstones included, in the `counted` partitions."""
+    counted: int
+    """The partitions with a digest, or a part of one."""
+    outlook: dict[str, str]
+    """By dead member, whether and when it will be removed from the ring."""
+    coding: CodingReport
+    """Absent while there is no code and the peer has no fragment."""
+    workers: list[WorkerReport]
+
+
+class LossReport(TypedDict, total=False):
+    objects: int
+    """The entries in its copy of the list of damaged objects; absent unless it is an owner of that list."""
+    first: Named
+    unsure: int
+    """How much of its damage may be a loss, which it cannot decide now."""
+    checking: bool
+    """Whether it has yet to look for the chunks of its heads, after an operator's override."""
+
+
+class ServiceReport(TypedDict, total=False):
+    """Troubles of clients' requests that last."""
+
+    failed: list[str]
+    """Operations that keep ending with 500."""
+    refused: list[str]
+    """Operations that keep ending with 503, for whatever reason."""
+    stuck: list[str]
+    """Pools whose buffers do not come back."""
+    short: list[str]
+    """Pools in which waits for a buffer keep timing out."""
+
+
+class MasterKeys(TypedDict, total=False):
+    """Keys are given by their fingerprints in hex; "" stands for none."""
+
+    masters: list[str]
+    lacking: str
+    problem: str
+    """Why the keys could not be read."""
+
+
+class Backlog(TypedDict):
+    """The events that wait for one target of notifications. Times are µs since 1970, 0 if there is none."""
+
+    waiting: int
+    oldest_us: int
+    refuses_since_us: int
+    problem: str
+
+
+class Fault(TypedDict):
+    """A place at which the software has failed lately."""
+
+    at: str
+    """file:line"""
+    error: str
+    count: int
+    since_us: int
+    ago_s: float
+
+
+class DiskReport(TypedDict):
+    """One disk of the peer's machine, as its supervisor sees it (`DiskNotice`)."""
+
+    path: str
+    state: str
+    member: str
+    problem: str
+    remedy: str
+
+
+class Report(TypedDict, total=False):
+    """Any field may be missing: older versions send fewer, and {} stands for a member that has not answered."""
+
+    process: Process
+    storage: dict[str, int]
+    requests: dict[str, int]
+    traffic: dict[str, int]
+    durations: dict[str, list[int]]
+    buffers: dict[str, Pool]
+    service: ServiceReport
+    replication: dict[str, int]
+    healing: HealingReport
+    losses: LossReport
+    pending: bytes
+    """A bitmap of the partitions that still move here."""
+    believes: dict[str, Doubt]
+    """The states in gossip of the members that it does not believe alive."""
+    heard_s: dict[str, float]
+    """Seconds since it heard of these members."""
+    called_at: dict[str, tuple[str, int] | None]
+    """Host and peer port where it calls these members."""
+    forgetful: list[str]
+    """Members that lost their databases and asked to be admitted anew."""
+    arriving: dict[str, str]
+    """By name, the zones of peers that wait to be admitted, or that `atoll dev` is starting."""
+    journal: list[int]
+    """The mark of its last entry."""
+    wall_us: int
+    own_us: int
+    """Its machine's clock, uncorrected."""
+    leap: tuple[float, float | None] | None
+    """`clocks.Leap`."""
+    condition: Condition
+    network: Network | None
+    tls: Certificate | None
+    encryption: MasterKeys | None
+    notifications: dict[str, Backlog]
+    backups: list[BackupReport]
+    """Absent if its version cannot take part in backups."""
+    damage: str
+    """What is wrong with the structure of its database."""
+    failing: list[Fault]
+    """The newest first."""
+    used_bytes: int
+    file_system: str
+    """The same for peers whose chunks lie on one file system; empty if that is not known."""
+    full: str
+    """What its full disk refuses."""
+    codec: str
+    """What computes its fragments; "" until it has needed one."""
+    disks: list[DiskReport]
+    """All disks of its machine; none unless it runs under `atoll serve`."""

@@ -1,0 +1,1 @@
+"""Commands for accounts, keys, policies and signing in."""

@@ -1,0 +1,87 @@
+"""`atoll audit`: shows who changed accounts and the cluster, and who signed in."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import click
+
+from peer.client.model import parse_time
+from peer.client.sync import Client
+from tools.clikit.common_options import connects, lists
+from tools.clikit.output import Column, emit, time_text
+from tools.clikit.rules import Case, needs
+from tools.clikit.session import connect
+
+
+class Moment(click.ParamType):  # type: ignore[type-arg]  # generic only in newer versions
+    """A date or time in UTC, or how long ago, as in 2h or 7d."""
+
+    name = "TIME"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> datetime:
+        """Parse an ISO time (UTC unless it has a zone), or a duration such as 7d, meaning that long ago."""
+        from peer.errors import Invalid
+        from peer.runtime.settings import (
+            parse_time as seconds_in,  # imported here, as few commands get a time
+        )
+
+        if isinstance(value, datetime):
+            return value
+        try:
+            time = datetime.fromisoformat(value)
+            return time if time.tzinfo else time.replace(tzinfo=UTC)
+        except ValueError:
+            pass
+        try:
+            return datetime.now(UTC) - timedelta(seconds=seconds_in(value))
+        except (Invalid, OverflowError):
+            self.fail(f"{value!r} is not a time; write it like 2027-01-31T12:00 or 7d", param, ctx)
+
+
+@click.command()
+@needs("--until", Case("an earlier --since", lambda given: given["since"] < given["until"]))
+@click.option(
+    "--since", type=Moment(), default="1d", show_default=True, help="Start at this time; 7d is a week ago."
+)
+@click.option("--until", type=Moment(), help="End before this time.")
+@click.option("--user", metavar="NAME", help="Only what this user did, or what was done to it.")
+@click.option(
+    "--kind", metavar="KIND", help="Only kinds that begin with this: session, user, key, cluster, ..."
+)
+@lists
+@connects
+def audit(since: datetime, until: datetime | None, user: str | None, kind: str | None) -> None:
+    """Show sign-ins, failures, and changes of accounts and of the cluster, the oldest first. For operators.
+
+    Failures from one network are recorded only up to a limit for each hour.
+
+    \b
+      atoll audit --since 400d -o jsonl > audit.jsonl     # everything that is kept
+      atoll audit --user ann --kind session
+    """
+    columns = [
+        Column("TIME", lambda row: time_text(parse_time(row["time"]))),
+        Column("WHAT", lambda row: row["kind"]),
+        Column("WHO", lambda row: row["who"]),
+        Column("ABOUT", lambda row: row["about"]),
+        Column("FROM", lambda row: row["network"]),
+        Column("RESULT", lambda row: row["result"]),
+        Column("KEY", lambda row: row.get("access_key", "")),
+    ]
+    with connect() as client:
+        emit(_rows(client, since, until, user, kind), columns, lambda row: str(row["kind"]))
+
+
+def _rows(
+    client: Client, since: datetime, until: datetime | None, user: str | None, kind: str | None
+) -> Iterator[dict[str, Any]]:
+    """Yield each matching audit entry. Pages are fetched as they are needed."""
+    after: str | None = None
+    while True:
+        rows, after = client.audit(since, until, user=user, kind=kind, after=after)
+        yield from rows
+        if after is None:
+            return

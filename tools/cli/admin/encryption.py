@@ -1,0 +1,86 @@
+"""`atoll encryption`: encryption at rest."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from tools.clikit.common_options import connects, lists
+from tools.clikit.output import emit_one
+from tools.clikit.session import connect, note
+
+
+@click.group()
+def encryption() -> None:
+    """Encryption at rest: master keys and new buckets. To encrypt a single bucket, use `atoll bucket set BUCKET
+    --encrypt`."""
+
+
+@encryption.command()
+@lists
+@connects
+def status() -> None:
+    """Show whether new buckets are encrypted, which peers have the master key, and how many older objects are still to be
+    encrypted."""
+    with connect() as client:
+        _show(client.encryption())
+
+
+@encryption.command()
+@lists
+@connects
+def on() -> None:
+    """Encrypt all new buckets. Every peer needs the master key."""
+    with connect() as client:
+        _show(client.encryption(new_buckets=True))
+
+
+@encryption.command()
+@lists
+@connects
+def off() -> None:
+    """Stop encrypting new buckets. Buckets that are encrypted stay so."""
+    with connect() as client:
+        _show(client.encryption(new_buckets=False))
+
+
+@encryption.command()
+@connects
+def rotate() -> None:
+    """Encrypt the keys of all buckets with the newest master key.
+
+    First put the new master key above the old one in the key file of each peer. No data is rewritten. Remove the old
+    key from the files only when this command has succeeded. It does not check the keys of peers that do not answer.
+    """
+    with connect() as client:
+        sealed = client.rotate_master()
+    note(f"{sealed} keys were encrypted with the newest master key; the older ones are no longer needed")
+
+
+def _show(state: dict[str, Any]) -> None:
+    """Print the state of encryption in the chosen output format. A table shows whether new buckets are encrypted, which
+    master key is in use, and a line for each peer."""
+    master = state.get("master")
+    lines = [
+        ("new buckets", "encrypted" if state.get("new_buckets") else "plain"),
+        ("master key", str(master or "none is in use")),
+    ]
+    lines += [(str(node["name"]), _of(node, master)) for node in state.get("nodes", ())]
+    emit_one(state, "on" if state.get("new_buckets") else "off", lines)
+
+
+def _of(node: dict[str, Any], master: str | None) -> str:
+    """In words: whether a peer has the cluster's master key, or else which keys it has, and how far it has encrypted
+    older objects. `master`: the id of the master key that the cluster uses; None if it uses none."""
+    if not node.get("answered"):
+        return "did not answer"
+    masters = node.get("masters") or ()
+    if not masters:
+        return f"no master key{': ' if node.get('problem') else ''}{node.get('problem') or ''}"
+    text = "has the master key" if master in masters else f"has {' '.join(masters)}"
+    if rewritten := node.get("rewritten"):
+        text += f"; has encrypted {rewritten:,} older objects"
+    if left := node.get("left"):
+        text += f"; {left:,} are left"
+    return text

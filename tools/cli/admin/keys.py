@@ -1,0 +1,270 @@
+"""`atoll key`: access keys, with which programs act for a user."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import click
+
+from peer.client.model import parse_time
+from peer.client.people import Grant, KeyInfo
+from peer.errors import Denied
+from tools.cli.admin.policies import at_creation, policy_option
+from tools.cli.admin.policy_files import Document, read_policy
+from tools.cli.admin.root_key import key_root
+from tools.clikit.candidates import access_keys, objects, users
+from tools.clikit.common_options import LIFETIME, connects, current, lists
+from tools.clikit.exits import DENIED
+from tools.clikit.output import Column, Row, clean, emit, emit_one, time_text, write
+from tools.clikit.rules import Case, excludes, needs
+from tools.clikit.session import connect, note, read_secret, split_target
+
+_NAMED = Case("KEY", lambda given: given["given"] is not None)
+
+
+@click.group()
+def key() -> None:
+    """Access keys, with which programs act for a user: in the HTTP API and in S3.
+
+    \b
+      atoll key create --label backup --for 365d
+      atoll key create --read photos --write photos/incoming/
+      atoll key create loki --secret-file loki.txt --user monitoring
+      atoll key create --policy backup
+      atoll key check KEY GetObject photos/a.jpg
+      atoll key list
+      atoll key revoke KEY
+    """
+
+
+@key.command()
+@excludes("--read-only", "--read", "--write")
+@needs("--unlock", "--write")
+@needs("--secret-file", _NAMED)
+@needs(_NAMED, "--secret-file")
+@needs(_NAMED, "--user")
+@click.argument("given", metavar="[KEY]", required=False)
+@click.option("--secret-file", metavar="FILE", help="File with the secret of KEY; `-` reads stdin.")
+@click.option("--label", default="", metavar="TEXT", help="What it is for.")
+@click.option(
+    "--for",
+    "life",
+    type=LIFETIME,
+    metavar="TIME",
+    help="How long it is valid, as in 12h or 90d.  [until it is revoked, or the key that creates it expires]",
+)
+@click.option("--read-only", is_flag=True, help="Allow reading everything and changing nothing.")
+@click.option(
+    "--read",
+    metavar="BUCKET[/PREFIX]",
+    multiple=True,
+    shell_complete=objects,
+    help="Allow reading only there.",
+)
+@click.option(
+    "--write",
+    metavar="BUCKET[/PREFIX]",
+    multiple=True,
+    shell_complete=objects,
+    help="Allow writing only there.",
+)
+@click.option(
+    "--unlock",
+    is_flag=True,
+    help="With --write: also allow lifting legal holds and bypassing governance there.",
+)
+@policy_option("Allow only what this policy allows; repeat it for several.")
+@click.option(
+    "--policy-file", metavar="FILE", help="The same, with the policy in this JSON file; `-` reads stdin."
+)
+@click.option(
+    "--user", metavar="NAME", shell_complete=users, help="The user that it acts for; for operators."
+)
+@lists
+@connects
+def create(
+    given: str | None,
+    secret_file: str | None,
+    label: str,
+    life: float | None,
+    read_only: bool,
+    read: tuple[str, ...],
+    write: tuple[str, ...],
+    unlock: bool,
+    policies: tuple[str, ...],
+    policy_file: str | None,
+    user: str | None,
+) -> None:
+    """Create an access key. Its secret is shown only now.
+
+    Without --read, --write, --read-only and a policy it may do everything that the user may. `-o json` prints the form that
+    --credentials-file reads.
+
+    Operators can give a KEY and its secret, so that a program keeps those that it has. --access-key is something else: the
+    key with which this command signs in.
+    """
+    grants = grants_of(read_only, read, write)
+    expires = None if life is None else datetime.now(UTC) + timedelta(seconds=life)
+    if policy_file == secret_file == "-":
+        raise click.UsageError("only one of --policy-file and --secret-file can read stdin")
+    own = Document("", "") if policy_file is None else read_policy(policy_file)
+    rights: dict[str, Any] = {
+        "unlock": unlock,
+        "policies": at_creation("--policy", policies),
+        "policy": own.text or None,
+    }
+    with connect() as client, _explaining_access_key(), own.located():
+        if given is None:
+            made = client.create_access_key(
+                label=label, expires=expires, grants=grants or None, user=user, **rights
+            )
+            warning = made.warning
+        else:
+            assert secret_file is not None and user is not None
+            gave = client.give_access_key(
+                given, read_secret(secret_file), user=user, label=label, lifetime_s=life, grants=grants, **rights
+            )  # fmt: skip
+            made, warning = gave.key, gave.warning
+    lines = [
+        ("access key", made.access_key),
+        ("secret key", made.secret_key or "as given"),
+        ("user", made.user),
+        ("allows", _allowed(made)),
+        ("expires", "never" if made.expires is None else time_text(made.expires)),
+    ]
+    emit_one(made.to_json(), made.access_key, lines)
+    if warning:
+        note(clean(f"warning: {warning}"))
+    if current().output == "table" and given is None:
+        note("keep the secret key: it is not shown again")
+
+
+@key.command("list")
+@excludes("--user", "--all")
+@click.option("--user", metavar="NAME", shell_complete=users, help="The keys of this user; for operators.")
+@click.option("--all", "everybody", is_flag=True, help="The keys of all users; for operators.")
+@lists
+@connects
+def list_keys(user: str | None, everybody: bool) -> None:
+    """List your access keys."""
+    with connect() as client:
+        found = client.access_keys(user=user, everybody=everybody)
+    columns = [
+        Column("KEY", lambda row: row["access_key"]),
+        Column("USER", lambda row: row["user"]),
+        Column("EXPIRES", _expires),
+        Column("ALLOWS", lambda row: _allowed(KeyInfo.from_json(row))),
+        Column("LABEL", lambda row: row["label"]),
+    ]
+    emit((one.to_json() for one in found), columns, lambda row: str(row["access_key"]))
+
+
+@key.command()
+@click.argument("keys", metavar="KEY...", nargs=-1, required=True, shell_complete=access_keys)
+@connects
+def revoke(keys: tuple[str, ...]) -> None:
+    """Revoke access keys. After at most 5 seconds, no peer accepts them.
+
+    The keys and links that a key has made under a policy end with it. Those of an unlimited key stay.
+
+    The command stops at the first error, so the keys after that one stay valid.
+    """
+    with connect() as client:
+        for one in keys:
+            client.revoke_access_key(one)
+            note(clean(f"access key {one} revoked"))
+
+
+key.add_command(key_root)
+
+
+def _actions(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    from peer.access.actions import Action
+
+    names = {one.in_policies(version) for one in Action if one.has_rules for version in (None, "")}
+    names |= {"s3:CreateBucket", "s3:ListAllMyBuckets"}
+    written = names if ":" in incomplete else {name.removeprefix("s3:") for name in names}
+    return sorted(name for name in written if name.lower().startswith(incomplete.lower()))
+
+
+@key.command()
+@click.argument("checked", metavar="KEY", shell_complete=access_keys)
+@click.argument("action", shell_complete=_actions)
+@click.argument("target", metavar="[BUCKET[/KEY]]", required=False, shell_complete=objects)
+@lists
+@connects
+def check(checked: str, action: str, target: str | None) -> None:
+    """Say whether an access key may do something, and by which statement. Exit code 0: allowed; 4: refused.
+
+    ACTION is written as in a policy, with or without `s3:`. For a listing, what follows the bucket is the prefix.
+
+    \b
+      atoll key check loki PutObject logs/today.txt
+      atoll key check loki s3:ListBucket logs/2026/
+    """
+    bucket, name = ("", "") if target is None else split_target(target.removeprefix("arn:aws:s3:::"))
+    with connect() as client:
+        found = client.check_access_key(checked, action, bucket, name)
+    verdict = "allowed" if found.allowed else "refused"
+    if current().output == "table":
+        write(clean(f"{verdict}: {found.reason}"))
+    else:
+        emit_one(found.to_json(), verdict, [])
+    if not found.allowed:
+        click.get_current_context().exit(DENIED)
+
+
+@contextmanager
+def _explaining_access_key() -> Iterator[None]:
+    try:
+        yield
+    except Denied as error:
+        if error.code != "InvalidCredentials" or "access_key" not in current().flagged:
+            raise
+        advice = f"`atoll key create {current().access_key} --secret-file FILE --user NAME`"
+        raise Denied(
+            f"{error}. --access-key signs this command in; to create that key, use {advice}"
+        ) from None
+
+
+def grants_of(read_only: bool, read: Sequence[str], write: Sequence[str]) -> list[Grant]:
+    """The grants for these options; none for a key that may do everything. A place in both lists becomes one grant."""
+    if read_only:
+        return [Grant(read=True)]
+    return [
+        Grant(*split_target(place), place in read, place in write) for place in dict.fromkeys((*read, *write))
+    ]
+
+
+def _expires(row: Row) -> str:
+    """When an access key expires, in words."""
+    if not row["expires"]:
+        return "never"
+    moment = parse_time(row["expires"])
+    return time_text(moment) if moment > datetime.now(UTC) else "expired"
+
+
+def _allowed(info: KeyInfo) -> str:
+    """What a key allows, as text. Its user's policies hold as well."""
+    names = [*info.policies, *["of its own"] * bool(info.policy)]
+    limits = [
+        "policy " + " or ".join(names) if names else "",
+        info.made_by and f"what key {info.made_by} may",
+    ]
+    return ", within ".join(filter(None, [_granted(info), *limits])) or "everything"
+
+
+def _granted(info: KeyInfo) -> str:
+    if info.grants is None:
+        return ""
+    write = "write, unlock" if info.unlock else "write"
+    verbs = {(True, True): f"read, {write}", (True, False): "read", (False, True): write}
+    return "; ".join(f"{verbs.get((one.read, one.write), 'nothing')} {_place(one)}" for one in info.grants)
+
+
+def _place(grant: Grant) -> str:
+    """The part of the store for which a grant is valid, as text."""
+    return f"{grant.bucket or 'all buckets'}{f'/{grant.prefix}' if grant.prefix else ''}"

@@ -1,0 +1,212 @@
+"""`atoll policy` and `atoll group`: what narrows the rights of users and access keys."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Callable, Sequence
+from typing import Any, TypeVar
+
+import click
+
+from peer.client.policies import GroupInfo, PolicyInfo
+from peer.client.sync import Client
+from peer.errors import NotFound
+from tools.cli.admin.policy_files import names_in, read_policy
+from tools.clikit import candidates
+from tools.clikit.common_options import confirms, connects, current, lists
+from tools.clikit.output import Column, clean, clean_lines, emit, emit_one, write
+from tools.clikit.rules import COMMAND, needs
+from tools.clikit.session import confirm, connect, note
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+in_tenant = click.option(
+    "--tenant", metavar="NAME", shell_complete=candidates.tenants, help="In this tenant.  [your own]"
+)
+
+
+def policy_option(help: str) -> Callable[[F], F]:
+    """The option --policy, for the parameter `policies`."""
+    return click.option(
+        "--policy", "policies", metavar="NAME", multiple=True, shell_complete=candidates.policies, help=help
+    )
+
+
+def group_option(help: str) -> Callable[[F], F]:
+    """The option --group, for the parameter `groups`."""
+    return click.option(
+        "--group", "groups", metavar="NAME", multiple=True, shell_complete=candidates.groups, help=help
+    )
+
+
+def at_creation(flag: str, given: Sequence[str]) -> list[str] | None:
+    """The names for something new. An empty one is refused, so that an unset variable does not lift the limit."""
+    if not all(names_in([one]) for one in given):
+        raise click.UsageError(f"{flag} is empty; give a name, or leave the option out")
+    return names_in(given) or None
+
+
+@click.group()
+def policy() -> None:
+    """Policies narrow what users, groups and access keys may do in their tenant. Operators manage them.
+
+    They are written as for AWS or MinIO. readonly, readwrite, writeonly and backup are built in. For the policy of a
+    bucket see `atoll bucket policy`.
+
+    \b
+      atoll policy set home home.json --tenant team
+      atoll user set ann --policy home
+      atoll key create --policy backup
+    """
+
+
+@policy.command("set")
+@click.argument("name", shell_complete=candidates.policies)
+@click.argument("file", type=click.Path(allow_dash=True, readable=False))
+@in_tenant
+@lists
+@connects
+def set_policy(name: str, file: str, tenant: str | None) -> None:
+    """Create or replace a policy, from a JSON file; `-` reads stdin. It holds on all peers within 5 seconds.
+
+    The file may also be the output of `mc admin policy info` or `aws iam get-policy-version`.
+    """
+    document = read_policy(file)
+    with connect() as client, document.located():
+        made = client.set_policy(name, document.text, tenant=tenant)
+    emit_one(made.to_json(), made.name, [("policy", made.name), ("tenant", made.tenant)])
+    _tell("policy", made)
+
+
+@policy.command()
+@click.argument("name", metavar="POLICY", shell_complete=candidates.policies)
+@in_tenant
+@lists
+@connects
+def show(name: str, tenant: str | None) -> None:
+    """Print a policy, in the form that `atoll policy set` reads."""
+    with connect() as client:
+        found = _named("policy", name, client.policies(tenant=tenant), tenant)
+    if current().output == "table":
+        write(clean_lines(found.text.replace("\r\n", "\n").expandtabs(4).rstrip()))
+    else:
+        emit_one(found.to_json(), found.name, [])
+
+
+@policy.command("list")
+@in_tenant
+@lists
+@connects
+def list_policies(tenant: str | None) -> None:
+    """List the policies of a tenant, and the built-in ones."""
+    with connect() as client:
+        found = client.policies(tenant=tenant)
+    columns = [
+        Column("NAME", lambda row: row["name"]),
+        Column("TENANT", lambda row: "(built in)" if row["built_in"] else row["tenant"]),
+    ]
+    emit((one.to_json() for one in found), columns, lambda row: str(row["name"]))
+    _hint_at_others(tenant)
+
+
+@policy.command("delete")
+@click.argument("names", metavar="POLICY...", nargs=-1, required=True, shell_complete=candidates.policies)
+@in_tenant
+@confirms
+@connects
+def delete_policies(names: tuple[str, ...], tenant: str | None) -> None:
+    """Delete policies. One that is in use is refused."""
+    _delete("policy", names, tenant, Client.policies, Client.delete_policy)
+
+
+@click.group()
+def group() -> None:
+    """Groups give the same policies to several users of a tenant. These commands are for operators.
+
+    \b
+      atoll group set staff --policy home --tenant team
+      atoll user set ann --group staff
+    """
+
+
+@group.command("set")
+@needs(COMMAND, "--policy")
+@click.argument("name", shell_complete=candidates.groups)
+@policy_option('A policy of its members; repeat it for several, "" for none.')
+@in_tenant
+@lists
+@connects
+def set_group(name: str, policies: tuple[str, ...], tenant: str | None) -> None:
+    """Create a group, or replace its policies. `atoll user set USER --group NAME` makes a user a member."""
+    with connect() as client:
+        made = client.set_group(name, names_in(policies), tenant=tenant)
+    lines = [("group", made.name), ("tenant", made.tenant), ("policies", ", ".join(made.policies) or "none")]
+    emit_one(made.to_json(), made.name, lines)
+    _tell("group", made)
+
+
+@group.command("list")
+@in_tenant
+@lists
+@connects
+def list_groups(tenant: str | None) -> None:
+    """List the groups of a tenant, with their members."""
+    with connect() as client:
+        found = client.groups(tenant=tenant)
+    columns = [
+        Column("NAME", lambda row: row["name"]),
+        Column("TENANT", lambda row: row["tenant"]),
+        Column("POLICIES", lambda row: ", ".join(row["policies"]) or "none"),
+        Column("MEMBERS", lambda row: ", ".join(row.get("members", ())) or "none"),
+    ]
+    emit((one.to_json() for one in found), columns, lambda row: str(row["name"]))
+    _hint_at_others(tenant)
+
+
+@group.command("delete")
+@click.argument("names", metavar="GROUP...", nargs=-1, required=True, shell_complete=candidates.groups)
+@in_tenant
+@confirms
+@connects
+def delete_groups(names: tuple[str, ...], tenant: str | None) -> None:
+    """Delete groups. One that has members is refused."""
+    _delete("group", names, tenant, Client.groups, Client.delete_group)
+
+
+def _tell(kind: str, made: PolicyInfo | GroupInfo) -> None:
+    if made.new:
+        note(clean(f"{kind} {made.name} created in tenant {made.tenant}"))
+    if made.warning:
+        note(clean(f"warning: {made.warning}"))
+
+
+def _hint_at_others(tenant: str | None) -> None:
+    if tenant is None and current().output == "table":
+        note("this is only your own tenant; operators see another with --tenant NAME, of `atoll tenant list`")
+
+
+def _delete(
+    kind: str,
+    names: Sequence[str],
+    tenant: str | None,
+    listed: Callable[..., Any],
+    delete: Callable[..., Any],
+) -> None:
+    with connect() as client:
+        for name in names:
+            found = _named(kind, name, listed(client, tenant=tenant), tenant)
+            confirm(clean(f"Delete {kind} {found.name}?"))
+            delete(client, found.name, tenant=tenant)
+            note(clean(f"{kind} {found.name} deleted"))
+
+
+def _named(kind: str, name: str, known: Sequence[Any], tenant: str | None) -> Any:
+    for one in known:
+        if [one.name] == names_in([name]):
+            return one
+    near = difflib.get_close_matches(name, [one.name for one in known], 1)
+    where = f"tenant {tenant}" if tenant else "your tenant"
+    advice = (
+        f"did you mean {near[0]}?" if near else f"`atoll {kind} list --tenant NAME` lists those of a tenant"
+    )
+    raise NotFound(f"there is no {kind} {name!r} in {where}; {advice}", code=f"NoSuch{kind.title()}")

@@ -1,0 +1,165 @@
+"""`atoll provider`: the providers of OpenID Connect."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import click
+
+from peer.base.textfile import read_text
+from peer.errors import Invalid
+from tools.clikit.candidates import providers
+from tools.clikit.common_options import confirms, connects, lists
+from tools.clikit.output import Column, clean, emit, emit_one
+from tools.clikit.session import confirm, connect, note, read_secret
+
+SHOWN_ONLY = ("name", "has_secret", "redirect_urls")
+_FIELD = re.compile(r"(?:^|,)\s*(group|subject|tenant|role|policy)=")
+
+
+def rule_in(text: str) -> dict[str, Any]:
+    """Parse `group=staff,tenant=acme,policy=a,policy=b`. A value may have commas, as the groups of LDAP do."""
+    before, *parts = _FIELD.split(text)
+    pairs = [(name, value.strip()) for name, value in zip(parts[::2], parts[1::2], strict=True)]
+    rule: dict[str, Any] = {name: value for name, value in pairs if name != "policy"}
+    policies = [value for name, value in pairs if name == "policy"]
+    # A misspelled field would become a part of the pattern before it.
+    stray = any(
+        re.search(r",\s*(?!(cn|ou|dc|o|c|l|st|uid)=)\w+=", value, re.IGNORECASE) for _, value in pairs
+    )
+    if before or stray or len(rule) + len(policies) != len(pairs) or not all(value for _, value in pairs):
+        raise Invalid(
+            f"--rule {text[:200]!r}: write it like group=staff,tenant=acme; a rule has group, subject, tenant and role"
+            " once at most, and any number of policy"
+        )
+    return rule | {"policies": policies}
+
+
+def rule_text(rule: Mapping[str, Any]) -> str:
+    fields = [(name, rule[name]) for name in ("group", "subject", "tenant", "role") if rule.get(name)]
+    fields += [("policy", name) for name in rule.get("policies", ())]
+    return ",".join(f"{name}={value}" for name, value in fields if (name, value) != ("role", "user"))
+
+
+@click.group()
+def provider() -> None:
+    """Providers of OpenID Connect: people sign in through them, and programs get temporary keys for their tokens.
+
+    \b
+      atoll provider set company --issuer https://id.example.org --client-id atoll --secret-file secret.txt \\
+          --label "Example ID" --rule group=admins,role=operator --rule group=staff,tenant=acme
+      atoll doctor
+    """
+
+
+@provider.command("set")
+@click.argument("name", shell_complete=providers)
+@click.option("--issuer", metavar="URL", help="Exactly as the provider spells it.")
+@click.option("--client-id", metavar="ID", help="The client through which people sign in.")
+@click.option("--secret-file", metavar="FILE", help="Has the client's secret; - for stdin.")
+@click.option("--label", metavar="TEXT", help="Of the button on the sign-in page. Without one there is none.")
+@click.option(
+    "--rule", "rules", metavar="RULE", multiple=True,
+    help="Who gets what: group=PATTERN or subject=PATTERN, then tenant=NAME, role=ROLE, policy=NAME, with commas.",
+)  # fmt: skip
+@click.option(
+    "--audience", "audiences", metavar="TEXT", multiple=True, help="Tokens for it get temporary keys."
+)
+@click.option(
+    "--scope",
+    "scopes",
+    metavar="WORD",
+    multiple=True,
+    help="In place of profile, email and, if offered, groups.",
+)
+@click.option("--name-claim", metavar="CLAIM", help="Names new users; by default preferred_username.")
+@click.option("--groups-claim", metavar="CLAIM", help="Has the groups; by default groups.")
+@click.option(
+    "--provider-ca-file", metavar="FILE", help="The authority of the provider's certificate, as PEM."
+)
+@click.option(
+    "--local/--no-local", default=None, help="Allow plain HTTP, and an address on a peer's own machine."
+)
+@lists
+@connects
+def set_provider(name: str, secret_file: str | None, provider_ca_file: str | None, **given: Any) -> None:
+    """Create a provider, or change what the options name. Shows the address to register there.
+
+    --rule, --audience and --scope may be repeated, and replace the former list; '' empties it.
+    """
+    changes = {field: value for field, value in given.items() if value not in (None, ())}
+    for field in changes.keys() & {"rules", "audiences", "scopes"}:
+        changes[field] = [one for one in changes[field] if one]
+    if "rules" in changes:
+        changes["rules"] = list(map(rule_in, changes["rules"]))
+    if "scopes" in changes:
+        changes["scopes"] = " ".join(changes["scopes"]).replace(",", " ").split()
+    if secret_file is not None:
+        changes["secret"] = secret_file and read_secret(os.path.expanduser(secret_file))
+    if provider_ca_file is not None:
+        try:
+            changes["ca"] = provider_ca_file and read_text(Path(os.path.expanduser(provider_ca_file)))
+        except OSError as problem:
+            raise Invalid(f"{provider_ca_file} cannot be read: {problem.strerror}") from None
+    with connect() as client:
+        known = next((one for one in client.providers() if one["name"] == name), {})
+        if not known and "issuer" not in changes:
+            raise Invalid(f"there is no provider {name!r} yet; give its --issuer")
+        kept = {field: value for field, value in known.items() if field not in SHOWN_ONLY}
+        try:
+            made = client.set_provider(name, **kept | changes)
+        except Invalid as problem:
+            if str(problem).endswith("another issuer; give it again"):
+                raise Invalid(f"{problem}, with --secret-file", code=problem.code) from None
+            raise
+    lines = [("provider", made["name"]), ("issuer", made["issuer"])]
+    lines += [
+        ("client id", made["client_id"] or "none"),
+        ("secret", "is set" if made["has_secret"] else "none"),
+    ]
+    lines += [("label", made["label"] or "none: no button on the sign-in page")]
+    lines += [("audience", one) for one in made["audiences"]] + [
+        ("rule", rule_text(one)) for one in made["rules"]
+    ]
+    emit_one(made, made["name"], lines + [("redirect URL", url) for url in made["redirect_urls"]])
+    if "warning" in made:
+        note(clean(f"warning: {made['warning']}"))
+    if not made["rules"]:
+        note("it has no --rule yet, so it lets nobody in")
+    note(
+        f"{'register each redirect URL at the provider; ' * bool(made['redirect_urls'])}`atoll doctor` tries it"
+    )
+
+
+@provider.command("list")
+@lists
+@connects
+def list_providers() -> None:
+    """List the providers. `-o json` has all their settings but the secret."""
+    with connect() as client:
+        found = client.providers()
+    columns = [
+        Column("NAME", lambda row: row["name"]),
+        Column("ISSUER", lambda row: row["issuer"]),
+        Column("LABEL", lambda row: row["label"] or "-"),
+        Column("AUDIENCES", lambda row: " ".join(row["audiences"]) or "-"),
+        Column("RULES", lambda row: "; ".join(map(rule_text, row["rules"])) or "-"),
+    ]
+    emit(found, columns, lambda row: str(row["name"]))
+
+
+@provider.command()
+@click.argument("names", metavar="PROVIDER...", nargs=-1, required=True, shell_complete=providers)
+@confirms
+@connects
+def delete(names: tuple[str, ...]) -> None:
+    """Delete providers, which ends their temporary keys. Their people keep accounts, sessions and access keys."""
+    with connect() as client:
+        for name in names:
+            confirm(f"Delete provider {clean(name)}, so that nobody can sign in through it?")
+            client.delete_provider(name)
+            note(clean(f"provider {name} deleted"))

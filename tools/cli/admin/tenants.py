@@ -1,0 +1,116 @@
+"""`atoll tenant`: the owners of buckets."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+import click
+
+from peer.client.model import parse_time
+from peer.client.people import TenantInfo
+from tools.clikit.candidates import tenants
+from tools.clikit.common_options import confirms, connects, lists
+from tools.clikit.limits import LIMITS, limits, limits_text
+from tools.clikit.output import Column, clean, emit, emit_one, time_text
+from tools.clikit.rules import COMMAND, Case, needs
+from tools.clikit.session import confirm, connect, note
+
+
+@click.group()
+def tenant() -> None:
+    """Tenants own buckets. The users of a tenant share its buckets; other users do not see them. These commands are for
+    operators.
+
+    By default, each new user who is not an operator gets a new tenant. To let several users share buckets, create a
+    tenant and add them to it:
+
+    \b
+      atoll tenant create team --quota 500GB
+      atoll user create ann --tenant team
+      atoll user set bob --tenant team
+    """
+
+
+@tenant.command()
+@click.argument("name")
+@limits
+@lists
+@connects
+def create(name: str, max_bytes: int | None, max_objects: int | None) -> None:
+    """Create a tenant."""
+    with connect() as client:
+        _show(client.create_tenant(name, max_bytes=max_bytes, max_objects=max_objects))
+
+
+@tenant.command("list")
+@lists
+@connects
+def list_tenants() -> None:
+    """List the tenants."""
+    with connect() as client:
+        found = client.tenants()
+    columns = [
+        Column("NAME", lambda row: row["name"]),
+        Column("STATE", lambda row: row["state"]),
+        Column("LIMITS", lambda row: limits_text(row["limits"]["bytes"], row["limits"]["objects"])),
+        Column("CREATED", lambda row: _created(parse_time(row["created"]))),
+    ]
+    emit((one.to_json() for one in found), columns, lambda row: str(row["name"]))
+
+
+@tenant.command()
+@click.argument("name", metavar="TENANT", shell_complete=tenants)
+@lists
+@connects
+def show(name: str) -> None:
+    """Show one tenant."""
+    with connect() as client:
+        _show(client.tenant(name))
+
+
+@tenant.command("set")
+@needs(COMMAND, *LIMITS, Case("--enable/--disable", option="--enable"))
+@click.argument("name", metavar="TENANT", shell_complete=tenants)
+@click.option(
+    "--enable/--disable",
+    "enabled",
+    default=None,
+    help="Allow or refuse its users, with their sessions, access keys and share links.",
+)
+@limits
+@lists
+@connects
+def set_(name: str, enabled: bool | None, max_bytes: int | None, max_objects: int | None) -> None:
+    """Change a tenant's limits, or enable or disable it."""
+    state = {None: None, True: "active", False: "disabled"}[enabled]
+    with connect() as client:
+        _show(client.change_tenant(name, state=state, max_bytes=max_bytes, max_objects=max_objects))
+
+
+@tenant.command()
+@click.argument("names", metavar="TENANT...", nargs=-1, required=True, shell_complete=tenants)
+@confirms
+@connects
+def delete(names: tuple[str, ...]) -> None:
+    """Delete tenants that have neither users nor buckets. The operators' tenant cannot be deleted."""
+    with connect() as client:
+        for name in names:
+            confirm(f"Delete tenant {clean(client.tenant(name).name)}?")
+            client.delete_tenant(name)
+            note(clean(f"tenant {name} deleted"))
+
+
+def _show(info: TenantInfo) -> None:
+    """Print one tenant in the chosen output format."""
+    lines = [
+        ("tenant", info.name),
+        ("state", info.state),
+        ("limits", limits_text(info.max_bytes, info.max_objects)),
+        ("created", _created(info.created)),
+    ]
+    emit_one(info.to_json(), info.name, lines)
+
+
+def _created(moment: datetime) -> str:
+    """A tenant's creation time as text; "with the cluster" for time 0, which the operators' tenant has."""
+    return time_text(moment) if moment.timestamp() else "with the cluster"

@@ -1,0 +1,50 @@
+"""`atoll usage`: how much the user's tenant, the user and the buckets store, compared with their limits."""
+
+from __future__ import annotations
+
+import click
+
+from peer.client.model import UsageInfo
+from tools.clikit.common_options import connects, lists
+from tools.clikit.output import Column, Row, emit, size_text
+from tools.clikit.session import connect, note
+
+
+@click.command()
+@click.option("--all", "everybody", is_flag=True, help="Show all tenants; for operators.")
+@lists
+@connects
+def usage(everybody: bool) -> None:
+    """Show how much you, your tenant and its buckets store, and the limits.
+
+    This includes old versions and the parts of unfinished uploads. To count the objects below a prefix, use `atoll du`.
+    With an access key that is limited to some buckets, only those buckets are shown.
+    """
+    with connect() as client:
+        found = client.usage(everybody=everybody)
+    columns = [
+        Column("WHAT", lambda row: row["kind"]),
+        Column("NAME", lambda row: row["name"]),
+        *([Column("TENANT", lambda row: row["tenant"])] if everybody else []),
+        Column("SIZE", lambda row: size_text(row["bytes"]), right=True),
+        Column(
+            "LIMIT",
+            lambda row: "-" if row["max_bytes"] is None else size_text(row["max_bytes"]),
+            right=True,
+        ),
+        Column("OBJECTS", lambda row: f"{row['objects']:,}", right=True),
+        Column(
+            "LIMIT", lambda row: "-" if row["max_objects"] is None else f"{row['max_objects']:,}", right=True
+        ),
+        Column("USED", _used, right=True),
+    ]
+    emit((one.to_json() for one in found), columns, lambda row: str(row["name"]))
+    if not all(one.complete for one in found):
+        note("some peers are still counting after a start; ask again in a moment")
+
+
+def _used(row: Row) -> str:
+    """How much of the limit is used, for bytes or objects, whichever is nearer to its limit. "-" if there is no
+    limit."""
+    share = UsageInfo.from_json(row["kind"], row, complete=True).used
+    return "-" if share is None else f"{100 * share:.0f} %"

@@ -1,0 +1,285 @@
+"""`atoll user`: the users who can sign in."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from typing import Any
+
+import click
+
+from peer.client.model import parse_time
+from peer.client.people import UserInfo
+from tools.cli.admin.policies import at_creation, group_option, policy_option
+from tools.cli.admin.policy_files import names_in
+from tools.clikit.candidates import tenants, users
+from tools.clikit.common_options import confirms, connects, current, lists
+from tools.clikit.limits import LIMITS, limits, limits_text
+from tools.clikit.output import Column, clean, emit, emit_one, time_text
+from tools.clikit.rules import COMMAND, Case, excludes, needs
+from tools.clikit.session import confirm, connect, note, read_secret
+
+ROLE = click.Choice(["user", "viewer", "operator"])
+
+
+@click.group()
+def user() -> None:
+    """Users who can sign in. These commands are for operators.
+
+    \b
+      atoll user create ann --email ann@example.org     # asks for a password
+      atoll key create --user ann                       # for her programs
+    """
+
+
+@user.command()
+@excludes("--no-password", "--password-file")
+@click.argument("name")
+@click.option("--email", metavar="ADDRESS", help="For codes, and for a forgotten password.")
+@click.option("--phone", metavar="NUMBER", help="For codes.")
+@click.option(
+    "--role",
+    type=ROLE,
+    default="user",
+    help="Operators manage cluster and accounts, viewers see the cluster.  [user]",
+)
+@click.option(
+    "--tenant", metavar="NAME", shell_complete=tenants, help="Share the buckets of this tenant.  [a new one]"
+)
+@click.option("--password-file", metavar="FILE", help="File with the password; `-` reads stdin.")
+@click.option("--no-password", is_flag=True, help="Set none; access keys and `atoll user link` still work.")
+@policy_option("Allow only what this policy allows; repeat it for several.")
+@group_option("Make the user a member of this group of the tenant; repeat it for several.")
+@limits
+@confirms
+@lists
+@connects
+def create(
+    name: str, email: str | None, phone: str | None, role: str, tenant: str | None, password_file: str | None,
+    no_password: bool, policies: tuple[str, ...], groups: tuple[str, ...], max_bytes: int | None, max_objects: int | None,
+) -> None:  # fmt: skip
+    """Create a user. The password is asked for, or read from --password-file or ATOLL_PASSWORD.
+
+    Without --tenant, an operator joins the operators' tenant, and any other user gets a new tenant.
+    """
+    own, shared = at_creation("--policy", policies), at_creation("--group", groups)
+    password = None if no_password else _password(password_file, f"Password of {name}")
+    with connect() as client:
+        made = client.create_user(
+            name, password=password, email=email, phone=phone, role=role, tenant=tenant, max_bytes=max_bytes,
+            max_objects=max_objects, policies=own, groups=shared,
+        )  # fmt: skip
+    _show(made)
+
+
+@user.command("list")
+@excludes("--tenant", "--search")
+@click.option("--tenant", metavar="NAME", shell_complete=tenants, help="Only the users of this tenant.")
+@click.option("--search", metavar="TEXT", help="Only users with this text in their name or e-mail address.")
+@lists
+@connects
+def list_users(tenant: str | None, search: str | None) -> None:
+    """List the users."""
+    with connect() as client:
+        found = client.users(tenant=tenant, search=search)
+    columns = [
+        Column("NAME", lambda row: row["name"]),
+        Column("ROLE", lambda row: row["role"]),
+        Column("STATE", lambda row: row["state"]),
+        Column("TENANT", lambda row: row["tenant"]),
+        Column("EMAIL", lambda row: row["email"]),
+        Column("CREATED", lambda row: time_text(parse_time(row["created"]))),
+        Column(
+            "SIGNED IN", lambda row: time_text(parse_time(row["signed_in"])) if row["signed_in"] else "never"
+        ),
+    ]
+    if any(one.policies or one.groups or one.confined for one in found):
+        columns.append(Column("POLICIES", lambda row: _policies(UserInfo.from_json(row))))
+    emit((one.to_json() for one in found), columns, lambda row: str(row["name"]))
+
+
+@user.command()
+@click.argument("name", metavar="USER", shell_complete=users)
+@lists
+@connects
+def show(name: str) -> None:
+    """Show one user, named by name or e-mail address."""
+    with connect() as client:
+        _show(client.user(name))
+
+
+@user.command("set")
+@needs(
+    COMMAND, "--email", "--phone", "--role", "--tenant", "--policy", "--group",
+    Case("--confined/--unconfined", option="--confined"), *LIMITS, "--reset-factors", "--end-sessions",
+)  # fmt: skip
+@click.argument("name", metavar="USER", shell_complete=users)
+@click.option("--email", metavar="ADDRESS", help='Another address; "" for none.')
+@click.option("--phone", metavar="NUMBER", help='Another number; "" for none.')
+@click.option("--role", type=ROLE, help="Operators manage the cluster and all accounts.")
+@click.option(
+    "--tenant",
+    metavar="NAME",
+    shell_complete=tenants,
+    help="Another tenant; the buckets stay in the former one.",
+)
+@policy_option('Replace the user\'s own policies; repeat it for several, "" for none.')
+@group_option('Replace the user\'s groups; repeat it for several, "" for none.')
+@click.option(
+    "--confined/--unconfined",
+    default=None,
+    help="Without policies and groups, allow the user nothing, or everything in the tenant.",
+)
+@click.option("--reset-factors", is_flag=True, help="Remove the second factors of a user who has lost them.")
+@click.option("--end-sessions", is_flag=True, help="Sign the user out everywhere; access keys keep working.")
+@limits
+@lists
+@connects
+def set_(
+    name: str, email: str | None, phone: str | None, role: str | None, tenant: str | None, reset_factors: bool,
+    end_sessions: bool, max_bytes: int | None, max_objects: int | None, policies: tuple[str, ...],
+    groups: tuple[str, ...], confined: bool | None,
+) -> None:  # fmt: skip
+    """Change a user.
+
+    A user of the operators' tenant who loses the role of operator moves to a new tenant, unless you give --tenant. A
+    tenant that was created for the user is deleted if the user leaves it empty.
+    """
+    asked: dict[str, Any] = {
+        "email": email, "phone": phone, "role": role, "tenant": tenant, "max_bytes": max_bytes, "max_objects": max_objects,
+        "policies": names_in(policies) if policies else None, "groups": names_in(groups) if groups else None,
+        "confined": confined,
+    }  # fmt: skip
+    with connect() as client:
+        changed = client.change_user(name, **asked, reset_factors=reset_factors, end_sessions=end_sessions)
+    _show(changed)
+    if changed.warning:
+        note(clean(f"warning: {changed.warning}"))
+
+
+@user.command()
+@click.argument("name", metavar="USER", shell_complete=users)
+@click.option("--password-file", metavar="FILE", help="File with the password; `-` reads stdin.")
+@confirms
+@connects
+def passwd(name: str, password_file: str | None) -> None:
+    """Set a new password for a user. This ends all of the user's sessions.
+
+    The password is asked for, or read from --password-file or ATOLL_PASSWORD.
+    """
+    password = _password(password_file, f"New password of {name}")
+    with connect() as client:
+        client.set_user_password(name, password)
+    note(clean(f"the password of {name} was changed; all sessions end within 5 seconds"))
+
+
+@user.command()
+@click.argument("name", metavar="USER", shell_complete=users)
+@click.option(
+    "--invite",
+    is_flag=True,
+    help="Print a link at which a user without a password chooses one, within 7 days.",
+)
+@lists
+@connects
+def link(name: str, invite: bool) -> None:
+    """Print a link that signs a user in, once.
+
+    It works for 15 minutes, without the password. A second factor is still asked for.
+    """
+    with connect() as client:
+        made = client.make_sign_in_link(name, invite=invite)
+    emit_one(made.to_json(), made.url, [("link", made.url), ("works until", time_text(made.expires))])
+
+
+@user.command()
+@click.argument("names", metavar="USER...", nargs=-1, required=True, shell_complete=users)
+@connects
+def disable(names: tuple[str, ...]) -> None:
+    """Disable users. Their sessions, access keys and share links stop working after at most 5 seconds. Nothing is deleted.
+
+    The command stops at the first error, so the users after that one are not disabled.
+    """
+    _set_state(names, "disabled")
+
+
+@user.command()
+@click.argument("names", metavar="USER...", nargs=-1, required=True, shell_complete=users)
+@connects
+def enable(names: tuple[str, ...]) -> None:
+    """Enable disabled users again. Their access keys and share links work again; their former sessions do not.
+
+    This also activates a new user who has not confirmed the e-mail address yet.
+    """
+    _set_state(names, "active")
+
+
+@user.command()
+@click.argument("names", metavar="USER...", nargs=-1, required=True, shell_complete=users)
+@confirms
+@connects
+def delete(names: tuple[str, ...]) -> None:
+    """Delete users with their sessions, access keys and share links. Buckets belong to the tenant, so they stay.
+
+    A tenant that was created for the user is deleted, too, if it has neither buckets nor other users.
+    """
+    with connect() as client:
+        for name in names:
+            confirm(f"Delete user {clean(client.user(name).name)}, with all access keys and links?")
+            client.delete_user(name)
+            note(clean(f"user {name} deleted"))
+
+
+def _set_state(names: Sequence[str], state: str) -> None:
+    """Set each user to `state`: "active" or "disabled". The first error stops the rest."""
+    with connect() as client:
+        for name in names:
+            client.change_user(name, state=state)
+            note(clean(f"user {name} is {state}"))
+
+
+def _password(file: str | None, prompt: str) -> str:
+    """The password from `file`, else from ATOLL_PASSWORD, else from a prompt. Raises UsageError if it cannot prompt."""
+    import os
+
+    if file is not None:
+        return read_secret(file)
+    if (given := os.environ.get("ATOLL_PASSWORD")) is not None:
+        return given
+    if current().no_input or not sys.stdin.isatty():
+        raise click.UsageError("a password is needed: --password-file FILE, or ATOLL_PASSWORD")
+    return str(click.prompt(prompt, hide_input=True, confirmation_prompt=True, err=True))
+
+
+def _show(info: UserInfo) -> None:
+    """Print one user in the chosen output format."""
+    lines = [
+        ("user", info.name),
+        ("role", info.role),
+        ("state", info.state),
+        ("tenant", info.tenant),
+        ("e-mail", info.email or "none"),
+        ("phone", info.phone or "none"),
+        ("signs in with", " and ".join(_ways(info))),
+        ("policies", _policies(info)),
+        ("limits", limits_text(info.max_bytes, info.max_objects)),
+        ("created", time_text(info.created)),
+        ("signed in", "never" if info.signed_in is None else time_text(info.signed_in)),
+    ]
+    emit_one(info.to_json(), info.name, lines)
+
+
+def _policies(info: UserInfo) -> str:
+    named = ", ".join([*info.policies, *(f"group {name}" for name in info.groups)])
+    if info.confined:
+        return f"{named} (confined)" if named else "none, and confined: may do nothing"
+    return named or "none: not narrowed"
+
+
+def _ways(info: UserInfo) -> list[str]:
+    """What a user needs to sign in, in words."""
+    if info.sso:
+        return ["single sign-on, through a provider"]
+    if not info.password:
+        return ["nothing; there is no password"]
+    return ["a password", *([f"a second factor ({', '.join(info.factors)})"] if info.factors else [])]

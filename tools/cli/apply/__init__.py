@@ -1,0 +1,1 @@
+"""`atoll apply`: makes buckets and accounts what a file says. Start at `command`."""

@@ -1,0 +1,155 @@
+"""The settings of a bucket in the file of `atoll apply`: those of the peers' table, and short forms for some."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any, Final, NoReturn, cast
+
+import msgspec
+
+from peer.api.arguments import decode
+from peer.bucketsettings import policies
+from peer.bucketsettings.setting import Change, Setting
+from peer.bucketsettings.table import (
+    CORS,
+    ENCRYPTION,
+    LIFECYCLE,
+    LOCK,
+    NOTIFICATIONS,
+    POLICY,
+    SETTINGS,
+    VERSIONING,
+)
+from peer.errors import Invalid
+from peer.objects.versions.locks import Default
+from peer.runtime.settings import parse_time
+from tools.cli.apply.tables import Table, about, called, converted, flag_in, suggestion, text_in
+from tools.cli.data import bucket_settings
+from tools.cli.data.aws_forms import Json, cors_from_aws, lifecycle_from_aws
+from tools.clikit.common_options import DAY_S
+from tools.clikit.config_file import option_keys
+
+DOCUMENTS: Final = {
+    one.name: one for one in SETTINGS if one.type is not None and one not in (VERSIONING, LOCK, ENCRYPTION)
+}
+"""The settings that are written in the JSON of their routes. The others have the words of their commands."""
+SHORT: Final = {"expire": LIFECYCLE.name, "public": POLICY.name, "notify": NOTIFICATIONS.name}
+KEYS: Final = (VERSIONING.name, LOCK.name, *SHORT, *DOCUMENTS)
+_FROM_AWS: Final[Mapping[str, tuple[str, Callable[[Json], Json]]]] = {
+    LIFECYCLE.name: ("Rules", lifecycle_from_aws),
+    CORS.name: ("CORSRules", cors_from_aws),
+}
+_NOT_PREFIXES: Final = ("", "true", "false", "yes", "no", "on", "off", "read", "all")
+
+
+def settings_in(table: Table, bucket: str) -> dict[str, Any]:
+    """The settings of an entry: `versioning` and `public` as flags, `lock` as a flag or a retention, and DOCUMENTS as
+    peers show them, or None to remove one."""
+    found: dict[str, Any] = {}
+    for short, name in SHORT.items():
+        table.either(short, name)
+    for key in KEYS:
+        if key not in table.values:
+            continue
+        value = table.values[key]
+        with about(key):
+            if key == VERSIONING.name or (key == "public" and value is False):
+                found[key] = flag_in(value)
+            elif key == LOCK.name:
+                found[key] = _lock(value)
+            else:
+                name = SHORT.get(key, key)
+                found[name] = _document(DOCUMENTS[name], _long(key, value, bucket), bucket)
+    if found.get(LOCK.name) and not found.setdefault(VERSIONING.name, True):
+        raise Invalid("a bucket with a lock keeps its versions; remove `versioning = false`")
+    return found
+
+
+def _lock(value: Any) -> bool | Json:
+    if isinstance(value, bool):
+        return value
+    options = {key: option_keys(bucket_settings.lock)[key] for key in Default._fields}
+    if not isinstance(value, dict):
+        raise Invalid(
+            f'give true, or a table as in {{ mode = "governance", days = 30 }}, not {called(value)}'
+        )
+    _only(value, options)
+    given = {key: converted(options[key], one) for key, one in value.items()}
+    return Default(**{"mode": "", "days": 0, "years": 0} | given).check()._asdict()
+
+
+def _long(key: str, value: Any, bucket: str) -> Any:
+    """The document for a short form. Other values are returned as they are."""
+    if value is False or key not in SHORT:
+        return value
+    if key == "public":
+        if value is not True and (not isinstance(value, str) or value.strip().lower() in _NOT_PREFIXES):
+            raise Invalid('give true or false without quotes, or how the public keys begin, as in "site/"')
+        return bucket_settings.public_policy(bucket, "" if value is True else value)
+    if key == "notify":
+        return {"rules": [_notification(one) for one in (value if isinstance(value, list) else [value])]}
+    if value in ("none", "never"):
+        return False
+    days = 0.0
+    with suppress(Invalid):
+        days = parse_time(value) / DAY_S if isinstance(value, str) else 0.0
+    if days < 1 or days % 1:
+        raise Invalid('give whole days in quotes, as in "30d", or "never"')
+    return {"rules": [{"id": "expire", "expire": {"days": int(days)}}]}
+
+
+def _notification(given: Any) -> Json:
+    if not isinstance(given, dict) or "to" not in given:
+        raise Invalid('give tables as in [{ to = "hooks", events = "put", suffix = ".jpg" }]')
+    _only(given, ("to", "events", "prefix", "suffix"))
+    events = given.get("events", option_keys(bucket_settings.notify)["events"].default)
+    listed = ",".join(map(text_in, events if isinstance(events, list) else [events]))
+    rule = {key: text_in(given[key]) for key in ("prefix", "suffix") if key in given}
+    return rule | {"target": text_in(given["to"]), "events": bucket_settings.events_in(listed)}
+
+
+def _only(given: Json, known: Any) -> None:
+    for key in given:
+        if key not in known:
+            raise Invalid(f"{key} is unknown; {suggestion(key, known)}")
+
+
+def _document(setting: Setting[Any], given: Any, bucket: str) -> Json | None:
+    if given is False:
+        if setting.delete is not None:
+            return None
+        given = {"rules": []}
+    try:
+        given = json.loads(given if isinstance(given, str) else json.dumps(given, default=str))
+    except (ValueError, RecursionError) as problem:
+        raise Invalid(f"this text is not JSON ({problem})") from None
+    if not isinstance(given, dict):
+        raise Invalid(f"give a table, a text with a JSON object, or false to remove it, not {called(given)}")
+    if setting.name in _FROM_AWS and _FROM_AWS[setting.name][0] in given:
+        given = _FROM_AWS[setting.name][1](given)
+    if setting is POLICY and "policy" not in given:
+        given = {"policy": json.dumps(given)}
+    value = setting.json.parse(given) if setting.json else decode(given, setting.type, "the document")
+    _check(setting, value, bucket)
+    shown: Json = setting.json.show(value) if setting.json else msgspec.to_builtins(value)
+    return shown
+
+
+class _NeedsCluster(Exception):
+    """Raised by `_NoCluster`."""
+
+
+class _NoCluster:
+    def __getattr__(self, name: str) -> NoReturn:
+        raise _NeedsCluster
+
+
+def _check(setting: Setting[Any], value: Any, bucket: str) -> None:
+    """Run the peers' own check up to where it needs a cluster."""
+    if setting is POLICY:  # its check begins with the cluster's users
+        policies.checked(value.policy, bucket)
+        return
+    with suppress(_NeedsCluster, StopIteration):
+        next(setting.check(value, cast(Change, _NoCluster())).__await__())

@@ -1,0 +1,181 @@
+"""Reads the tables of a TOML file for `atoll apply`, and names a mistake with its place."""
+
+from __future__ import annotations
+
+import difflib
+import os
+import re
+import tomllib
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import click
+
+from peer.base.textfile import read_text
+from peer.errors import AtollError, Invalid
+from tools.clikit.session import read_secret
+
+_LOOKALIKES = {
+    "^```": "remove the lines with ```, which belong to the page that this was copied from",
+    "[\u201c\u201d\u201e\u2018\u2019\u201a\u00ab\u00bb]": 'it has curly quotes; type plain ones, "',
+    "[\u00a0\u200b\u202f\ufeff]": "it has a no-break or invisible space; type the line again",
+    r'"[A-Za-z]:\\': "write a path with backslashes in single quotes",
+    r"""^\s*[\w-]+\s*=\s*[^\s"'\[{]""": 'a text needs quotes, as in quota = "200GB"; so does a size or a time',
+    r"""^\s*\[[^"']*[@+~]""": 'this name needs quotes, as in [keys."ann@example.org"]',
+    r"^\s*[\w-]+\s*:": "this looks like YAML; write KEY = VALUE, below a heading such as [buckets.photos]",
+}
+"""What a line that is not valid TOML may look like, and the likely cause."""
+
+
+def read_toml(path: Path) -> dict[str, Any]:
+    """The content of the file. An error never quotes a line, which may hold a secret."""
+    try:
+        text = read_text(path)
+    except OSError as problem:
+        raise Invalid(f"{path} cannot be read: {problem.strerror}") from None
+    try:
+        return tomllib.loads(text)
+    except RecursionError:
+        raise Invalid(f"{path} is nested too deeply") from None
+    except ValueError as problem:
+        place = re.search(r"at line (\d+)", str(problem))
+        lines = text.split("\n")
+        line = lines[int(place[1]) - 1] if place else lines[-1]
+        cause = next((f"; {why}" for pattern, why in _LOOKALIKES.items() if re.search(pattern, line)), "")
+        if re.search("overwrite|twice", str(problem)):
+            cause = "; the file has this name already"
+        raise Invalid(f"{path} is not valid TOML: {problem}{cause}") from None
+
+
+def suggestion(word: str, known: Iterable[str]) -> str:
+    """What to write instead of an unknown word."""
+    known = list(known)
+    near = difflib.get_close_matches(word.lower(), known, 1)
+    return f"did you mean {near[0]}?" if near else f"known here: {', '.join(known)}"
+
+
+def heading(kind: str, name: str) -> str:
+    """An entry's heading, as it is written in the file."""
+    return f"[{kind}.{name}]" if re.fullmatch(r"[A-Za-z0-9_-]+", name) else f'[{kind}."{name}"]'
+
+
+@contextmanager
+def about(place: str) -> Iterator[None]:
+    """Put `place` before the message of an error. Its class and code stay."""
+    try:
+        yield
+    except click.UsageError as problem:
+        raise Invalid(f"{place}: {problem.message}") from None
+    except AtollError as problem:
+        problem.args = (f"{place}: {problem}",)
+        raise
+
+
+class Table:
+    """The keys of one entry, each of which is in `known`. `_` in a key counts as `-`."""
+
+    def __init__(self, kind: str, name: str, given: Any, known: Iterable[str], folder: Path) -> None:
+        if not isinstance(given, dict):
+            raise Invalid(
+                f"this is a value, not a table; write {heading(kind, name)} on a line, and its keys below"
+            )
+        self._folder = folder
+        self.values: dict[str, Any] = {}
+        known = list(known)
+        for written, value in given.items():
+            key = written.replace("_", "-")
+            if key in self.values:
+                raise Invalid(f"{key} is given twice")
+            if key in ("tenant", "user") and value == "":
+                raise Invalid(f"{key} is empty; give a name")
+            if key not in known:
+                raise Invalid(_stranger(kind, name, written, value, known))
+            self.values[key] = value
+
+    def options(self, options: Mapping[str, click.Option]) -> dict[str, Any]:
+        """The values of those options that are given, checked by their own types, by the names of their parameters."""
+        found = {}
+        for key, option in options.items():
+            if key in self.values:
+                with about(key):
+                    found[str(option.name)] = converted(option, self.values[key])
+        return found
+
+    def either(self, *keys: str) -> None:
+        """Refuse more than one of these keys."""
+        if len(given := [key for key in keys if key in self.values]) > 1:
+            raise Invalid(f"{' and '.join(given)} exclude each other; keep one")
+
+    def path(self, key: str) -> Path:
+        """The file that a key names, relative to the TOML file."""
+        if not (path := text_in(self.values[key])).isprintable() or not path:
+            raise Invalid("give the path of a file")
+        return self._folder / os.path.expanduser(path)
+
+    def secret(self, word: str) -> str | None:
+        """The text in the file `WORD-file`, or in the variable `WORD-env`; None if neither is given."""
+        self.either(file := f"{word}-file", variable := f"{word}-env")
+        if file in self.values:
+            with about(file):
+                return read_secret(str(self.path(file)))
+        if variable not in self.values:
+            return None
+        with about(variable):
+            name = text_in(self.values[variable])
+            if found := os.environ.get(name, "").strip():
+                return found
+            if re.fullmatch("[A-Z_][A-Z0-9_]*", name):
+                raise Invalid(f"the variable {name} is empty or not set")
+            raise Invalid("no such variable is set; give its name, such as LOKI_SECRET, without $")
+
+
+def _stranger(kind: str, name: str, key: str, value: Any, known: list[str]) -> str:
+    if f"{(word := key.removesuffix('-key').removesuffix('_key'))}-env" in known:
+        return f"a {word} does not belong in this file; name its place with {word}-file or {word}-env"
+    if isinstance(value, dict) and not difflib.get_close_matches(key, known, 1, 0.7):
+        parts = [name, key]
+        while (
+            len(value) == 1 and (inner := next(iter(value))) not in known and isinstance(value[inner], dict)
+        ):
+            parts.append(inner)
+            value = value[inner]
+        return f"{key} is unknown; a name with dots needs quotes, as in {heading(kind, '.'.join(parts))}"
+    return f"{key} is unknown; {suggestion(key.replace('_', '-'), known)}"
+
+
+def converted(option: click.Option, value: Any) -> Any:
+    """A value of the file as the command would get it from this option."""
+    if option.is_flag:
+        return flag_in(value)
+    if option.multiple:
+        return [text_in(one) for one in (value if isinstance(value, list) else [value])]
+    if option.type is click.STRING:
+        return text_in(value)
+    if isinstance(value, float) and value.is_integer():
+        value = int(value)
+    if type(value) not in (str, int):
+        raise Invalid(f"give a text or a whole number, not {called(value)}")
+    text = str(value).strip()
+    return option.type.convert(text.lower() if text.isalpha() else text, None, None)
+
+
+def flag_in(value: Any) -> bool:
+    if not isinstance(value, bool):
+        raise Invalid(f"give true or false, without quotes, not {called(value)}")
+    return value
+
+
+def text_in(value: Any) -> str:
+    if not isinstance(value, str):
+        raise Invalid(f"give a text in quotes, not {called(value)}")
+    return value
+
+
+def called(value: Any) -> str:
+    """The type of a value, in words."""
+    if isinstance(value, bool):
+        return str(value).lower()
+    kinds = {str: "a text", int: "a number", float: "a fraction", list: "a list", dict: "a table"}
+    return kinds.get(type(value), "a date or time")

@@ -1,0 +1,285 @@
+"""What a file of `atoll apply` asks for. It is read and checked whole, with its secrets, without a cluster."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import click
+
+from peer.access.identity import check_policy
+from peer.accounts import records
+from peer.accounts.applied import ENTRIES_MOST
+from peer.accounts.builtin import BUILT_IN
+from peer.accounts.groups import Groups
+from peer.accounts.keys import check_given, check_key
+from peer.accounts.names import check_email, check_name, check_phone, folded
+from peer.accounts.policies import Policies
+from peer.accounts.principal import ROOT
+from peer.accounts.shelf import ATTACHED_MOST
+from peer.accounts.signin.passwords import check_password
+from peer.api.arguments import decode
+from peer.api.limits import Limits
+from peer.bucketsettings.table import checked_title
+from peer.client.people import Grant
+from peer.errors import Invalid
+from peer.objects.names import check_bucket_name
+from tools.cli.admin import keys, policies, tenants, users
+from tools.cli.admin.policy_files import names_in, policy_in, read_policy
+from tools.cli.apply import providers, settings
+from tools.cli.apply.tables import Table, about, called, heading, read_toml, suggestion
+from tools.cli.data import bucket_settings, buckets
+from tools.clikit.config_file import option_keys
+
+TENANTS, USERS, BUCKETS, KEYS = "tenants", "users", "buckets", "keys"
+POLICIES, GROUPS, PROVIDERS = "policies", "groups", "providers"
+ONE: Final = {kind: kind.removesuffix("s") for kind in (TENANTS, USERS, BUCKETS, KEYS, GROUPS, PROVIDERS)} | {
+    POLICIES: "policy"
+}
+"""What one entry of each table is called."""
+MISTAKES_SHOWN: Final = 10
+
+
+@dataclass(frozen=True, slots=True)
+class Wish:
+    """One entry. `values` has only what the file gives, by the names of the commands' parameters."""
+
+    kind: str
+    name: str
+    values: Mapping[str, Any] = field(default_factory=dict)
+    secret: str | None = field(default=None, repr=False)
+    """A key's or provider's secret, or a user's password."""
+
+    @property
+    def place(self) -> str:
+        return heading(self.kind, self.name)
+
+    @property
+    def digest(self) -> str:
+        """It does not cover a password, which counts only at the user's creation."""
+        return _digest([self.values, None if self.kind == USERS else self.secret])
+
+
+class Wishes(NamedTuple):
+    """The entries, each after those that it needs. `source` names where they come from."""
+
+    source: str
+    entries: tuple[Wish, ...]
+
+    @property
+    def digests(self) -> dict[str, str]:
+        return {wish.place: wish.digest for wish in self.entries}
+
+    @property
+    def digest(self) -> str:
+        return _digest(self.digests)
+
+    @property
+    def needs_policies(self) -> bool:
+        """Whether an entry needs the format level that has policies."""
+        return any(
+            one.kind in (POLICIES, GROUPS, PROVIDERS)
+            or (
+                one.kind != BUCKETS and any(map(one.values.get, ("policies", "policy", "groups", "confined")))
+            )
+            for one in self.entries
+        )
+
+    def find(self, kind: str, name: str) -> Wish | None:
+        """The entry of this name."""
+        wanted = _compared(kind, name)
+        return next(
+            (one for one in self.entries if one.kind == kind and _compared(kind, one.name) == wanted), None
+        )
+
+
+def _compared(kind: str, name: str) -> bytes:
+    """Capitals count in the names of keys, policies and groups."""
+    return name.encode() if kind in (KEYS, POLICIES, GROUPS) else folded(name)
+
+
+def _digest(content: object) -> str:
+    return hashlib.sha256(json.dumps(content, sort_keys=True, default=Grant.to_json).encode()).hexdigest()
+
+
+def _options(command: click.Command, *names: str) -> dict[str, click.Option]:
+    return {name: option_keys(command)[name.replace("-", "_")] for name in names}
+
+
+def _tenant(name: str, table: Table, values: dict[str, Any]) -> Wish:
+    if folded(name) == folded(records.FOUNDERS.name) and values.get("enabled") is False:
+        raise Invalid("this is the tenant of the root key, which cannot be disabled")
+    return Wish(TENANTS, check_name(name), values)
+
+
+def _policy(name: str, table: Table, values: dict[str, Any]) -> Wish:
+    if name.lower() in BUILT_IN:
+        raise Invalid("this policy is built in, and cannot be changed; choose another name")
+    if not (text := _policy_text(table, "text", "file")):
+        raise Invalid('a policy needs file = "NAME.json", or its JSON as text')
+    return Wish(POLICIES, Policies.check_name(name), {"tenant": records.FOUNDERS.name, "text": text} | values)
+
+
+def _policy_text(table: Table, inline: str, file: str) -> str | None:
+    """The policy under the key `inline`, or in the file that the key `file` names; "" for `false`."""
+    table.either(inline, file)
+    if file in table.values:
+        with about(file):
+            document = read_policy(str(table.path(file)))
+    elif (given := table.values.get(inline)) is None or given is False:
+        return None if given is None else ""
+    elif isinstance(given, dict):
+        document = policy_in(json.dumps(given, indent=2, default=str), inline)._replace(lines_before=None)
+    elif isinstance(given, str) and "{" in given:
+        document = policy_in(given, inline)
+    else:
+        named = '; names go into policies = ["NAME"]' if inline == "policy" else ""
+        raise Invalid(
+            f"{inline}: give the JSON of a policy, as a text or a table, not just {called(given)}{named}"
+        )
+    with document.located():
+        check_policy(document.text)
+    return document.text
+
+
+def _group(name: str, table: Table, values: dict[str, Any]) -> Wish:
+    if "policies" not in values:
+        raise Invalid('a group needs policies, as in policies = ["readonly"]')
+    return Wish(GROUPS, Groups.check_name(name), {"tenant": records.FOUNDERS.name} | values)
+
+
+def _provider(name: str, table: Table, values: dict[str, Any]) -> Wish:
+    return Wish(PROVIDERS, name, providers.provider_in(table), table.secret("secret"))
+
+
+def _names(values: dict[str, Any]) -> dict[str, Any]:
+    """Split the lists of policies and groups. An empty name is refused, as it may come from a template."""
+    for key in values.keys() & {"policies", "groups"}:
+        if not all(names_in([one]) for one in values[key]):
+            raise Invalid(f"{key} has an empty name; for none, write {key} = []")
+        values[key] = sorted(names_in(values[key]))
+        if len(values[key]) > ATTACHED_MOST:
+            raise Invalid(f"{key} can have up to {ATTACHED_MOST} names")
+    return values
+
+
+def _user(name: str, table: Table, values: dict[str, Any]) -> Wish:
+    if folded(name) == folded(ROOT.name):
+        raise Invalid(f"the name {name!r} is the root key's; choose another one")
+    for key, check in (("email", check_email), ("phone", check_phone)):
+        if key in values:
+            values[key] = check(values[key])
+    password = table.secret("password")
+    if password is not None:
+        check_password(password)
+    return Wish(USERS, check_name(name), values, password)
+
+
+def _bucket(name: str, table: Table, values: dict[str, Any]) -> Wish:
+    if "title" in values:
+        values["title"] = checked_title(values["title"])
+    return Wish(BUCKETS, check_bucket_name(name), values | settings.settings_in(table, name))
+
+
+def _key(name: str, table: Table, values: dict[str, Any]) -> Wish:
+    secret = table.secret("secret")
+    if "user" not in values or secret is None:
+        raise Invalid("a key needs a user, and secret-file or secret-env")
+    check_given(name, secret)
+    read_only, read, write = values.pop("read_only", False), values.pop("read", []), values.pop("write", [])
+    if read_only and (read or write):
+        raise Invalid("read-only is for all buckets, and excludes read and write; keep one")
+    if values.get("unlock") and not write:
+        raise Invalid("unlock needs write: a key unlocks only where it may write")
+    grants = keys.grants_of(read_only, read, write)
+    if not grants and table.values.keys() & {"read", "write"}:
+        raise Invalid(
+            "read and write are empty; name a bucket, or leave them out to allow all that the user may"
+        )
+    if grants or "read-only" in table.values:
+        values["grants"] = grants
+    stored = [records.Grant(one.bucket or "", one.prefix, one.read, one.write) for one in grants]
+    check_key(values.get("label", ""), stored or None, None)
+    if (text := _policy_text(table, "policy", "policy-file")) is not None:
+        values["policy"] = text
+    return Wish(KEYS, name, values, secret)
+
+
+class Kind(NamedTuple):
+    """One of the file's tables: the keys that are options of commands, the other keys, and how an entry is made."""
+
+    options: Mapping[str, click.Option]
+    others: tuple[str, ...]
+    read: Callable[[str, Table, dict[str, Any]], Wish]
+
+
+_LIMITS: Final = _options(tenants.set_, "quota", "quota-objects")
+_ENABLED: Final = {"enabled": option_keys(tenants.set_)["enable"]}
+_POLICIES: Final = {"policies": option_keys(policies.set_group)["policy"]}
+_GROUPS: Final = {"groups": option_keys(users.create)["group"]}
+KINDS: Final = {
+    TENANTS: Kind(_LIMITS | _ENABLED, (), _tenant),
+    POLICIES: Kind(_options(policies.set_policy, "tenant"), ("file", "text"), _policy),
+    GROUPS: Kind(_options(policies.set_group, "tenant") | _POLICIES, (), _group),
+    USERS: Kind(
+        _options(users.create, "email", "phone", "role", "tenant") | _LIMITS | _ENABLED | _POLICIES | _GROUPS
+        | _options(users.set_, "confined"),
+        ("password-file", "password-env"), _user,
+    ),
+    PROVIDERS: Kind({}, providers.KEYS, _provider),
+    BUCKETS: Kind(
+        _options(bucket_settings.set_, "tenant", "title", "encrypt") | _options(buckets.mb, "shards") | _LIMITS,
+        settings.KEYS, _bucket,
+    ),
+    KEYS: Kind(
+        _options(keys.create, "user", "label", "for", "read-only", "read", "write", "unlock") | _POLICIES,
+        ("secret-file", "secret-env", "policy", "policy-file"), _key,
+    ),
+}  # fmt: skip
+
+
+def read_wishes(file: Path | None, names: str = "") -> Wishes:
+    """Read a file, and add the buckets in `names`, the value of ATOLL_BUCKETS. Raises Invalid with the first mistake of
+    each entry."""
+    entries = [] if file is None else _entries(file)
+    with about("ATOLL_BUCKETS"):
+        listed = [check_bucket_name(name) for name in dict.fromkeys(names.replace(",", " ").split())]
+    described = {one.name for one in entries if one.kind == BUCKETS}
+    entries += [Wish(BUCKETS, name) for name in listed if name not in described]
+    entries.sort(key=lambda one: list(KINDS).index(one.kind))
+    source = "ATOLL_BUCKETS" if file is None else str(file)
+    if len(entries) > ENTRIES_MOST:
+        raise Invalid(f"{source} has {len(entries):,} entries; split it into files of up to {ENTRIES_MOST:,}")
+    return Wishes(source, tuple(entries))
+
+
+def _entries(file: Path) -> list[Wish]:
+    found: dict[tuple[str, bytes], Wish] = {}
+    mistakes: list[str] = []
+    for kind, tables in read_toml(file).items():
+        if kind not in KINDS:
+            mistakes.append(f"{file}: {kind} is unknown; {suggestion(kind, KINDS)}")
+            continue
+        if not isinstance(tables, dict):
+            mistakes.append(f"{file}: {kind} is not a table; write a heading [{kind}.NAME] for each")
+            continue
+        options, others, read = KINDS[kind]
+        for name, given in tables.items():
+            try:
+                with about(f"{file}: {heading(kind, name)}"):
+                    table = Table(kind, name, given, [*options, *others], file.absolute().parent)
+                    wish = read(name, table, _names(table.options(options)))
+                    decode({"bytes": wish.values.get("max_bytes")}, Limits, "quota")
+                    first = found.setdefault((kind, _compared(kind, wish.name)), wish)
+                    if first is not wish:
+                        raise Invalid(f"this is {first.place} again, as capitals do not count")
+            except Invalid as problem:
+                mistakes.append(str(problem))
+    if mistakes:
+        more = [f"and {len(mistakes) - MISTAKES_SHOWN} more"] if len(mistakes) > MISTAKES_SHOWN else []
+        raise Invalid("\n".join(mistakes[:MISTAKES_SHOWN] + more))
+    return list(found.values())

@@ -1,0 +1,1 @@
+"""`atoll backup` and its subcommands."""

@@ -1,0 +1,351 @@
+"""`atoll backup`: copies that the cluster keeps elsewhere. `restore` has a module of its own."""
+
+from __future__ import annotations
+
+import os
+import re
+import socket
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, cast
+
+import click
+
+from peer.client.backups import BackupInfo
+from peer.client.sync import Client
+from peer.errors import AtollError, Invalid, NotFound
+from tools.cli.backup import text as backup_text
+from tools.cli.backup.restore import opened, reads_target, restore
+from tools.clikit import candidates
+from tools.clikit.common_options import LIFETIME, Seconds, confirms, connects, current, lists
+from tools.clikit.exits import DEGRADED, DONE, PARTLY
+from tools.clikit.limits import Size
+from tools.clikit.output import clean, emit, emit_one, write
+from tools.clikit.progress import Waiting
+from tools.clikit.rules import COMMAND, Case, excludes, needs
+from tools.clikit.session import BucketName, confirm, connect, note, store_credentials
+
+if TYPE_CHECKING:
+    from peer.reports.records import Backup
+
+FIRST_PAUSE_S, PAUSE_S = 0.1, 1.0
+FAILING_S = 60.0
+"""How long a wait goes on while the backup fails, unless --patience is given."""
+FAILED_BEFORE_S = 10.0
+"""The same for a check of a backup that has been failing from the start."""
+NONE = "this cluster has no backup; `atoll backup add` sets one up"
+VERSIONS = (
+    "the target keeps versions, so what the backup deletes still takes room; give its bucket a lifecycle rule that expires"
+    " noncurrent versions after 30 days, and expired delete markers, but never current versions"
+)
+_NAME = click.argument("name", shell_complete=candidates.backups)
+_NAMED = Case("NAME", lambda given: given["name"] is not None)
+
+
+class Rate(Size):
+    """Bytes a second, as in 10MB or 10MB/s."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        return super().convert(str(value).strip().removesuffix("/s"), param, ctx)
+
+
+class Keep(Seconds):
+    """A time that needs its unit: who types 30 means days, and would get seconds."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if isinstance(value, str) and re.fullmatch(r"\s*\+?[\d._]+\s*", value):
+            self.fail(f"give a unit, as in {value.strip()}d for days", param, ctx)
+        if weeks := re.fullmatch(r"(?i)\s*(\d{1,9})\s*w(?:eeks?)?\s*", str(value)):
+            value = f"{7 * int(weeks[1])}d"
+        return super().convert(value, param, ctx)
+
+
+class Share(click.ParamType):  # type: ignore[type-arg]  # not generic in all versions of click
+    """A percentage, which needs its sign: 0.5 could mean a half, too."""
+
+    name = "percent"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        found = re.fullmatch(r"\s*([0-9]{1,3}(?:\.[0-9]{1,9})?)\s*%\s*", str(value))
+        if found is None or not 0 < float(found[1]) <= 100:
+            self.fail("give a percentage above 0% and up to 100%, as in 10%", param, ctx)
+        return float(found[1]) / 100
+
+
+@click.group()
+def backup() -> None:
+    """Copies of buckets and accounts that the cluster keeps in another S3 store or in a folder. For operators.
+
+    \b
+      age-keygen -o backup.key      # keep this file elsewhere; it prints the recipient
+      atoll backup add offsite --to https://s3.example.org/atoll-copy \\
+          --to-credentials-file keys.json --encrypt-to age1...
+      atoll backup status --wait
+    """
+
+
+backup.add_command(restore)
+
+
+@backup.command()
+@excludes("--encrypt-to", "--plain")
+@excludes("--all", Case("BUCKET", lambda given: given["buckets"]))
+@_NAME
+@click.argument(
+    "buckets", metavar="[BUCKET]...", nargs=-1, type=BucketName(), shell_complete=candidates.buckets
+)
+@click.option(
+    "--to",
+    metavar="URL|FOLDER",
+    help="https://HOST/BUCKET[/PREFIX], or an existing folder: /PATH or MACHINE:/PATH.",
+)
+@click.option(
+    "--to-credentials-file", "keys", type=click.Path(path_type=Path), metavar="FILE",
+    help="The store's access_key and secret_key, and perhaps its region, as JSON.",
+)  # fmt: skip
+@click.option("--to-ca-file", "ca", metavar="FILE", help="Certificate authorities to trust there, as PEM.")
+@click.option(
+    "--encrypt-to",
+    "recipients",
+    multiple=True,
+    metavar="RECIPIENT",
+    help="Encrypt for this public key of age (age1...).",
+)
+@click.option("--plain", is_flag=True, help="Do not encrypt, and leave out encrypted buckets and secrets.")
+@click.option(
+    "--keep",
+    type=Keep(LIFETIME.min, LIFETIME.max),
+    metavar="TIME",
+    help="How long replaced and deleted data stays there.  [30d]",
+)
+@click.option("--limit", type=Rate(), metavar="RATE", help="The most bytes a second, as in 10MB; or `none`.")
+@click.option("--all", "every", is_flag=True, help="Copy all buckets again, after some were named.")
+@click.option(
+    "--local", is_flag=True, help="Allow --to an address on a peer's own machine, or a link-local one."
+)
+@click.option(
+    "--confirm", "confirmed", is_flag=True,
+    help="Go on after `atoll recover epoch`, or take over the target that this cluster was restored from.",
+)  # fmt: skip
+@lists
+@connects
+def add(
+    name: str, buckets: tuple[str, ...], to: str | None, keys: Path | None, ca: str | None, recipients: tuple[str, ...],
+    plain: bool, keep: float | None, limit: int | None, every: bool, local: bool, confirmed: bool,
+) -> None:  # fmt: skip
+    """Add a backup of all buckets or of the named ones, or change one.
+
+    A new one needs --to, and --encrypt-to or --plain; these never change. For an existing one, give only what shall
+    change. The target is tried first, and nothing changes if that fails.
+    """
+    if len(set(recipients)) > 1:
+        raise Invalid(
+            "a backup has one recipient; give --encrypt-to once, and add another backup for a second key"
+        )
+    encrypt_to = recipients[0] if recipients else None
+    if re.search("(?i)AGE-SECRET-KEY-|PRIVATE KEY", encrypt_to or ""):  # it must not leave this machine
+        raise Invalid(
+            "--encrypt-to got a private key; give the public one, which `age-keygen -y FILE` prints"
+        )
+    credentials = store_credentials(keys, ca)
+    with _connected() as client:
+        made = client.set_backup(
+            name, to and _place(client, to), credentials=credentials, encrypt_to=encrypt_to, plain=plain,
+            buckets=buckets or ([] if every else None), keep_s=None if keep is None else round(keep),
+            bytes_per_s=limit, local=local, confirm=confirmed,
+        )  # fmt: skip
+    emit_one(made.raw, made.name, backup_text.settings(_told(made)))
+    if current().output == "table":
+        note(f"`atoll backup status {made.name} --wait` waits until all is copied")
+        if encrypt_to:
+            note("keep the private key outside of this cluster: nothing can be restored without it")
+        if made.raw.get("target_versions"):
+            note(VERSIONS)
+        if plain:
+            note("a plain backup leaves out encrypted buckets, and the passwords and keys of accounts")
+
+
+def _place(client: Client, to: str) -> str:
+    """The target as the peers need it. A folder is meant on this machine if that is one of the cluster's."""
+    if not to.startswith(("/", "~", "./", "../")) and not os.path.isdir(to):
+        return to
+    folder, here = os.path.abspath(os.path.expanduser(to)), socket.gethostname()
+    if not current().endpoint and any(node.raw.get("zone") == here for node in client.nodes()):
+        return f"{here}:{folder}"
+    return folder
+
+
+@backup.command("list")
+@lists
+@connects
+def list_backups() -> None:
+    """List the backups."""
+    with _connected() as client:
+        every = client.backups()
+    emit((one.raw for one in every), backup_text.COLUMNS, lambda row: str(row["name"]))
+    if not every and current().output == "table":
+        note(NONE)
+
+
+@backup.command()
+@click.argument("name", required=False, shell_complete=candidates.backups)
+@click.option("--wait", is_flag=True, help="Wait until all that has changed by now is at the target.")
+@lists
+@connects
+def status(name: str | None, wait: bool) -> int:
+    """Show up to when each backup is complete, and what stands in its way.
+
+    The exit code is 0 if all are complete, 7 if a plain one is up to date but leaves something out, 10 if one is not
+    up to date, fails or is damaged, and 3 if there is none. --wait gives up when a backup is held back, or has failed
+    for a minute (--patience).
+    """
+    with _connected() as client:
+        found, reached = _named(client, name), True
+        if wait:
+            goals = {one.name: one.as_of for one in found}
+
+            def is_there(one: BackupInfo) -> bool:
+                return one.copied_up_to is not None and one.copied_up_to >= goals[one.name]
+
+            found = [_follow(client, each, is_there, backup_text.copying, at_target=True) for each in goals]
+            reached = all(map(is_there, found))
+            # While it waited for one, another may have failed.
+            now = [one for each in goals for one in _named(client, each)]
+            found = [
+                old if is_there(old) and old.state == new.state else new
+                for old, new in zip(found, now, strict=True)
+            ]
+    if current().output == "table":
+        for number, one in enumerate(found):
+            write("\n" * (number > 0) + clean(f"{one.name}: {one.message}"))
+            for title, text in backup_text.details(_told(one)):
+                write(f"  {title:<10}{clean(text)}")
+    else:
+        emit((one.raw for one in found), (), lambda row: str(row["name"]))
+    states = {one.state for one in found}
+    return (
+        DEGRADED
+        if not reached or states - {"complete", "partial"}
+        else PARTLY
+        if "partial" in states
+        else DONE
+    )
+
+
+@backup.command()
+@excludes("--from", "--endpoint", "--profile", "--credentials-file", "--access-key", "--secret-key-file")
+@excludes("--from", "--ca-file", "--patience", _NAMED)
+@needs(COMMAND, "--from", _NAMED)
+@excludes("--all", "--share")
+@needs("--share", "--from")
+@needs("--identity", "--from")
+@needs("--from-credentials-file", "--from")
+@needs("--from-ca-file", "--from")
+@needs("--target-at", "--from")
+@click.argument("name", required=False, shell_complete=candidates.backups)
+@click.option("--all", "everything", is_flag=True, help="Read everything back, not a sample.")
+@click.option(
+    "--share", type=Share(), help="With --from: read this share of the keys, as in 10%, drawn anew each time."
+)
+@reads_target(required=False)
+@lists
+@connects
+def check(name: str | None, everything: bool, share: float | None, place: str | None, **target: Any) -> int:
+    """Compare the target with the cluster, and read a sample back. It also runs weekly by itself.
+
+    The exit code is 0 if nothing is wrong, and 10 if something was missing or damaged, or if the check cannot end. What
+    the cluster still has is copied again. After Ctrl-C the check goes on; `atoll backup status` shows its result.
+
+    With --from in place of NAME it needs no cluster: it holds the target against its inventory, and decrypts and verifies
+    what it reads. It changes nothing. The exit code is 7 if something could not be read or proven.
+
+    \b
+      atoll backup check offsite
+      atoll backup check --from /mnt/usb/atoll --identity backup.key --all
+    """
+    if place is not None:
+        from tools.restoring.proof import Proof
+
+        with opened(place, **target) as (source, identities):
+            return Proof(source, identities).run(1.0 if everything else share)
+    assert name is not None
+
+    def has_ended(one: BackupInfo) -> bool:
+        told = _told(one)["check"]
+        return told is not None and told["ended"] is not None and told["asked"] >= asked
+
+    with _connected() as client:
+        asked = client.check_backup(name, everything=everything).raw["check"]["asked"]
+        found = _follow(client, name, has_ended, backup_text.checking, first_s=FAILED_BEFORE_S)
+    told = _told(found)
+    emit_one(found.raw, name, backup_text.findings(told))
+    if not (has_ended(found) and backup_text.has_passed(told)):
+        return DEGRADED
+    return PARTLY if found.raw["check"].get("unread") else DONE
+
+
+@backup.command()
+@_NAME
+@confirms
+@connects
+def remove(name: str) -> None:
+    """End a backup. Nothing is deleted at its target, and adding it again goes on from there."""
+    with _connected() as client:
+        (found,) = _named(client, name)
+        confirm(clean(f"Stop copying to {found.to}?"))
+        client.remove_backup(name)
+    note(clean(f"backup {name} removed; what is at {found.to} stays there"))
+
+
+@contextmanager
+def _connected() -> Iterator[Client]:
+    with connect() as client:
+        try:
+            yield client
+        except NotFound as error:
+            if error.code != "NoSuchPath":
+                raise
+            raise AtollError("this peer's version has no backups; upgrade all peers first") from None
+
+
+def _told(one: BackupInfo) -> Backup:
+    return cast("Backup", one.raw)
+
+
+def _named(client: Client, name: str | None, at_target: bool = False) -> Sequence[BackupInfo]:
+    """The backup with this name, or all; at least one."""
+    every = client.backups(at_target=at_target)
+    if found := [one for one in every if name in (None, one.name)]:
+        return found
+    if not every:
+        raise NotFound(NONE, code="NoSuchBackup")
+    names = ", ".join(one.name for one in every)
+    raise NotFound(f"there is no backup {name!r}, only {names}", code="NoSuchBackup")
+
+
+def _follow(
+    client: Client,
+    name: str,
+    reached: Callable[[BackupInfo], bool],
+    progress: Callable[[Backup], str],
+    at_target: bool = False,
+    first_s: float = FAILING_S,
+) -> BackupInfo:
+    """Show a backup's progress until it has `reached` the goal, is held back, or keeps failing. `first_s`: the patience
+    until it has been seen to work."""
+    given, patience_s = current().patience, first_s
+    pause_s, well_s = FIRST_PAUSE_S, time.monotonic()
+    with Waiting() as screen:
+        while True:
+            (found,) = _named(client, name, at_target)
+            if not found.raw["problem"]:
+                well_s, patience_s = time.monotonic(), FAILING_S
+            elif time.monotonic() - well_s >= (patience_s if given is None else given):
+                return found
+            if reached(found) or found.state == "held":
+                return found
+            screen.show(f"{name}: {found.raw['problem'] or progress(_told(found))}")
+            time.sleep(pause_s)
+            pause_s = min(PAUSE_S, 1.5 * pause_s)

@@ -1,0 +1,167 @@
+"""`atoll backup restore`: brings everything, a bucket, a folder or an object back from a backup's target."""
+
+from __future__ import annotations
+
+import os
+import re
+import socket
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from datetime import datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from peer.base.textfile import read_text
+from peer.errors import Invalid
+from tools.clikit.common_options import confirms, connects, lists
+from tools.clikit.moments import PastTime
+from tools.clikit.output import clean
+from tools.clikit.parallel import terminable
+from tools.clikit.rules import Case, excludes, needs
+from tools.clikit.session import connect, split_target, store_credentials
+
+if TYPE_CHECKING:
+    from peer.backup.target.ciphers import Cipher
+    from tools.restoring.source import Source
+
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def reads_target(*, required: bool) -> Callable[[F], F]:
+    """Add the options that name a target and open it; `opened` takes their values."""
+    options = (
+        click.option(
+            "--from", "place", metavar="URL|FOLDER", required=required,
+            help="The backup's target, as `add` got it with --to.",
+        ),
+        click.option(
+            "--from-credentials-file", "keys", type=click.Path(path_type=Path), metavar="FILE",
+            help="The store's access_key and secret_key, and perhaps its region, as JSON.",
+        ),
+        click.option("--from-ca-file", "ca", metavar="FILE", help="Certificate authorities to trust there, as PEM."),
+        click.option(
+            "--identity", metavar="FILE", help="The private key of an encrypted backup. It stays on this machine."
+        ),
+        click.option(
+            "--target-at", type=PastTime(),
+            help="Read the target as it was then, from the store's own versions, as after a theft of its key.",
+        ),
+    )  # fmt: skip
+
+    def add(command: F) -> F:
+        for option in reversed(options):
+            command = option(command)
+        return command
+
+    return add
+
+
+@contextmanager
+def opened(
+    place: str, keys: Path | None, ca: str | None, identity: str | None, target_at: datetime | None
+) -> Iterator[tuple[Source, Cipher | None]]:
+    identities = None if identity is None else _identities(identity)
+    with terminable(), closing(_source(place, store_credentials(keys, ca), target_at)) as source:
+        yield source, identities
+
+
+@click.command()
+@excludes("--damaged", "--at", "--into")
+@needs("--into", Case("BUCKET", lambda given: given["wanted"]))
+@click.argument("wanted", metavar="[BUCKET[/FOLDER or KEY]]", required=False)
+@reads_target(required=True)
+@click.option("--at", type=PastTime(), help="Restore the state of this time, not the newest.")
+@click.option("--into", metavar="BUCKET[/FOLDER]", help="Restore to another place.")
+@click.option("--damaged", is_flag=True, help="Only mend the objects that `atoll repair damaged` lists.")
+@click.option("-n", "--dry-run", is_flag=True, help="List all that would be restored, and change nothing.")
+@click.option("--jobs", type=click.IntRange(1, 64), default=8, show_default=True, help="Objects at a time.")
+@confirms
+@lists
+@connects
+def restore(
+    wanted: str | None, place: str, keys: Path | None, ca: str | None, identity: str | None, at: datetime | None,
+    target_at: datetime | None, into: str | None, damaged: bool, dry_run: bool, jobs: int,
+) -> int:  # fmt: skip
+    """Restore everything into an empty cluster, or one bucket, folder or object into any.
+
+    It only reads the target, and checks every object against its hash. It asks before it replaces anything, and leaves
+    alone what the backup lacks. After an interruption, run it again: it sends only what is missing. The exit code is 0
+    only if all is there.
+
+    \b
+      atoll backup restore --from /mnt/usb/atoll --identity backup.key
+      atoll backup restore --damaged --from /mnt/usb/atoll --identity backup.key
+      atoll backup restore photos/2026 --at 'yesterday 18:00' --into scratch \\
+          --from https://s3.example.org/atoll-copy \\
+          --from-credentials-file keys.json --identity backup.key
+    """
+    from tools.restoring.command import Command
+    from tools.restoring.mending import mend
+
+    named = None if wanted is None else split_target(_text(wanted))
+    elsewhere = None if into is None else split_target(_text(into))
+    with opened(place, keys, ca, identity, target_at) as (source, identities):
+        if damaged:
+            source.open(identities)
+            with connect() as client:
+                return mend(source, client, named, jobs, dry_run)
+        work = Command(source, identities, at, _options_of_add(keys, ca))
+        work.look(named, elsewhere)
+        with connect() as client:
+            return work.run(client, jobs, dry_run)
+
+
+def _options_of_add(keys: Path | None, ca: str | None) -> list[str]:
+    """The same files as `add` takes them. A pipe cannot be read again."""
+    words = []
+    for option, name in (("--to-credentials-file", keys), ("--to-ca-file", ca)):
+        if name is not None:
+            file = Path(name).expanduser()
+            words += [option, str(file) if file.is_file() else "FILE"]
+    return words
+
+
+def _text(name: str) -> str:
+    if name != name.encode(errors="replace").decode():
+        raise Invalid(f"{clean(name)} is not UTF-8, as the names of all buckets and objects are")
+    return name
+
+
+def _identities(name: str) -> Cipher:
+    from peer.backup.target.ciphers import for_identities
+
+    if "AGE-SECRET-KEY-" in name.upper():
+        raise Invalid("--identity takes the name of a file with the private key, not the key itself")
+    try:
+        return for_identities(read_text(Path(name).expanduser()))
+    except OSError as problem:
+        raise Invalid(f"{name} cannot be read: {problem.strerror}") from None
+
+
+def _source(place: str, credentials: dict[str, str] | None, target_at: datetime | None) -> Source:
+    from peer.backup.target.store import Address, Credentials
+    from tools.restoring.plan import us_of
+    from tools.restoring.source import Source
+
+    if not os.path.isdir(place):
+        if on := re.fullmatch(r"([^/]+):(/(?!/).*)", place):
+            machine, place = on.groups()
+            if machine != socket.gethostname():
+                raise Invalid(
+                    f"a folder is read where this command runs; run this on {machine}, with --from {place}"
+                )
+        elif re.fullmatch(r"[a-z0-9-]+", place):
+            raise Invalid(
+                f"there is no folder {place}; --from takes a backup's address, which `atoll backup list` shows"
+            )
+    if place.startswith(("~", "./", "../")) or (place and os.path.isdir(place)):
+        place = os.path.abspath(os.path.expanduser(place))
+    address = Address.parse(place)
+    if not address.folder and "access_key" not in (credentials or ()):
+        raise Invalid(f"give the keys for {address.endpoint} with --from-credentials-file FILE")
+    return Source(
+        address, Credentials(**credentials) if credentials else None, us_of(target_at) if target_at else None
+    )

@@ -1,0 +1,149 @@
+"""A backup's settings, state and check as text for people. Pure functions."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from peer.client.model import parse_time
+from tools.clikit.output import Column, count_text, size_text, time_text
+
+if TYPE_CHECKING:
+    from peer.reports.records import Backup
+
+Lines = list[tuple[str, str]]
+"""Titles and texts."""
+
+
+def settings(backup: Backup) -> Lines:
+    lines = [
+        ("backup", backup["name"]),
+        ("to", backup["to"] + (f", written by the machine {backup['machine']}" if backup["machine"] else "")),
+        ("buckets", _buckets(backup)),
+        ("encrypted", f"for {backup['recipient']}" if backup["recipient"] else "no"),
+        ("keeps", _keeps(backup)),
+    ]
+    return lines + ([("limit", f"{size_text(backup['bytes_per_s'])}/s")] if backup["bytes_per_s"] else [])
+
+
+def details(backup: Backup) -> Lines:
+    """What `status` shows below a backup's message."""
+    lines = [("up to", _time(backup["copied_up_to"]))] if backup["copied_up_to"] else []
+    if was := backup.get("was_copied_up_to"):
+        lines.append(("was up to", f"{_time(was)}; that holds unless the target has lost files since"))
+    lines += settings(backup)[1:]
+    if backup["waiting"] or backup["comparison"] or not backup["copied_up_to"]:
+        lines.append(("copying", copying(backup)))
+    lines += _many("left out", backup["left_out"])
+    if why := backup["pruning_refused"]:
+        lines.append(("old files", f"stay, as the target does not delete them: {why}"))
+    if (check := backup["check"]) and not check["ended"]:
+        lines.append(("checking", checking(backup)))
+    return lines + _wrong(backup)
+
+
+def findings(backup: Backup) -> Lines:
+    """The result of a check, or how far it came."""
+    check = backup["check"]
+    if check is None or not check["ended"]:
+        goes_on = (
+            f"the check goes on in the cluster; `atoll backup status {backup['name']}` will show its result"
+        )
+        return [
+            ("unfinished", checking(backup)),
+            ("", goes_on),
+            *_lacking(backup["waiting"]),
+            *_wrong(backup),
+        ]
+    return [
+        ("checked", checking(backup)),
+        *_lacking(check.get("uncopied", 0)),
+        *_unread(check.get("unread", 0)),
+        *([("found", "nothing wrong")] if has_passed(backup) else _wrong(backup)),
+    ]
+
+
+def has_passed(backup: Backup) -> bool:
+    """Whether the check has ended, and the target has all that it compared."""
+    check = backup["check"]
+    return check is not None and bool(check["ended"]) and not check["found"] and not check.get("uncopied")
+
+
+def _lacking(keys: int) -> Lines:
+    text = f"{count_text(keys, 'key')} {'is' if keys == 1 else 'are'} not at the target yet"
+    return [("lacking", text)] if keys else []
+
+
+def _unread(keys: int) -> Lines:
+    text = f"{count_text(keys, 'key')}, which the target keeps in an archive class; only names and sizes were compared"
+    return [("not read", text)] if keys else []
+
+
+def copying(backup: Backup) -> str:
+    parts = []
+    if (one := backup["comparison"]) and one["listed"]:
+        sizes = f"{size_text(one['done_bytes'])} of {size_text(one['bytes'])}"
+        parts.append(f"{one['done_keys']:,} of {count_text(one['keys'], 'key')} are there ({sizes})")
+    elif one and one["keys"]:
+        parts.append(f"{count_text(one['keys'], 'key')} listed so far ({size_text(one['bytes'])})")
+    if backup["waiting"]:
+        oldest = f", longest of all {backup['oldest']}" if backup["oldest"] else ""
+        parts.append(f"{count_text(backup['waiting'], 'key')} waiting{oldest}")
+    return "; ".join([*parts, f"{size_text(backup['sent_bytes'])} sent"])
+
+
+def checking(backup: Backup) -> str:
+    if (check := backup["check"]) is None:
+        return "the check has not begun"
+    read = f"{check['read_keys']:,} read back ({size_text(check['read_bytes'])})"
+    return f"{count_text(check['keys'], 'key')} compared, {read}"
+
+
+def _wrong(backup: Backup) -> Lines:
+    lines = [("problem", backup["problem"])] if backup["problem"] else []
+    if (check := backup["check"]) and check["found"]:
+        more = check["found"] - len(check["findings"])
+        lines += _many("found", [*check["findings"], *([f"and {more:,} more"] if more > 0 else [])])
+        lines.append(("mended", f"{check['mended']:,} of {count_text(check['found'], 'key')}"))
+    return lines + ([("to do", backup["remedy"])] if backup["remedy"] else [])
+
+
+def _many(title: str, texts: list[str]) -> Lines:
+    return [("" if number else title, text) for number, text in enumerate(texts)]
+
+
+def _buckets(backup: Backup) -> str:
+    return ", ".join(backup["buckets"]) or "all"
+
+
+def _up_to(backup: Backup) -> str:
+    if was := backup.get("was_copied_up_to"):
+        return f"was {_time(was)}"
+    return _time(backup["copied_up_to"]) if backup["copied_up_to"] else ""
+
+
+def _keeps(backup: Backup) -> str:
+    text = f"what was replaced or deleted, for {_span(backup['keep_s'])}"
+    if since := backup["keep_from"]:
+        text += f" from {_time(since)} on; until then the longer time before applies"
+    return text
+
+
+def _span(seconds: int) -> str:
+    """A duration in the largest unit that is exact."""
+    units = (("day", 86_400), ("hour", 3600), ("minute", 60), ("second", 1))
+    return next(count_text(seconds // size, unit) for unit, size in units if seconds % size == 0)
+
+
+def _time(moment: str) -> str:
+    return time_text(parse_time(moment))
+
+
+COLUMNS = (
+    Column("NAME", lambda row: row["name"]),
+    Column("TO", lambda row: f"{row['machine']}:{row['to']}" if row["machine"] else row["to"]),
+    Column("BUCKETS", _buckets),
+    Column("ENCRYPTED", lambda row: "yes" if row["recipient"] else "no"),
+    Column("KEEPS", lambda row: _span(row["keep_s"])),
+    Column("STATE", lambda row: row["state"]),
+    Column("UP TO", _up_to),
+)

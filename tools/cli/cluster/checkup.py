@@ -1,0 +1,283 @@
+"""The checks of `atoll doctor` that ask the cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from typing import TYPE_CHECKING, Any, cast
+
+from peer.client.model import ClusterInfo, NodeInfo, parse_time
+from peer.client.people import KeyInfo
+from peer.client.sync import Client
+from peer.errors import AtollError, Denied, Unavailable
+from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
+from peer.status import opinions
+from peer.status.answers import BY_ITSELF
+from peer.status.standing import ACT, FINE, SKEW_S, free_bytes, used_part
+from tools.cli.cluster import text
+from tools.clikit.exits import remedy, sentence
+from tools.clikit.output import count_text, size_text
+
+if TYPE_CHECKING:
+    from peer.reports.records import Cluster, Node, Views
+
+CHECKS = {"clock_skew": "clocks", "tls_certificate": "certificates", "disk_full": "space"}
+"""Health codes that are shown under another check than `health`."""
+VERDICTS = {"healthy": OK, "degraded": WARNING}
+ASKED_AT_ONCE = 16
+SOON = timedelta(days=14)
+"""How long before an access key expires a warning is shown."""
+MOST_NAMED = 10
+
+
+def of_cluster(
+    client: Client, connect_to: Callable[[str], Client], connect_as: Callable[[str], Client]
+) -> Iterator[Finding]:
+    """Run all checks. `connect_to` makes a client that uses only the given URL and does not retry; `connect_as`
+    one that has the keys, too. If the cluster's state cannot be read, there is only one finding: the error, or the
+    verdict alone if access is denied."""
+    try:
+        info = client.cluster()
+    except Denied as problem:
+        yield _verdict(client, problem)
+        return
+    except AtollError as problem:
+        yield Finding(
+            "cluster", PROBLEM, sentence(problem), remedy(problem) or "start its peers, or give --endpoint"
+        )
+        return
+    cluster = text.judged(info.raw)
+    yield from health(cluster)
+    yield from _reach(client)
+    yield from _from_here(info, connect_to)
+    compared = clocks(cluster, datetime.now(UTC))
+    if compared.state != OK or all(one["code"] != "clock_skew" for one in cluster["warnings"]):
+        yield compared
+    yield versions(cluster["nodes"])
+    yield from space(cluster["nodes"])
+    yield from coding(cluster)
+    yield from _certificates(client, info.nodes)
+    yield from _access_keys(client)
+    yield from _providers(client, info.nodes, connect_as)
+
+
+def _verdict(client: Client, problem: Denied) -> Finding:
+    """The verdict alone, which a peer gives without valid keys. If that request fails, too, a finding that reports
+    `problem`."""
+    try:
+        verdict = client.health()
+    except AtollError:
+        return Finding("cluster", PROBLEM, sentence(problem), remedy(problem) or "")
+    state = VERDICTS.get(verdict, PROBLEM)
+    return Finding(
+        "health",
+        state,
+        f"{verdict}; to see more, give the keys of this cluster",
+        remedy(problem) or "",
+    )
+
+
+def health(cluster: Cluster) -> Iterator[Finding]:
+    """Yield a finding for the cluster's verdict, then one for each reason and warning, with its remedy."""
+    state = VERDICTS.get(cluster["verdict"], PROBLEM)
+    level = f"; the ring is at epoch {text.ring(cluster)}"
+    after = text.upgrade(cluster) if state == OK else "the reasons follow"
+    yield Finding("health", state, text.verdict(cluster) + level, after)
+    remedies = {one["code"]: one["remedy"] for one in cluster["summary"]["remedies"]}
+    for one in (*cluster["reasons"], *cluster["warnings"]):
+        code = one["code"]
+        found = one.get("remedy") or remedies.get(code, BY_ITSELF)
+        yield Finding(CHECKS.get(code, "health"), state if state != OK else WARNING, text.coded(one), found)
+
+
+def _reach(client: Client) -> Iterator[Finding]:
+    """One OK finding if the reported views of which peers are alive agree, even if some peers report none. Warnings if
+    the views differ or none can be fetched."""
+    try:
+        found = opinions.judged(cast("Views", client.views()))["opinion"]
+    except AtollError as problem:
+        yield Finding("reach", WARNING, sentence(problem), "ask another peer with --endpoint")
+        return
+    if found["agree"]:
+        yield Finding("reach", OK, found["sentences"][0])
+        return
+    for line in found["sentences"]:
+        way = "allow TCP and UDP to the peer ports, both ways; page 4 of `atoll top` shows which peers reach each other"
+        yield Finding("reach", WARNING, line, way)
+
+
+def _from_here(info: ClusterInfo, connect_to: Callable[[str], Client]) -> Iterator[Finding]:
+    """A warning for each living peer whose API this machine cannot reach, otherwise one OK finding."""
+    # The peers of one `atoll serve` share their address.
+    living = list(
+        {node.api_url: node for node in info.nodes if node.state == "alive" and node.api_url}.values()
+    )
+
+    def answers(node: NodeInfo) -> bool:
+        """Whether the peer's API answers this machine. An AtollError other than Unavailable counts as an answer."""
+        try:
+            with connect_to(node.api_url) as one:
+                one.ready()
+        except Unavailable:
+            return False
+        except AtollError:
+            return True  # even an error is an answer, for example from a proxy
+        return True
+
+    silent = [node for node, there in _each(living, answers) if not there]
+    for node in silent:
+        name = node.raw["zone"] if "disk" in node.raw else node.name
+        message = f"this machine cannot reach {name} at {node.api_url}"
+        yield Finding(
+            "API",
+            WARNING,
+            message,
+            "allow it in the firewall, or start that peer with another --advertise",
+        )
+    if not silent:
+        yield Finding("API", OK, "this machine reaches the API of every living peer")
+
+
+def _each(nodes: Sequence[NodeInfo], ask: Callable[[NodeInfo], Any]) -> list[tuple[NodeInfo, Any]]:
+    """Ask something about each node, several at a time. Returns the nodes with their answers."""
+    with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
+        return list(zip(nodes, pool.map(ask, nodes), strict=True))
+
+
+def clocks(cluster: Cluster, now: datetime) -> Finding:
+    """Warn if `now`, this machine's time, differs by more than SKEW_S from that of the peer that answered. Otherwise
+    the finding is OK and gives the largest skew between peers; `health` has the warnings about that skew."""
+    ahead_s = (now - parse_time(cluster.get("time"))).total_seconds()
+    skews = [abs(node.get("clock_skew_s") or 0.0) for node in cluster["nodes"]]
+    if abs(ahead_s) > SKEW_S:
+        way = "ahead of" if ahead_s > 0 else "behind"
+        message = f"this machine's clock is {abs(ahead_s):,.0f} s {way} the cluster's: signed requests may be refused"
+        return Finding("clocks", WARNING, message, "set the clock by NTP")
+    return Finding(
+        "clocks", OK, f"the peers' clocks differ by {max(skews, default=0.0):.1f} s at most, as far as known"
+    )
+
+
+def versions(nodes: Sequence[Node]) -> Finding:
+    """A warning if the peers report different versions, otherwise an OK finding."""
+    found = {version: node["name"] for node in nodes if (version := node["version"])}
+    if len(found) > 1:
+        some = ", ".join(f"{version} on {name}" for version, name in sorted(found.items()))
+        return Finding(
+            "versions",
+            WARNING,
+            f"the peers run different versions: {some}",
+            "upgrade those with older versions, one by one",
+        )
+    return Finding("versions", OK, f"all peers run version {next(iter(found), '?')}")
+
+
+def space(nodes: Sequence[Node]) -> Iterator[Finding]:
+    """A warning for each peer that is judged short of space, otherwise one OK finding. Nothing if no peer reports its
+    usage."""
+    known = [node for node in nodes if node["standing"]["space"] is not None]
+    full = [node for node in known if node["standing"]["space"] != FINE]
+    for node in full:
+        message = (
+            f"{node['name']} uses {size_text(node['used_bytes'])}, and has {size_text(free_bytes(node))} free"
+        )
+        yield Finding("space", WARNING, message, "add a disk or a peer, or delete what is not needed")
+    if known and not full:
+        most = max(100 * (used_part(node) or 0) for node in known)
+        yield Finding("space", OK, f"no peer is more than {most:.0f} % full")
+
+
+def coding(cluster: Cluster) -> Iterator[Finding]:
+    """The code with its space, and what may fail under it. Its faults are among the findings of `health`."""
+    if "coding" in cluster:
+        state = {FINE: OK, ACT: PROBLEM}.get(cluster["coding"]["look"], WARNING)
+        message = f"{text.space(cluster).removeprefix('code ')}. {text.coding(cluster)}"
+        yield Finding("code", state, message, "" if state == OK else "see the findings of `health`")
+
+
+def _access_keys(client: Client) -> Iterator[Finding]:
+    """The findings of `expiring` for all users' keys, or for the user's own if that request fails. Nothing if both
+    fail."""
+    try:
+        keys = client.access_keys(everybody=True)
+    except AtollError:
+        try:
+            keys = client.access_keys()
+        except AtollError:  # peers of earlier versions have no access keys
+            return
+    yield from expiring(keys, datetime.now(UTC))
+
+
+def expiring(keys: Sequence[KeyInfo], now: datetime) -> Iterator[Finding]:
+    """Warn about access keys that expire within `SOON`, but not about expired ones. At most MOST_NAMED are named. If
+    there are keys and none expires soon, yield one OK finding."""
+    soon = [key for key in keys if key.expires is not None and now <= key.expires < now + SOON]
+    for key in soon[:MOST_NAMED]:
+        label = f" ({key.label})" if key.label else ""
+        message = f"the access key {key.access_key}{label} of {key.user} expires on {key.expires:%Y-%m-%d}"
+        yield Finding("access keys", WARNING, message, "create a new one in time: `atoll key create`")
+    if len(soon) > MOST_NAMED:
+        message = f"{len(soon) - MOST_NAMED:,} more access keys expire soon"
+        yield Finding("access keys", WARNING, message, "`atoll key list` shows them all")
+    if keys and not soon:
+        yield Finding("access keys", OK, "none expires soon")
+
+
+def _providers(
+    client: Client, nodes: Sequence[NodeInfo], connect_as: Callable[[str], Client]
+) -> Iterator[Finding]:
+    """Each provider, as each living peer that this machine reaches finds it. Nothing for others than operators."""
+    try:
+        names = [one["name"] for one in client.providers()]
+    except AtollError:
+        return
+
+    def ask(node: NodeInfo) -> Any:
+        with suppress(AtollError), connect_as(node.api_url) as one:
+            return one.providers(check=True)
+        return None
+
+    living = {node.api_url: node for node in nodes if names and node.state == "alive" and node.api_url}
+    found = {node.name: answer for node, answer in _each(list(living.values()), ask) if answer is not None}
+    if names and not found:  # as behind a proxy
+        try:
+            found = {"the peer that was asked": client.providers(check=True)}
+        except AtollError as problem:
+            yield Finding("providers", WARNING, sentence(problem), "ask another peer with --endpoint")
+            return
+    for name in names:
+        peers: dict[str, list[str]] = {}
+        for peer, answer in found.items():
+            for said in (said for one in answer if one["name"] == name for said in one["problems"]):
+                peers.setdefault(said, []).append(peer)
+        for said, some in peers.items():
+            what, _, way = said.partition("; ")
+            where = f", from {', '.join(some[:MOST_NAMED])}" if len(some) < len(found) else ""
+            way = (
+                way
+                or "see that it runs, and that the peers reach it; `atoll provider list` shows its address"
+            )
+            yield Finding("providers", PROBLEM, f"{name}{where}: {what}", way)
+        if not peers:
+            yield Finding(
+                "providers", OK, f"{name} answers {count_text(len(found), 'peer')}, and fits its settings"
+            )
+
+
+def _certificates(client: Client, nodes: Sequence[NodeInfo]) -> Iterator[Finding]:
+    """An OK finding with the earliest expiry of the peers' certificates; nothing if no peer reports one. If the expiry
+    is near, it is among the warnings of `health`."""
+
+    def ask(node: NodeInfo) -> Any:
+        """Fetch the peer's `tls` record; None if it has none or the request fails."""
+        try:
+            return client.node(node.id).raw.get("tls")
+        except AtollError:
+            return None
+
+    ends = [(str(tls["not_after"])[:10], node.name) for node, tls in _each(nodes, ask) if tls]
+    if ends:
+        day, name = min(ends)
+        yield Finding("certificates", OK, f"the first certificate to expire is that of {name}, on {day}")

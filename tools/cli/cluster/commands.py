@@ -1,0 +1,274 @@
+"""`atoll node`, `ring` and `cluster`: the members, the ring and the cluster as one peer sees them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, cast
+
+import click
+
+from peer.errors import Unavailable
+from peer.status.standing import free_bytes
+from tools.cli.cluster import ringchange
+from tools.cli.cluster.text import CHUNK_TITLES, chunk_cells, upgrade
+from tools.cli.cluster.text import epoch as epoch_text
+from tools.clikit.candidates import objects, peers
+from tools.clikit.common_options import connects, current, lists
+from tools.clikit.exits import sentence
+from tools.clikit.output import Column, emit, emit_one, print_table, seconds_text, size_text, write
+from tools.clikit.session import connect, note, split_target
+
+if TYPE_CHECKING:
+    from peer.client.sync import Client
+    from peer.reports.records import NodeFacts, ObjectChunks
+
+Row = Mapping[str, Any]
+CHUNKS_SHOWN = 1000
+
+
+def share_text(share: Any) -> str:
+    """A fraction from 0 to 1 as a percentage; "?" if it is not a number."""
+    return f"{100 * share:.1f} %" if isinstance(share, int | float) else "?"
+
+
+NODE_COLUMNS = (
+    Column("NAME", lambda row: f"{row.get('name', '?')}{' *' if row.get('self') else ''}"),
+    Column("STATE", lambda row: str(row.get("state", "?"))),
+    Column("RING", lambda row: str(row.get("ring", ""))),
+    Column("ZONE", lambda row: str(row.get("zone", ""))),
+    Column("API", lambda row: str(row.get("api_url") or "")),
+    Column("HEARD", lambda row: "" if row.get("self") else seconds_text(row.get("last_heard_s")), right=True),
+    Column("USED", lambda row: size_text(row.get("used_bytes")), right=True),
+    Column("FREE", lambda row: size_text(free_bytes(cast("NodeFacts", row))), right=True),
+    Column("CAPACITY", lambda row: size_text(row.get("capacity_bytes")), right=True),
+    Column("SHARE", lambda row: share_text(row.get("share")), right=True),
+    Column("EPOCH", lambda row: epoch_text(row.get("epoch")), right=True),
+    Column("FLAGS", lambda row: " ".join(row.get("flags") or ())),
+)
+DISK_COLUMN = Column("DISK", lambda row: str(row.get("disk", {}).get("path", "")))
+
+
+@click.group()
+def node() -> None:
+    """The peers of the cluster."""
+
+
+@node.command("list")
+@lists
+@connects
+def node_list() -> None:
+    """List the peers, machine by machine (ZONE). `*` marks the one that answered."""
+    with connect() as client:
+        rows = [dict(found.raw) for found in client.nodes()]
+    disks = [DISK_COLUMN] * any("disk" in row for row in rows)
+    emit(rows, [*NODE_COLUMNS[:4], *disks, *NODE_COLUMNS[4:]], lambda row: str(row.get("name")))
+
+
+@node.command("show")
+@click.argument("name", shell_complete=peers)
+@lists
+@connects
+def node_show(name: str) -> None:
+    """Show one peer, by name or id. `self` means the peer that answers."""
+    with connect() as client:
+        found = client.node(name)
+    emit_one(found.raw, found.name, flattened(found.raw))
+
+
+for change in (ringchange.drain, ringchange.undrain, ringchange.remove, ringchange.set_node):
+    node.add_command(change)
+
+
+@click.group()
+def ring() -> None:
+    """The ring: which peers own which partition."""
+
+
+@ring.command("show")
+@click.option(
+    "--partitions", is_flag=True, help="Every partition with its owners, and the holders of its fragments."
+)
+@lists
+@connects
+def ring_show(partitions: bool) -> None:
+    """Show how the partitions are divided among the peers."""
+    with connect() as client:
+        answer = client.ring()
+    members = [str(member.get("name")) for member in answer.get("members", ())]
+    owners: list[list[int]] = answer.get("owners", [])
+    holders: list[list[int | None]] = answer.get("holders", [])
+    if partitions:
+        rows = [{"partition": i, "owners": [members[m] for m in row]} for i, row in enumerate(owners)]
+        columns = [
+            Column("PARTITION", lambda row: str(row["partition"]), right=True),
+            Column("OWNERS", lambda row: " ".join(row["owners"])),
+        ]
+        for row, some in zip(rows, holders, strict=False):
+            row["holders"] = [None if one is None else members[one] for one in some]
+        if holders:
+            columns.append(Column("HOLDERS", lambda row: " ".join(one or "-" for one in row["holders"])))
+        emit(rows, columns, lambda row: str(row["partition"]))
+        return
+    held = [sum(row.count(i) for row in owners) for i in range(len(members))]
+    first = [sum(row[:1] == [i] for row in owners) for i in range(len(members))]
+    lines = [
+        ("epoch", epoch_text(answer.get("epoch"))),
+        ("partitions", f"{len(owners)} (power {answer.get('partition_power')})"),
+        ("replicas", str(answer.get("replicas"))),
+        *([("code", answer["code"])] if "code" in answer else []),
+        ("format level", str(answer.get("format_level", "?"))),
+    ]
+    if possible := upgrade(answer):
+        lines.append(("upgrade", possible))
+    if current().output != "table":
+        emit_one(answer, epoch_text(answer.get("epoch")), lines)
+        return
+    emit_one(answer, "", lines)
+    seats = [sum(i in row for row in holders) for i in range(len(members))]
+    shares = seats if holders else held
+    numbers = {"PARTITIONS": held, "FIRST": first} | ({"SEATS": seats} if holders else {})
+    print_table(
+        [Column("MEMBER", str), *(Column(title, str, right=True) for title in (*numbers, "SHARE"))],
+        [
+            [name, *(str(some[i]) for some in numbers.values()), share_text(shares[i] / (sum(shares) or 1))]
+            for i, name in enumerate(members)
+        ],
+    )
+
+
+@ring.command("lookup")
+@click.argument("target", metavar="BUCKET/KEY", shell_complete=objects)
+@lists
+@connects
+def ring_lookup(target: str) -> None:
+    """Show which peers own a key, in the order of the ring. The chunks of a large object may be on other peers.
+
+    With a code, also show the fragments of its first 1,000 chunks, as INDEX:PEER. Without KEY, show the owners of
+    the bucket's first shard.
+    """
+    bucket, key = split_target(target)
+    with connect() as client:
+        found = client.lookup(bucket, key or None)
+        if key and found.get("coded") and current().output != "name":
+            found |= _object(client, bucket, key)
+    if current().output in ("json", "jsonl"):
+        emit_one(found, "", [])
+        return
+    if current().output == "table":
+        emit_one(found, "", [("key", target), ("partition", str(found.get("partition")))])
+    columns = [
+        Column("OWNER", lambda row: str(row.get("name"))),
+        Column("STATE", lambda row: str(row.get("state"))),
+        Column("API", lambda row: str(row.get("api_url") or "")),
+    ]
+    emit(found.get("owners", []), columns, lambda row: str(row.get("name")))
+    if current().output == "table" and "object" in found:
+        _show_chunks(found["object"])
+
+
+def _object(client: Client, bucket: str, key: str) -> Row:
+    """The field `object` of a lookup, with up to CHUNKS_SHOWN chunks. Empty, with a note, if its head cannot be read."""
+    try:
+        stored = client.lookup(bucket, key, chunks=True)["object"]
+        while stored and stored["next"] is not None and len(stored["chunks"]) < CHUNKS_SHOWN:
+            more = client.lookup(bucket, key, chunks=True, after=stored["next"])["object"]
+            if more is None or more["etag"] != stored["etag"]:
+                break
+            stored = more | {"chunks": stored["chunks"] + more["chunks"]}
+    except Unavailable as problem:
+        note(f"its chunks are not known: {sentence(problem)}")
+        return {}
+    return {"object": stored}
+
+
+def _show_chunks(stored: ObjectChunks | None) -> None:
+    write("")
+    if stored is None or not stored["chunks"]:
+        write(
+            "There is no such object."
+            if stored is None
+            else "Its bytes are kept beside its head, by the owners."
+        )
+        return
+    columns = [Column(title, str, right=title in CHUNK_TITLES[:3]) for title in CHUNK_TITLES]
+    print_table(columns, [chunk_cells(chunk) for chunk in stored["chunks"]])
+    if stored["next"] is not None:
+        note(f"the chunks from {stored['next']:,} on are not shown")
+
+
+@ring.command("history")
+@lists
+@connects
+def ring_history() -> None:
+    """Show the last 1,000 epochs of the ring, the newest last, as far as the peer that answers has seen them."""
+    with connect() as client:
+        rows = client.epochs()["epochs"]
+    before = dict(zip(map(epoch_text, rows[1:]), rows, strict=False))
+
+    def changed(row: Mapping[str, Any]) -> str:
+        """The members that this epoch added (+NAME) and removed (-NAME); "" for the first one listed."""
+        last = before.get(epoch_text(row))
+        if last is None:
+            return ""
+        came, went = set(row["members"]) - set(last["members"]), set(last["members"]) - set(row["members"])
+        return " ".join([*(f"+{name}" for name in sorted(came)), *(f"-{name}" for name in sorted(went))])
+
+    columns = [
+        Column("EPOCH", epoch_text),
+        Column("REPLICAS", lambda row: str(row["replicas"]), right=True),
+        *[Column("CODE", lambda row: row.get("code", ""))] * any("code" in row for row in rows),
+        Column("CHANGED", changed),
+        Column("MEMBERS", lambda row: " ".join(row["members"])),
+    ]
+    emit(rows, columns, epoch_text)
+
+
+ring.add_command(ringchange.set_replicas)
+ring.add_command(ringchange.set_code)
+ring.add_command(ringchange.upgrade)
+ring.add_command(ringchange.abort)
+
+
+@click.group()
+def cluster() -> None:
+    """The cluster as a whole."""
+
+
+@cluster.command("show")
+@lists
+@connects
+def cluster_show() -> None:
+    """Show the cluster's identity, epoch, configuration and verdict."""
+    with connect() as client:
+        info = client.cluster()
+    shape = {key: value for key, value in info.raw.items() if key not in ("nodes", "reasons", "machines")}
+    lines = flattened(shape)
+    lines += [("reason", str(reason.get("message"))) for reason in info.raw.get("reasons", ())]
+    if machines := info.raw.get("machines"):
+        lines.append(("machines", " ".join(one["name"] for one in machines["each"])))
+    lines.append(("peers", " ".join(found.name for found in info.nodes)))
+    emit_one(info.raw, info.cluster_id, lines)
+
+
+def flattened(row: Row, before: str = "") -> list[tuple[str, str]]:
+    """A nested record as (name, text) pairs: {"a": {"b": 1}} becomes ("a.b", "1"). An `epoch` or a list becomes a
+    single text. Fields that end in `_bytes` are also given in KiB, MiB and so on. `before` is put in front of every
+    name."""
+    lines: list[tuple[str, str]] = []
+    for key, value in row.items():
+        name = f"{before}{key}"
+        if key == "epoch":
+            lines.append((name, epoch_text(value)))
+        elif isinstance(value, Mapping):
+            lines += flattened(value, f"{name}.")
+        elif isinstance(value, bool):
+            lines.append((name, "yes" if value else "no"))
+        elif isinstance(value, float):
+            lines.append((name, f"{value:.4g}" if abs(value) < 1000 else f"{value:.1f}"))
+        elif isinstance(value, list):
+            lines.append((name, " ".join(map(str, value))))
+        elif key.endswith("_bytes") and isinstance(value, int) and value >= 1024:
+            lines.append((name, f"{value} ({size_text(value)})"))
+        else:
+            lines.append((name, "" if value is None else str(value)))
+    return lines

@@ -1,0 +1,158 @@
+"""`atoll doctor`: checks this machine, a peer's directory and a cluster, and says what to do."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import click
+
+from peer.base.rootkey import ROOT_OFF
+from peer.client.profile import Profile
+from peer.client.sync import Client
+from peer.errors import AtollError, Invalid
+from peer.runtime import examine
+from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
+from peer.runtime.settings import PeerConfig, is_wildcard
+from tools.cli.cluster import checkup
+from tools.cli.machine.peer_command import Choice, need_key, peer_options
+from tools.clikit.common_options import Settings, connects, current, lists
+from tools.clikit.exits import DEGRADED, DOWN, remedy, sentence
+from tools.clikit.output import Records, clean, count_text, write
+from tools.clikit.owner import owner_of
+from tools.clikit.rules import needs
+from tools.clikit.session import client_of, keys_in, note, resolve
+
+SHOWN = frozenset({"data", "host", "port", "join"})
+"""The options of `atoll peer` that --help lists here. The others are accepted as well."""
+_COLOURS = {OK: "green", WARNING: "yellow", PROBLEM: "red"}
+
+
+@click.command()
+@peer_options()
+@lists
+@connects
+def doctor(**given: Any) -> int:
+    """Check this machine, a peer's directory and the cluster. Each problem comes with what to do. Nothing is changed.
+
+    \b
+      atoll doctor                   # this machine, and the cluster of the default profile
+      atoll doctor --data DIR        # also the peer of this directory, if it runs, and its cluster
+      atoll doctor --data DIR --join 10.0.0.1:7402    # before the first start
+
+    All options of `atoll peer` are accepted. Exit code 0: no problems; 10: warnings; 11: problems.
+    """
+    found = []
+    records = Records()
+    for one in _findings(given):
+        found.append(one)
+        if current().output == "table":
+            _print(one)
+        records.add(one._asdict(), one.check)
+    records.end()
+    counts = {state: sum(one.state == state for one in found) for state in (PROBLEM, WARNING)}
+    note(" and ".join(count_text(count, state) for state, count in counts.items() if count) or "all is well")
+    return DOWN if counts[PROBLEM] else DEGRADED if counts[WARNING] else 0
+
+
+for _option in doctor.params:
+    if isinstance(_option, click.Option) and _option.expose_value and _option.name not in SHOWN:
+        _option.hidden = True
+    if _option.expose_value and _option.name != "data" and doctor.callback is not None:
+        doctor.callback = needs(_option.opts[0], "--data")(doctor.callback)
+
+
+def _print(one: Finding) -> None:
+    """Print a finding, with its remedy below it if it has one, and flush stdout."""
+    state = click.style(f"{one.state:<8}", fg=_COLOURS[one.state]) if _is_coloured() else f"{one.state:<8}"
+    write(f"{state} {one.check:<13} {clean(one.message)}")
+    if one.remedy:
+        write(f"{'':<23}{clean(one.remedy)}")
+    sys.stdout.flush()
+
+
+def _is_coloured() -> bool:
+    """Whether standard output is a terminal and NO_COLOR is not set."""
+    return sys.stdout.isatty() and "NO_COLOR" not in os.environ
+
+
+def _findings(options: dict[str, Any]) -> Iterator[Finding]:
+    """Run the checks of this machine, of the peer's directory if --data is given, and of the cluster. Directory and
+    cluster are skipped if the peer's options are not valid. The cluster is also skipped if that peer is stopped and
+    neither --endpoint nor --profile is given."""
+    yield from examine.machine()
+    settings = current()
+    if options["data"] is not None:
+        try:
+            config = Choice(options, ()).config()
+            need_key(config)
+        except AtollError as problem:
+            yield examine.refused("options", problem)
+            return
+        except click.UsageError as problem:
+            yield examine.finding_of("options", PROBLEM, problem.message)
+            return
+        running = owner_of(config.data, config.data / "peer.pid") is not None
+        yield from examine.directory_and_ports(config, running=running)
+        if not running:
+            yield from examine.other_peers(config)
+        if settings.endpoint is None and settings.profile is None:
+            if not running:
+                return
+            settings = _of_peer(config, settings)
+    yield from _cluster(settings)
+
+
+def _of_peer(config: PeerConfig, settings: Settings) -> Settings:
+    """A copy of `settings` with the local peer as its endpoint. The root.json and ca.pem in the peer's directory fill
+    in for a missing --credentials-file and --ca-file; ca.pem only with `--tls auto`. Keys on the command line override
+    that root.json (`given_keys`)."""
+    host = "127.0.0.1" if is_wildcard(config.host) else config.host
+    shown = f"[{host}]" if ":" in host else host
+    endpoint = f"{'https' if config.serves_tls else 'http'}://{shown}:{config.api_port}"
+    root, ca_file = config.data / "root.json", config.data / "ca.pem"
+    return replace(
+        settings,
+        endpoint=endpoint,
+        credentials_file=settings.credentials_file or _with_key(root),
+        ca_file=settings.ca_file or (str(ca_file) if config.tls and ca_file.exists() else None),
+    )
+
+
+def _with_key(root: Path) -> Path | None:
+    """`root` if it exists, unless the root key is off; otherwise None."""
+    with suppress(Invalid):
+        if keys_in(root)[0] == ROOT_OFF:
+            return None
+    return root if root.exists() else None
+
+
+def _cluster(settings: Settings) -> Iterator[Finding]:
+    """Run the checks of the cluster that the settings name. If no client can be made, yield one finding: OK if no
+    profile is named and none is the default, otherwise a problem."""
+    try:
+        profile = resolve(settings)
+        tls = profile.tls_context()
+        client = client_of(profile, settings)
+    except AtollError as problem:
+        if problem.code == "NoSuchProfile" and settings.profile is None:
+            way = "start one with `atoll dev`, or name one with --endpoint URL"
+            yield Finding("cluster", OK, "this machine knows no cluster yet", way)
+        else:
+            yield Finding("cluster", PROBLEM, sentence(problem), remedy(problem) or "")
+        return
+    with client:
+        client.on_trouble(lambda said: None)
+        yield from checkup.of_cluster(
+            client, lambda url: Client(url, pin=True, patience_s=0.0, tls=tls), partial(_at, profile)
+        )
+
+
+def _at(profile: Profile, url: str) -> Client:
+    return Client.from_profile(replace(profile, endpoints=(url,)), pin=True, patience_s=0.0)

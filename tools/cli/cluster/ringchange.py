@@ -1,0 +1,262 @@
+"""`atoll node drain, undrain, remove, set` and `atoll ring set-replicas, set-code, upgrade, abort`: changes of the ring.
+
+A command that moves data first shows how much, and asks. To remove a peer, its name must be typed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import click
+
+from peer.client.sync import Client
+from peer.errors import Conflict
+from peer.runtime.settings import parse_size
+from tools.clikit.candidates import peers, peers_and_machines
+from tools.clikit.common_options import confirms, connects, current, lists
+from tools.clikit.exits import UnsafeRefusal
+from tools.clikit.output import Column, clean, count_text, emit_one, print_table, size_text
+from tools.clikit.rules import COMMAND, needs
+from tools.clikit.session import can_ask, confirm, connect, note
+
+Answer = Mapping[str, Any]
+Ask = Callable[[Client, bool], Answer]
+
+plan_option = click.option("--plan", is_flag=True, help="Only show what would move.")
+
+
+@click.command()
+@click.argument("name", shell_complete=peers_and_machines)
+@plan_option
+@confirms
+@lists
+@connects
+def drain(name: str, plan: bool) -> None:
+    """Begin to move all data off a peer or a machine. It stays a member, and serves its data until that has moved.
+
+    NAME is a peer, or else a machine (zone) with all its peers; machine:NAME is always the machine.
+
+    `atoll node list` shows "drained" when the peer is no longer needed. Then it can be stopped or removed. Draining is
+    refused during another change of the ring, or if fewer active peers would be left than there are replicas, or
+    fragments of a code. The command shows the plan and asks first.
+    """
+    _change(lambda client, only: client.change_node(name, "drain", plan=only), f"Drain {name}?", plan)
+
+
+@click.command()
+@click.argument("name", shell_complete=peers_and_machines)
+@plan_option
+@confirms
+@lists
+@connects
+def undrain(name: str, plan: bool) -> None:
+    """Give a draining or leaving peer or machine its share of the data again."""
+    _change(lambda client, only: client.change_node(name, "undrain", plan=only), f"Undrain {name}?", plan)
+
+
+@click.command()
+@click.argument("name", shell_complete=peers_and_machines)
+@click.option(
+    "--confirm", "typed", metavar="NAME", help="The name again, if there is no terminal to type it on."
+)
+@plan_option
+@confirms
+@lists
+@connects
+def remove(name: str, typed: str | None, plan: bool) -> None:
+    """Remove a peer or a machine from the ring for good. You must type its name again or give --confirm, even with --yes.
+
+    A living peer first moves its data to others, and is removed when that is done. A dead peer is removed at once, and
+    its data is copied from other replicas. That is refused if the data has lost a majority of its replicas.
+
+    NAME is a peer, or else a machine (zone) with all its peers; machine:NAME is always the machine.
+    """
+    _change(
+        lambda client, only: client.change_node(name, "remove", plan=only),
+        "",
+        plan,
+        lambda: _type(name, typed),
+    )
+
+
+@click.command("set")
+@needs(COMMAND, "--capacity", "--zone")
+@click.argument("name", shell_complete=peers)
+@click.option("--capacity", metavar="SIZE", help="Its weight on the ring, as in 500GB.")
+@click.option("--zone", metavar="ZONE", help="Its failure domain.")
+@plan_option
+@confirms
+@lists
+@connects
+def set_node(name: str, capacity: str | None, zone: str | None, plan: bool) -> None:
+    """Change a peer's capacity or zone. Data moves to where it then belongs."""
+    wanted: dict[str, Any] = {}
+    if capacity is not None:
+        wanted["capacity_bytes"] = parse_size(capacity, "--capacity")
+    if zone is not None:
+        wanted["zone"] = zone
+    _change(lambda client, only: client.change_node(name, "set", wanted, plan=only), f"Change {name}?", plan)
+
+
+@click.command("set-replicas")
+@click.argument("replicas", type=click.IntRange(1, 16))
+@plan_option
+@confirms
+@lists
+@connects
+def set_replicas(replicas: int, plan: bool) -> None:
+    """Change how many copies of everything are kept. An increase beyond the number of living active peers is refused.
+
+    Afterwards the number no longer rises by itself when disks are added.
+    """
+    ask: Ask = lambda client, only: client.set_replicas(replicas, plan=only)  # noqa: E731
+    _change(ask, f"Keep {replicas} copies of everything?", plan)
+
+
+@click.command("set-code")
+@click.argument("code", nargs=-1, required=True, metavar="auto|K+M|off")
+@plan_option
+@confirms
+@lists
+@connects
+def set_code(code: tuple[str, ...], plan: bool) -> None:
+    """Store large chunks as K data and M parity fragments, of which any K restore them, instead of as copies.
+
+    4+2 takes 1.5 times the bytes, needs 6 disks, and survives the loss of 2. `auto` chooses a code for the present
+    disks, once; `off` returns to copies. Stored data is recoded in the background while clients work. The command shows
+    usable space and the losses survived, before and after, and asks first.
+    """
+    wanted = " ".join(code)
+
+    def ask(client: Client, only: bool) -> Answer:
+        nonlocal wanted
+        answer = client.set_code(wanted, plan=only)
+        if _has_code(answer):  # what `auto` has shown is what is confirmed
+            wanted = answer["outlook"]["after"]["code"] or "off"
+        return answer
+
+    _change(ask, "Make this change?", plan)
+
+
+@click.command()
+@plan_option
+@confirms
+@lists
+@connects
+def upgrade(plan: bool) -> None:
+    """Let the peers use a newer storage format. It is needed for features such as old versions, uploads in parts, tags,
+    accounts, encryption, object lock and erasure coding.
+
+    It is refused until all peers, even dead ones, are known to read the new format. After the upgrade, no peer can go
+    back to the earlier version.
+    """
+    ask: Ask = lambda client, only: client.upgrade_ring(plan=only)  # noqa: E731
+    _change(ask, "Upgrade the ring? No peer can go back to an earlier version then.", plan)
+
+
+@click.command()
+@confirms
+@lists
+@connects
+def abort() -> None:
+    """Cancel the change of the ring that is in progress, and return to the ring before it."""
+    with connect() as client:
+        ring = client.ring()
+        if ring["epoch"]["kind"] != "joint":
+            raise Conflict("no change of the ring is under way; nothing was done", code="NoChangeUnderWay")
+        change = _under_way(ring)
+        confirm(f"Cancel the change of the ring ({clean(change)})?")
+        answer = client.abort_change()
+    if answer["epoch"]["number"] != ring["epoch"]["number"] + 1:  # the ring has changed since it was read
+        change = "the change that was under way; see `atoll ring history`"
+    emit_one(answer, str(answer.get("change")), [("cancelled", change), ("ring", "as before that change")])
+
+
+def _under_way(ring: Answer) -> str:
+    """What a change of the ring does, in a few words. `ring`: the answer of `Client.ring` during the change."""
+    before, owners = ring.get("before"), ring["owners"]
+    if not before:  # peers of earlier versions do not name the former owners
+        return "moving data between peers"
+    old, new = ({ring["members"][one]["name"] for row in table for one in row} for table in (before, owners))
+    words = [f"moving data to {' and '.join(sorted(new - old))}"] * bool(new - old)
+    words += [f"moving all data off {' and '.join(sorted(old - new))}"] * bool(old - new)
+    if len(before[0]) != len(owners[0]):
+        words.append(f"going from {len(before[0])} to {len(owners[0])} copies")
+    moved = sum(set(one) != set(other) for one, other in zip(before, owners, strict=True))
+    return ", ".join(words) or f"giving {count_text(moved, 'partition')} other owners"
+
+
+def _change(ask: Ask, question: str, plan: bool, agree: Callable[[], None] | None = None) -> None:
+    """Show what a change of the ring would move. Unless `plan` is set, get a confirmation and then make the change.
+
+    `ask(client, only_plan)` sends the request to the cluster. The user is asked `question`, or `agree` is called
+    instead if it is given. Raises UnsafeRefusal if the change is not confirmed.
+    """
+    with connect() as client:
+        planned = ask(client, True)
+        if plan:
+            _show(planned)
+        else:
+            note(_sentence(planned))
+        if _has_code(planned):
+            note("\n".join(_comparison(planned["outlook"])))
+        for warning in filter(None, map(planned.get("outlook", {}).get, ("overfull", "afterwards"))):
+            note(warning)
+        if plan:
+            return
+        agree() if agree is not None else confirm(question)
+        _show(ask(client, False))
+
+
+def _type(name: str, typed: str | None) -> None:
+    """Raise UnsafeRefusal unless the user repeats the name; --yes is not enough. `typed`: the value of
+    --confirm; None: prompt for the name, or refuse if no prompt is possible."""
+    if typed is None:
+        if not can_ask():
+            raise UnsafeRefusal(f"cannot ask here, so nothing was done; give --confirm {name}")
+        typed = click.prompt(f"Type {name} to remove it", default="", show_default=False, err=True)
+    if typed != name:
+        raise UnsafeRefusal(f"{typed!r} is not {name!r}, so nothing was done")
+
+
+def _sentence(answer: Answer) -> str:
+    """What a change of the ring would move, in a sentence."""
+    copies, size = answer.get("copies", 0), size_text(answer.get("bytes"))
+    if not (answer.get("bytes") if _has_code(answer) else copies):
+        return f"{answer.get('change')}: nothing has to move"
+    if _has_code(answer):
+        return f"{answer.get('change')}: about {size} to write, in {answer.get('partitions')} partitions"
+    return (
+        f"{answer.get('change')}: {answer.get('partitions')} partitions get a new owner, about {size} to copy"
+    )
+
+
+def _has_code(answer: Answer) -> bool:
+    return "after" in answer.get("outlook", {})
+
+
+def _comparison(outlook: Answer) -> list[str]:
+    """The lines of a table: the ring before and after a change."""
+    rows = [("", "stored as", "usable space", "data survives the loss of")]
+    for title, terms in (("now", outlook["before"]), ("afterwards", outlook["after"])):
+        form = terms["code"] or f"{terms['replicas']} cop{'y' if terms['replicas'] == 1 else 'ies'}"
+        rows.append((title, form, size_text(terms["usable_bytes"]), terms["survives"]))
+    lines = [clean(f"{title:<10}  {form:<9}  {size:>12}  {survives}") for title, form, size, survives in rows]
+    size = outlook["stored_bytes"]
+    return ["", *lines, "", f"About {size_text(size)} are stored." if size else "No chunks are stored yet."]
+
+
+def _show(answer: Answer) -> None:
+    """Print a planned or applied change of the ring, and what is copied to each peer."""
+    lines = [("change", str(answer.get("change"))), ("applied", "yes" if answer.get("applied") else "no")]
+    lines += [("partitions", str(answer.get("partitions"))), ("to copy", size_text(answer.get("bytes")))]
+    emit_one(answer, str(answer.get("change")), lines)
+    rows = answer.get("nodes") or ()
+    if current().output == "table" and rows and (answer.get("bytes") or not _has_code(answer)):
+        columns = [Column("TO", str), Column("COPIES", str, right=True), Column("BYTES", str, right=True)]
+        cells = [[str(r["name"]), str(r["copies"]), size_text(r["bytes"])] for r in rows]
+        if "fragments" in answer:
+            columns.insert(2, Column("FRAGMENTS", str, right=True))
+            cells = [[*one[:2], str(r["fragments"]), one[2]] for one, r in zip(cells, rows, strict=True)]
+        print_table(columns, cells)

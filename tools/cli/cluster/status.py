@@ -1,0 +1,181 @@
+"""`atoll status` and `atoll health`: the state of the cluster."""
+
+from __future__ import annotations
+
+import sys
+import time
+from importlib import import_module
+
+import click
+
+from peer.client.model import ClusterInfo
+from peer.client.sync import Client
+from peer.errors import AtollError, Unavailable
+from tools.cli.cluster import text
+from tools.cli.cluster.commands import NODE_COLUMNS
+from tools.cli.root import tell
+from tools.clikit.common_options import Seconds, connects, current, lists
+from tools.clikit.exits import DEGRADED, DOWN, sentence
+from tools.clikit.output import Column, clean, emit_one, print_table, write
+from tools.clikit.rules import excludes, needs
+from tools.clikit.session import connect, note
+
+_HEALTH = {"healthy": 0, "degraded": DEGRADED}
+
+
+@click.command()
+@needs("--interval", "--watch")
+@click.option(
+    "--watch",
+    is_flag=True,
+    help="Keep showing it until Ctrl-C. Without --endpoint, ask another peer if this one dies.",
+)
+@click.option(
+    "--interval",
+    type=Seconds(0.1, 3600),
+    default=1.0,
+    show_default=True,
+    help="Seconds between two updates, or at least between two lines about the same progress.",
+)
+@click.option(
+    "--plain",
+    is_flag=True,
+    help="Print sentences, without tables or screen control; with --watch, a line for each change.",
+)
+@lists
+@connects
+def status(watch: bool, interval: float, plain: bool) -> None:
+    """Show the verdict, what may fail, what to do, and the machines with their disks and peers.
+
+    With --watch and -o json or jsonl, each line is a JSON document: first the state, then each change.
+    """
+    if watch and (plain or not sys.stdout.isatty() or current().output != "table"):
+        import_module("tools.cli.cluster.watch").watch(current(), interval)  # aiohttp is slow to import
+        return
+    with connect() as client:
+        if watch:
+            _watch_screen(client, interval)
+        else:
+            _show(client, plain)
+
+
+def _show(client: Client, plain: bool) -> None:
+    """Fetch and print the cluster's status. `plain` replaces the table by full text that includes the workers."""
+    info = client.cluster()
+    if current().output != "table":
+        emit_one(info.raw, info.verdict, [])
+    elif plain:
+        for line in (
+            *text.everything(text.judged(info.raw)),
+            *text.workers(client.workers().get("workers", ())),
+        ):
+            write(clean(line))
+    else:
+        _show_table(info)
+
+
+def _show_table(info: ClusterInfo) -> None:
+    """Print the cluster's summary, then a table of its peers, by machine if it has `machines`."""
+    cluster = text.judged(info.raw)
+    for line in text.summary(cluster):
+        write(clean(line))
+    write("")
+    if "machines" in cluster:
+        columns = [Column(title, str, right=title in ("USED", "FREE", "SHARE")) for title in text.TITLES]
+        print_table(columns, list(text.by_machine(cluster)))
+        return
+    rows = [{**node, "state": node["standing"]["word"]} for node in cluster["nodes"]]
+    columns = [column for column in NODE_COLUMNS if column.title != "CAPACITY"]
+    print_table(columns, [[column.text(row) for column in columns] for row in rows])
+
+
+def _watch_screen(client: Client, interval_s: float) -> None:
+    """Show the state again and again on a cleared screen, until Ctrl-C. Unavailable is shown instead of the state;
+    other errors are raised."""
+    while True:
+        try:
+            info: ClusterInfo | None = client.cluster()
+            problem = ""
+        except Unavailable as failure:
+            info, problem = None, sentence(failure)
+        click.clear()
+        if info is not None:
+            _show_table(info)
+        else:
+            write(f"unavailable: {problem}")
+        write(f"\nevery {interval_s:g} s, last {time.strftime('%H:%M:%S')}; Ctrl-C ends")
+        sys.stdout.flush()
+        time.sleep(interval_s)
+
+
+@click.command()
+@excludes("--ready", "--alive")
+@needs("--alive", "--endpoint")
+@needs("--ready", "--endpoint")
+@click.option("--alive", is_flag=True, help="Only whether the peer at --endpoint answers.")
+@click.option("--ready", is_flag=True, help="Only whether the peer at --endpoint takes clients.")
+@lists
+@connects
+def health(alive: bool, ready: bool) -> int:
+    """Print the verdict. Exit code 0 if healthy, 10 if degraded, 11 if unavailable or not reachable.
+
+    With --alive or --ready the exit code is 0 or 11, for health checks of containers. If the peer answers --ready with
+    an error, the exit code is that of the error. Without keys, only the verdict is shown.
+    """
+    with connect() as client:
+        if alive or ready:
+            return _health_of_a_peer(client, "ready" if ready else "alive")
+        try:
+            verdict, raw, reasons = _ask(client)
+        except Unavailable as problem:
+            tell(problem)
+            verdict, raw, reasons = "unavailable", {"verdict": "unavailable"}, []
+    if current().output == "table":
+        write(verdict)
+    else:
+        emit_one(raw, verdict, [])
+    for reason in reasons:
+        note(f"  {clean(reason)}")
+    return _HEALTH.get(verdict, DOWN)
+
+
+def _health_of_a_peer(client: Client, what: str) -> int:
+    """Check and print whether a single peer is `what`: "alive" or "ready". Returns 0 if it is, otherwise DOWN.
+    Unavailable gives DOWN. Any other error response counts as "alive", but is raised for "ready"."""
+    try:
+        reasons = list(client.ready())  # any answer means that the peer is alive
+    except Unavailable as problem:
+        tell(problem)
+        return DOWN
+    except AtollError as answer:
+        if what != "alive":  # for `alive`, an error is an answer, too, such as that this port needs TLS
+            raise
+        reasons = [sentence(answer)]
+    holds = what == "alive" or not reasons
+    emit_one({what: holds, "reasons": reasons}, str(holds).lower(), [(what, "yes" if holds else "no")])
+    for reason in reasons:
+        note(f"  {clean(reason)}")
+    return 0 if holds else DOWN
+
+
+def _ask(client: Client) -> tuple[str, dict[str, object], list[str]]:
+    """Fetch the verdict, its JSON record, and lines about redundancy, reasons and warnings. Unavailable is raised.
+    After any other error, such as missing keys, fetch only the verdict, which every peer gives to anyone."""
+    try:
+        info = client.cluster()
+    except Unavailable:
+        raise
+    except AtollError:  # the peer may still know the verdict alone
+        verdict = client.health()
+        return verdict, {"verdict": verdict}, []
+    cluster = text.judged(info.raw)
+    reasons, warnings = cluster["reasons"], cluster["warnings"]
+    record: dict[str, object] = {"verdict": info.verdict, "tolerates": info.tolerates, "reasons": reasons}
+    record |= {"warnings": warnings, "redundancy": info.raw.get("redundancy")}
+    record |= {"coding": cluster["coding"]} if "coding" in cluster else {}
+    lines = [
+        text.redundancy(cluster),
+        text.coding(cluster),
+        *(reason["message"] for reason in (*reasons, *warnings)),
+    ]
+    return info.verdict, record, [line for line in lines if line]

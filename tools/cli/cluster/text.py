@@ -1,0 +1,280 @@
+"""Describes the state of a cluster in plain sentences, for the heads of tables, screen readers and logs. Pure functions.
+
+Fields that an older peer does not report are left out or called unknown.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, cast
+
+from peer.client.model import parse_time
+from peer.status import answers
+from peer.status.standing import DOWN, fragments_to_show, free_bytes
+from tools.clikit.output import rate_text, seconds_text, size_text, time_text
+
+if TYPE_CHECKING:
+    from peer.reports.records import (
+        Chunk,
+        ChunkCopy,
+        Cluster,
+        ClusterFacts,
+        Fragment,
+        Machine,
+        Node,
+        Reason,
+        Worker,
+    )
+
+TITLES = ("MACHINE, DISK", "PEER", "STATE", "USED", "FREE", "SHARE", "API")
+"""Of the columns of `by_machine`."""
+CHUNK_TITLES = ("CHUNK", "PARTITION", "SIZE", "STORED AS", "WHERE")
+"""Of the columns of `chunk_cells`."""
+
+
+def judged(answer: Mapping[str, object]) -> Cluster:
+    """The answer of GET /v1/cluster, with the judgements that an older peer has not made."""
+    return answers.judged(cast("ClusterFacts", answer))
+
+
+def verdict(cluster: Cluster) -> str:
+    """The verdict, and how many more failures are tolerated now."""
+    return f"{cluster['verdict']}: {cluster['summary']['tolerance']}"
+
+
+def scrubbed(cluster: Cluster) -> str:
+    """When all stored data was last verified; "" if the peer does not report it."""
+    if "losses" not in cluster:
+        return ""
+    ended = cluster["losses"]["scrubbed"]
+    return f"Last scrub: {f'ended {time_text(parse_time(ended))}' if ended else 'not every peer has finished one yet'}."
+
+
+def redundancy(cluster: Cluster) -> str:
+    """The sentence that says whether all objects have all replicas; "" if the peer does not report it."""
+    return cluster["redundancy"]["message"] if "redundancy" in cluster else ""
+
+
+def coding(cluster: Cluster) -> str:
+    """What may fail under a code, and the progress of recoding; "" without a code."""
+    return cluster["coding"]["message"] if "coding" in cluster else ""
+
+
+def space(cluster: Cluster) -> str:
+    """How much more fits; with a code also what is stored, and the bytes that wait for it. "" if nothing is known."""
+    room = cluster["room"]["message"] if "room" in cluster else ""
+    if "coding" not in cluster:
+        return room
+    told = cluster["coding"]
+    parts = [f"code {told['code'] or 'off'}: {size_text(told['used_bytes'])} stored{room and f', {room}'}"]
+    if told["copy_bytes"]:
+        parts.append(f"{size_text(told['copy_bytes'])} are still copies")
+    if told["moving_bytes"]:
+        parts.append(f"{size_text(told['moving_bytes'])} of fragments are misplaced")
+    return "; ".join(parts)
+
+
+def chunk_cells(chunk: Chunk) -> list[str]:
+    """The cells of a table with CHUNK_TITLES."""
+    copies, shown = chunk["copies"], fragments_to_show(chunk)
+    held = sum(bool(one["holds"]) for one in copies)
+    word = chunk["standing"]["word"] if "standing" in chunk else f"{held} cop{'y' if held == 1 else 'ies'}"
+    where = [
+        *(one["name"] + _lack(one) for one in copies if one["holds"] or held or not shown),
+        *map(_fragment, shown),
+    ]
+    return [str(chunk["index"]), str(chunk["partition"]), size_text(chunk["size"]), word, " ".join(where)]
+
+
+def _fragment(one: Fragment) -> str:
+    if (node := one["node"]) is None:
+        return f"{one['index']}:(vacant)"
+    return f"{one['index']}:{node['name']}" + (
+        f"(misplaced,k={one['k']})" if one["misplaced"] else _lack(node)
+    )
+
+
+def _lack(one: ChunkCopy) -> str:
+    if one["holds"] is None:
+        return "(silent)" if one["state"] == "alive" else f"({state(one['state'])})"
+    return "" if one["holds"] else "(missing)"
+
+
+def coded(one: Reason) -> str:
+    """A reason or warning with its code, under which docs/troubleshoot.md says what to do."""
+    return f"{one['message']} ({one['code']})"
+
+
+def partitions(cluster: Cluster) -> str:
+    """How many partitions have all their owners, are degraded, or are unavailable."""
+    words = (
+        "partitions: {full} of {total} with all their owners, {degraded} degraded, {unavailable} unavailable"
+    )
+    return words.format_map(cluster["partitions"])
+
+
+def epoch(value: object) -> str:
+    """An epoch as `generation.number`, followed by "joint" while the ring is being changed. "?" if it is missing."""
+    if isinstance(value, Mapping):
+        kind = "" if value.get("kind") in (None, "final") else f" {value['kind']}"
+        return f"{value.get('generation', 0)}.{value.get('number', '?')}{kind}"
+    return ".".join(map(str, value)) if isinstance(value, list) else "?"
+
+
+def ring(cluster: Cluster) -> str:
+    """The epoch, and its format level if the peer reports it."""
+    level = cluster.get("format_level")
+    return epoch(cluster.get("epoch")) + (f", format level {level}" if level else "")
+
+
+def upgrade(state: Mapping[str, object]) -> str:
+    """A sentence if the ring's format level can be raised, otherwise "". `state` is the JSON of the cluster or the ring."""
+    level = state.get("upgrade_to")
+    return f"all peers read format level {level}: `atoll ring upgrade` lets them use it" if level else ""
+
+
+def summary(cluster: Cluster) -> Iterator[str]:
+    """The lines that `atoll status` prints above its table: a title, four questions with their answers, what to do
+    first and about each disk or machine, and the verdict with its reasons, warnings and notes."""
+    short = cluster["summary"]
+    if short["title"]:
+        yield f"{short['title']}. {short['told']}"
+        yield ""
+        rows = [(one["question"], one["answer"], one["because"]) for one in short["answers"]]
+        columns = [max(map(len, texts)) for texts in zip(*rows, strict=True)]
+        yield from ("  ".join(map(str.ljust, cells, columns)).rstrip() for cells in rows)
+        yield ""
+    later = {one["remedy"] for one in short["remedies"][1:] if "machine" not in one}
+    later -= {one["remedy"] for one in short["remedies"][:1]}
+    yield from (f"To do: {line}" for line in short["advice"] if line not in later)
+    yield from filter(None, [space(cluster), scrubbed(cluster)])
+    yield from (f"backup {one['name']}: {one['message']}" for one in cluster.get("backups", ()))
+    yield f"{verdict(cluster)}, seen by {cluster['peer']['name']}"
+    if (whole := redundancy(cluster)) and not short["title"]:
+        yield whole
+    yield from (f"  {coded(one)}" for one in (*cluster["reasons"], *cluster["warnings"]))
+    yield from (f"Note: {one['message']}" for one in cluster.get("notes", ()))
+    if possible := upgrade(cluster):
+        yield possible
+
+
+def everything(cluster: Cluster) -> Iterator[str]:
+    """The long form, without tables: health, all advice, the ring and each peer, but not the workers. Each line can
+    be understood by itself."""
+    yield f"The cluster is {verdict(cluster)}."
+    yield from ("{question} {answer}: {because}.".format_map(one) for one in cluster["summary"]["answers"])
+    if whole := redundancy(cluster):
+        yield whole
+    if "coding" in cluster:
+        yield coding(cluster)
+    if room := space(cluster):
+        yield f"{room[0].upper()}{room[1:]}."
+    yield from filter(None, [scrubbed(cluster)])
+    yield from (f"Backup {one['name']}: {one['message']}." for one in cluster.get("backups", ()))
+    yield from (f"Reason: {coded(one)}" for one in cluster["reasons"])
+    yield from (f"Warning: {coded(one)}" for one in cluster["warnings"])
+    yield from (f"Note: {one['message']}" for one in cluster.get("notes", ()))
+    yield from (f"To do: {line}" for line in cluster["summary"]["advice"])
+    yield f"P{partitions(cluster)[1:]}."
+    yield f"Epoch {ring(cluster)}, {cluster['replicas']} replicas."
+    if possible := upgrade(cluster):
+        yield f"A{possible[1:]}."
+    yield "All of this is what {name} sees, version {version}.".format_map(cluster["peer"])
+    for machine in cluster["machines"]["each"] if "machines" in cluster else ():
+        may = "" if machine["down"] else "; it may fail" if machine["may_fail"] else "; it must not fail now"
+        yield f"Machine {machine['name']}: {machine['word']}{may}."
+        yield from (
+            f"Disk {one['path']} on {machine['name']}: {one['word']}." for one in machine["other_disks"]
+        )
+    yield from map(node, cluster["nodes"])
+
+
+def by_machine(cluster: Cluster) -> Iterator[list[str]]:
+    """The cells of a table with TITLES: a row for each machine, and one for each of its disks, unless it has only
+    one or is dead."""
+    for machine in cluster["machines"]["each"]:
+        own = [node for node in cluster["nodes"] if node["zone"] == machine["name"]]
+        yield from _machine_rows(machine, own)
+
+
+def _machine_rows(machine: Machine, own: Sequence[Node]) -> Iterator[list[str]]:
+    urls = {node["api_url"] for node in own}
+    shared = own[0]["api_url"] if len(urls) == 1 else ""
+    if len(own) + len(machine["other_disks"]) == 1:
+        place = f"{machine['name']} {own[0]['disk']['path']}" if "disk" in own[0] else machine["name"]
+        yield [place, own[0]["name"] + " *" * own[0]["self"], machine["word"], *_figures(own), shared]
+        return
+    yield [machine["name"], f"all {len(own)}" * machine["down"], machine["word"], *_figures(own), shared]
+    if machine["down"]:
+        return
+    rows = [[f"  {disk['path']}", "", disk["word"], "", "", "", ""] for disk in machine["other_disks"]]
+    for node in own:
+        path = node["disk"]["path"] if "disk" in node else ""
+        name, url = node["name"] + " *" * node["self"], "" if shared else node["api_url"]
+        rows.append([f"  {path}", name, node["standing"]["word"], *_figures([node]), url])
+    yield from sorted(rows, key=lambda row: (len(row[0]), row[0]))
+
+
+def _figures(nodes: Sequence[Node]) -> list[str]:
+    """What these peers use and have free, as far as they answer, and their share."""
+    used = [node["used_bytes"] for node in nodes if node["used_bytes"] is not None]
+    free, share = [free_bytes(node) or 0 for node in nodes], sum(node["share"] for node in nodes)
+    return [*(size_text(sum(sizes) if used else None) for sizes in (used, free)), f"{100 * share:.1f} %"]
+
+
+def state(word: object) -> str:
+    """A peer's state or another field of it, as text for people: gossip's `left` becomes "stopped", the rest is
+    unchanged."""
+    return DOWN.get(str(word), str(word))
+
+
+def node(entry: Node) -> str:
+    """One peer as one line."""
+    parts = [entry["standing"]["word"], f"{entry.get('ring', 'unknown')} in the ring"]
+    if parts[0] == entry.get("ring"):
+        del parts[0]
+    if entry.get("zone"):
+        parts.append(f"zone {entry['zone']}")
+    if "disk" in entry:
+        parts.append(f"disk {entry['disk']['path']}")
+    if entry.get("used_bytes") is not None:
+        parts.append(f"{size_text(entry['used_bytes'])} used, {size_text(free_bytes(entry))} free")
+    if isinstance(entry.get("share"), int | float):
+        parts.append(f"{100 * entry['share']:.1f} % of the ring")
+    if not entry.get("self") and entry.get("last_heard_s") is not None:
+        parts.append(f"last heard {seconds_text(entry['last_heard_s'])} ago")
+    if entry.get("whole") is False:
+        parts.append("does not count as a copy now")
+    if entry.get("flags"):
+        parts.append(f"flags {' '.join(map(str, entry['flags']))}")
+    if entry.get("version"):
+        parts.append(f"version {entry['version']}")
+    if entry.get("api_url"):
+        parts.append(f"API at {entry['api_url']}")
+    return f"Peer {entry['name']}: {', '.join(parts)}."
+
+
+def workers(entries: Iterable[Worker]) -> Iterator[str]:
+    """A sentence for each background worker that has work, is paused or reports an error. If there is none, one
+    sentence that says so."""
+    busy = [f"Repair: {name(one)}: {text}." for one in entries if (text := worker(one))]
+    yield from busy or ["Repair: there is nothing to do, and no worker is paused or fails."]
+
+
+def name(entry: Worker) -> str:
+    """The name of a worker and of its peer."""
+    return f"{entry['worker']} on {entry['node']['name']}"
+
+
+def worker(entry: Worker) -> str:
+    """What a worker is doing; "" if it has no work, is not paused and has no error."""
+    parts = ["paused"] if entry.get("state") == "paused" else []
+    if entry.get("queue"):
+        parts.append(f"{entry['queue']} waiting")
+        if entry.get("rate"):
+            parts.append(f"{rate_text(entry['rate'])} a second")
+        if entry.get("left_s") is not None:
+            parts.append(f"{seconds_text(entry['left_s'])} left")
+    if entry.get("last_error"):
+        parts.append(f"last error: {entry['last_error']}")
+    return ", ".join(parts)

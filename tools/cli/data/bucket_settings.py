@@ -1,0 +1,475 @@
+"""`atoll bucket`: settings of buckets."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator, Mapping
+
+import click
+from click.core import ParameterSource
+
+from peer.client.profile import Profile
+from peer.errors import AtollError, Invalid, NotFound
+from tools.cli.data.aws_forms import Json, cors_from_aws, cors_to_aws, lifecycle_from_aws
+from tools.cli.env_command import s3_access, s3_addresses
+from tools.clikit.candidates import buckets, targets, tenants
+from tools.clikit.common_options import connects, current, lists
+from tools.clikit.limits import LIMITS, limits, limits_text
+from tools.clikit.output import Column, count_text, emit, emit_one, json_text, size_text, write
+from tools.clikit.rules import COMMAND, excludes, needs
+from tools.clikit.session import BucketName, client_of, connect, note, resolve
+
+
+@click.group()
+def bucket() -> None:
+    """Settings of buckets."""
+
+
+@bucket.command()
+@excludes("--set", "--remove")
+@click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
+@click.option(
+    "--set", "source", type=click.Path(allow_dash=True), metavar="FILE",
+    help="Replace the rules by those in this JSON file, in Atoll's form or that of `aws s3api`; - for stdin.",
+)  # fmt: skip
+@click.option("--remove", is_flag=True, help="Remove all rules: nothing expires any more.")
+@lists
+@connects
+def lifecycle(name: str, source: str | None, remove: bool) -> None:
+    """Show, set or remove the rules by which objects, old versions and unfinished uploads expire.
+
+    `-o json` prints the rules in the form that --set reads.
+    """
+    rules = None if source is None else _read(source, '{"rules": [...]}')
+    if rules is not None and "Rules" in rules:
+        rules = _converted(lifecycle_from_aws, rules, f"lifecycle rules of {name}")
+    with connect() as client:
+        if remove or rules is not None:
+            client.set_lifecycle(name, rules)
+            note(f"the lifecycle rules of {name} were {'removed' if remove else 'set'}")
+            if current().output == "table":
+                return
+        found = {"rules": []} if remove else client.lifecycle(name)
+    if current().output == "json":
+        emit_one(found, name, [])
+        return
+    columns = [
+        Column("RULE", lambda rule: str(rule.get("id"))),
+        Column("ON", lambda rule: "yes" if rule.get("enabled") else "no"),
+        Column("ABOUT", lambda rule: " and ".join(_about(rule.get("filter") or {})) or "everything"),
+        Column("DOES", lambda rule: "; ".join(_does(rule))),
+    ]
+    emit(found["rules"], columns, lambda rule: str(rule.get("id")))
+
+
+@bucket.command()
+@click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
+@click.option(
+    "--enable/--suspend",
+    default=None,
+    help="Keep objects that are replaced or deleted from now on as old versions, or stop that.",
+)
+@lists
+@connects
+def versioning(name: str, enable: bool | None) -> None:
+    """Show or change whether a bucket keeps old versions of objects that are replaced or deleted.
+
+    `atoll versions` lists old versions, `atoll restore` and `atoll rewind` bring them back. They are kept when
+    versioning is suspended, with one exception: writing or deleting a key then destroys its version `null`, which was
+    stored while versioning was off or suspended.
+    """
+    with connect() as client:
+        info = client.bucket(name) if enable is None else client.set_versioning(name, enabled=enable)
+    emit_one({"versioning": info.versioning}, info.versioning, [("versioning", info.versioning)])
+
+
+@bucket.command()
+@excludes("--no-default", "--mode")
+@excludes("--days", "--years")
+@needs("--mode", "--days", "--years")
+@needs("--days", "--mode")
+@needs("--years", "--mode")
+@click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
+@click.option("--enable", is_flag=True, help="Allow versions to be locked. This cannot be undone.")
+@click.option(
+    "--mode", type=click.Choice(["governance", "compliance"], case_sensitive=False),
+    help="Lock new versions. Users who may bypass governance can end it early; compliance cannot be ended early.",
+)  # fmt: skip
+@click.option("--days", type=click.IntRange(1), help="Days to lock them for.")
+@click.option("--years", type=click.IntRange(1), help="Years to lock them for.")
+@click.option("--no-default", is_flag=True, help="Stop locking new versions. Locked versions stay locked.")
+@lists
+@connects
+def lock(
+    name: str, enable: bool, mode: str | None, days: int | None, years: int | None, no_default: bool
+) -> None:
+    """Show or set the object lock of a bucket. A locked version cannot be removed before its retention ends, except in
+    governance mode by users who may bypass it.
+
+    The bucket must keep versions. --mode implies --enable, which cannot be undone: versioning can then no longer be
+    suspended. S3 clients can also lock single versions, or put them on legal hold.
+    """
+    with connect() as client:
+        if mode is not None:
+            info = client.set_lock(name, mode=mode, days=days or 0, years=years or 0)
+        else:
+            info = client.bucket(name)
+            # Without a mode, `set_lock` both enables the lock and removes the default retention.
+            if (enable and info.lock is None) or (no_default and info.lock is not None):
+                info = client.set_lock(name)
+    emit_one({"lock": info.lock}, _lock_text(info.lock), [("lock", _lock_text(info.lock))])
+
+
+def _lock_text(lock: Json | None) -> str:
+    """Describe the object lock of a bucket in a few words."""
+    if lock is None:
+        return "off"
+    span = f"{lock['days']} days" if lock["days"] else f"{lock['years']} years"
+    return f"{lock['mode']}, {span}" if lock["mode"] else "on, no default"
+
+
+@bucket.command()
+@excludes("--set", "--remove", "--public")
+@excludes("--remove", "--public")
+@click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
+@click.option(
+    "--public", metavar="PREFIX", help="Let everybody read objects whose keys begin with PREFIX; '' for all."
+)
+@click.option(
+    "--set", "source", type=click.Path(allow_dash=True), metavar="FILE", help="Set the policy of this JSON file; - is stdin."
+)  # fmt: skip
+@click.option("--remove", is_flag=True, help="Remove the policy. ACLs and share links still apply.")
+@connects
+def policy(name: str, public: str | None, source: str | None, remove: bool) -> None:
+    """Show, set or remove a bucket's policy: what others may do in it through S3, and what nobody may.
+
+    --public and --set replace the whole policy.
+
+    \b
+      atoll bucket policy demo --public site/     # a website's files
+    """
+    profile = resolve(current())
+    if public is None and source is None and not remove:
+        write(_shown(profile, name, "policy")["policy"])
+        return
+    address = ""
+    if public is not None:
+        with client_of(profile, current()) as client:
+            address = s3_addresses(client.members(), profile.endpoints)[0]
+    document = public_policy(name, public) if source is None else _read(source, '{"Statement": [...]}')
+    _change(profile, name, "policy", None if remove else {"policy": json.dumps(document)})
+    if public is not None:
+        what = f"objects of {name} whose keys begin with {public}" if public else f"all objects of {name}"
+        if "*" in public or "?" in public:
+            what += " (* stands for any text, ? for any character)"
+        note(f"everybody may read {what}: {address}/{name}/{public}")
+        return
+    note(f"the policy of {name} was {'removed' if remove else 'set'}")
+
+
+@bucket.command()
+@excludes("--set", "--remove")
+@click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
+@click.option(
+    "--set", "source", type=click.Path(allow_dash=True), metavar="FILE",
+    help="Replace the rules by those in this JSON file, in Atoll's form or that of `aws s3api`; - for stdin.",
+)  # fmt: skip
+@click.option("--remove", is_flag=True, help="Remove all rules.")
+@connects
+def cors(name: str, source: str | None, remove: bool) -> None:
+    """Show, set or remove a bucket's CORS rules: which websites may use it from a browser, through S3."""
+    profile = resolve(current())
+    if source is None and not remove:
+        write(json.dumps(cors_to_aws(_shown(profile, name, "cors")), indent=2))
+        return
+    rules = None if source is None else _read(source, '{"CORSRules": [...]}')
+    if rules is not None and "rules" not in rules:
+        rules = _converted(cors_from_aws, rules, f"CORS rules of {name}")
+    _change(profile, name, "cors", rules)
+    note(f"the CORS rules of {name} were {'removed' if remove else 'set'}")
+
+
+@bucket.command()
+@click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
+@click.argument("called", metavar="SETTING")
+@click.option(
+    "--set", "source", type=click.Path(allow_dash=True), metavar="FILE",
+    help="Replace the setting by the content of this JSON file; - for stdin.",
+)  # fmt: skip
+@click.option("--remove", is_flag=True, help="Remove the setting.")
+@excludes("--set", "--remove")
+@connects
+def setting(name: str, called: str, source: str | None, remove: bool) -> None:
+    """Show, set or remove any setting of a bucket, in the JSON of its route /v1/buckets/BUCKET/SETTING.
+
+    \b
+      echo '{"tags": {"team": "web"}}' | atoll bucket setting demo tagging --set -
+      echo '{"block_public_policy": true}' | atoll bucket setting demo public-access-block --set -
+    """
+    advice = "check the name (tagging, public-access-block, cors and so on)"
+    if called in ("objects", "uploads", "versions"):  # their routes list things
+        raise Invalid(f"a bucket has no setting {called!r}; {advice}")
+    value = None if source is None else _read(source, '{"tags": {...}}')
+    try:
+        with connect() as client:
+            if value is None and not remove:
+                write(json_text(client.bucket_setting(name, called), indent=2))
+                return
+            client.set_bucket_setting(name, called, value)
+    except Invalid as error:
+        if error.code == "NoSuchPath":
+            raise NotFound(f"this peer knows no setting {called!r}; {advice}, or upgrade it") from None
+        if error.status == 405 and value is None:
+            why = "it can only be replaced" if remove else "peers before 0.8.0 cannot, so upgrade this one"
+            raise Invalid(f"{called} of {name} was not {'removed' if remove else 'read'}: {why}") from None
+        raise
+    note(f"the setting {called} of {name} was {'removed' if remove else 'set'}")
+
+
+EVENTS = {"put": "s3:ObjectCreated:*", "delete": "s3:ObjectRemoved:*", "expire": "s3:LifecycleExpiration:*"}
+"""The short names for --events, and S3's names for them. S3's names are accepted, too."""
+
+
+@bucket.command()
+@needs("--events", "--to", "--remove")
+@needs("--prefix", "--to", "--remove")
+@needs("--suffix", "--to", "--remove")
+@click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
+@click.option("--to", "target", metavar="TARGET", shell_complete=targets, help="Notify this webhook.")
+@click.option(
+    "--events", metavar="LIST", default="put,delete", show_default=True,
+    help="Events to report: put, delete, expire, or S3's names, separated by commas.",
+)  # fmt: skip
+@click.option("--prefix", default="", help="Only for objects whose keys begin with this.")
+@click.option("--suffix", default="", help="Only for objects whose keys end with this.")
+@click.option(
+    "--remove", is_flag=True,
+    help="Remove all rules, or those with this --to, --prefix, --suffix. With --events, remove only these events from them.",
+)  # fmt: skip
+@lists
+@connects
+def notify(name: str, target: str | None, events: str, prefix: str, suffix: str, remove: bool) -> None:
+    """Show, add or remove the rules by which webhooks are notified of changes of objects.
+
+    An operator has to allow a webhook first (`atoll target`). A new rule replaces the one with the same target, prefix
+    and suffix. Each change is sent to one webhook only, so rules that overlap are refused.
+
+    \b
+      atoll bucket notify photos --to hooks --events put --suffix .jpg
+    """
+    named = events_in(events)
+    chosen = click.get_current_context().get_parameter_source("events") is not ParameterSource.DEFAULT
+    with connect() as client:
+        rules = client.notifications(name)["rules"]
+        if remove:
+            given = {"target": target, "prefix": prefix or None, "suffix": suffix or None}
+            wanted = {part: value for part, value in given.items() if value is not None}
+            left = list(_without(rules, wanted, named if chosen else None))
+            client.set_notifications(name, {"rules": left})
+            note(_removal_text(name, rules, left))
+            if current().output == "table":
+                return
+            rules = left
+        elif target is not None:
+            about = {"target": target, "prefix": prefix, "suffix": suffix}
+            rules = [rule for rule in rules if about != {part: rule.get(part, "") for part in about}]
+            rules.append(about | {"events": named})
+            rules = client.set_notifications(name, {"rules": rules})["rules"]
+    columns = [
+        Column("TARGET", lambda rule: str(rule["target"])),
+        Column("EVENTS", lambda rule: ", ".join(event.removeprefix("s3:") for event in rule["events"])),
+        Column("PREFIX", lambda rule: str(rule.get("prefix", ""))),
+        Column("SUFFIX", lambda rule: str(rule.get("suffix", ""))),
+    ]
+    emit(rules, columns, lambda rule: str(rule["id"]))
+
+
+def events_in(text: str) -> list[str]:
+    """S3's names for the value of --events. Raises UsageError if it has none, or a name that is neither in EVENTS nor
+    begins with `s3:`."""
+    named = [EVENTS.get(event, event) for event in map(str.strip, text.split(",")) if event]
+    if not named or not all(event.startswith("s3:") for event in named):
+        raise click.UsageError(
+            f"--events {text!r}: give {', '.join(EVENTS)}, or S3's names such as s3:ObjectCreated:Put"
+        )
+    return named
+
+
+def _without(rules: list[Json], wanted: Mapping[str, str], events: list[str] | None) -> Iterator[Json]:
+    """Remove `events` (None: all) from the notification rules whose fields match `wanted`, and yield the rules that
+    remain. A rule that loses all its events is dropped. `FAMILY:*` also removes the members of its family, but a member
+    does not remove `FAMILY:*`."""
+    for rule in rules:
+        if wanted != {part: rule.get(part) for part in wanted}:
+            yield rule
+        elif events is not None:
+            kept = [one for one in rule["events"] if {one, f"{one.rpartition(':')[0]}:*"}.isdisjoint(events)]
+            if kept:
+                yield {**rule, "events": kept}
+
+
+def _removal_text(name: str, before: list[Json], after: list[Json]) -> str:
+    """What `notify --remove` did to the rules of the bucket `name`."""
+    if not before:
+        return f"{name} has no rules; nothing was removed"
+    if before == after:
+        return f"no rule matches, so nothing was removed; `atoll bucket notify {name}` lists the rules"
+    text = f"{len(before) - len(after)} of {count_text(len(before), 'rule')} of {name} removed"
+    changed = sum(rule not in before for rule in after)
+    return f"{text}; {count_text(changed, 'rule')} kept with fewer events" if changed else text
+
+
+def _converted(convert: Callable[[Json], Json], given: Json, about: str) -> Json:
+    try:
+        return convert(given)
+    except Invalid as error:
+        raise Invalid(f"{about}: {error}") from None
+
+
+# Earlier peers have policy and CORS rules only on their S3 port.
+
+
+def _shown(profile: Profile, name: str, called: str) -> Json:
+    try:
+        with client_of(profile, current()) as client:
+            return client.bucket_setting(name, called)
+    except NotFound as error:
+        if error.code != "NoSuchPath":
+            raise
+    found = _ask_s3(profile, name, called, "get")
+    return (
+        cors_from_aws({"CORSRules": found["CORSRules"]}) if called == "cors" else {"policy": found["Policy"]}
+    )
+
+
+def _change(profile: Profile, name: str, called: str, value: Json | None) -> None:
+    try:
+        with client_of(profile, current()) as client:
+            return client.set_bucket_setting(name, called, value)
+    except AtollError as error:
+        if error.status == 501:  # such as a condition that Atoll lacks: the exit code is that of bad input
+            raise Invalid(str(error), code=error.code) from None
+        if error.code != "NoSuchPath":
+            raise
+    if value is None:
+        _ask_s3(profile, name, called, "delete")
+    elif called == "cors":
+        _ask_s3(profile, name, called, "put", CORSConfiguration=cors_to_aws(value))
+    else:
+        _ask_s3(profile, name, called, "put", Policy=value["policy"])
+
+
+def _ask_s3(profile: Profile, name: str, called: str, verb: str, **arguments: object) -> Json:
+    about = f"{'CORS rules' if called == 'cors' else called} of {name}"
+    if not profile.access_key:
+        raise Invalid(
+            f"{about}: this peer is of an earlier version, which serves this only to S3 clients, and they need an access"
+            " key. Upgrade the peer, or create a key with `atoll key create -o json > key.json`, and run"
+            f" `atoll --credentials-file key.json bucket {called} {name}`"
+        )
+    from tools.importing.places import Place  # imported here, as boto3 is slow to import
+
+    _, addresses = s3_access(f"bucket {called} {name}", profile)
+    place = Place(
+        addresses, profile.access_key, profile.secret_key, jobs=1, ca_file=profile.ca_file, name=about
+    )
+    return place.ask(f"{verb}_bucket_{called}", Bucket=name, **arguments)
+
+
+def public_policy(name: str, prefix: str | None) -> Json:
+    """A policy that lets everybody read the objects of the bucket `name` whose keys begin with `prefix`; None: all. `*`
+    and `?` in `prefix` are not escaped, so they act as wildcards."""
+    read = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
+    return {
+        "Version": "2012-10-17",
+        "Statement": [read | {"Resource": f"arn:aws:s3:::{name}/{prefix or ''}*"}],
+    }
+
+
+@bucket.command("set")
+@needs(COMMAND, "--title", "--tenant", *LIMITS, "--encrypt")
+@click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
+@click.option("--title", metavar="TEXT", help='The drive\'s name in the browser; "" for none.')
+@click.option(
+    "--tenant",
+    metavar="NAME",
+    shell_complete=tenants,
+    help="Give the bucket and its content to this tenant.",
+)
+@limits
+@click.option(
+    "--encrypt", is_flag=True, help="Encrypt the bucket and its objects on the disks. This cannot be undone."
+)
+@lists
+@connects
+def set_(
+    name: str, title: str | None, tenant: str | None, max_bytes: int | None, max_objects: int | None, encrypt: bool
+) -> None:  # fmt: skip
+    """Change a bucket's title, or encrypt it. Operators can also change its tenant and its limits.
+
+    If one of several changes fails, those that were made before it stay.
+    """
+    limited = not (tenant is None and max_bytes is None and max_objects is None)
+    with connect() as client:
+        if title is not None:
+            info = client.rename_bucket(name, title)
+        if encrypt:
+            info = client.encrypt_bucket(name)
+        if limited:
+            info = client.change_bucket(name, tenant=tenant, max_bytes=max_bytes, max_objects=max_objects)
+    lines = [
+        ("bucket", info.name),
+        *([("title", info.title)] if info.title else []),
+        ("tenant", info.tenant),
+        ("limits", limits_text(info.max_bytes, info.max_objects)),
+        ("encrypted", "yes" if info.encrypted else "no"),
+    ]
+    emit_one(info.to_json(), info.name, lines)
+
+
+def _read(source: str, example: str) -> Json:
+    """Read a JSON object from a file, or from stdin for `-`. Raises UsageError. `example`: what it should look like, for
+    the message."""
+    try:
+        with click.open_file(source, "rb") as file:
+            rules = json.loads(file.read())
+    except OSError as problem:
+        raise click.UsageError(f"--set {source}: {problem.strerror}") from None
+    except (ValueError, RecursionError) as problem:
+        raise click.UsageError(f"--set {source}: this is not JSON ({problem})") from None
+    if not isinstance(rules, dict):
+        raise click.UsageError(f"--set {source}: give an object, as in {example}")
+    return rules
+
+
+def _about(rule: Json) -> Iterator[str]:
+    """The conditions of a lifecycle filter, each as text. `rule` is the filter, not the whole rule."""
+    if "prefix" in rule:
+        yield f"keys that begin with {rule['prefix']}"
+    yield from (f"tag {name}={value}" for name, value in rule.get("tags", {}).items())
+    if "larger_than" in rule:
+        yield f"larger than {size_text(rule['larger_than'])}"
+    if "smaller_than" in rule:
+        yield f"smaller than {size_text(rule['smaller_than'])}"
+
+
+def _does(rule: Json) -> Iterator[str]:
+    """The actions of a lifecycle rule, as text."""
+    expire, old = rule.get("expire") or {}, rule.get("expire_old") or {}
+    if "days" in expire:
+        yield f"objects expire after {_days(expire)}"
+    if "date" in expire:
+        yield f"objects expire from {expire['date']} on"
+    if old:
+        yield f"old versions expire after {_days(old)}" + (
+            f", but for {old['keep']}" if old.get("keep") else ""
+        )
+    if rule.get("expire_markers"):
+        yield "delete markers without old versions are removed"
+    if rule.get("abort_uploads"):
+        yield f"uploads are aborted after {_days(rule['abort_uploads'])}"
+
+
+def _days(action: Json) -> str:
+    """The days of a lifecycle action as text: "1 day", "30 days"."""
+    return "1 day" if action.get("days") == 1 else f"{action.get('days')} days"

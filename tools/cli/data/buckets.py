@@ -1,0 +1,159 @@
+"""`atoll mb`, `rb` and `ls`."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Iterable, Iterator
+from datetime import datetime
+from itertools import islice
+from typing import Any
+
+import click
+
+from peer.client.model import ObjectInfo, Prefix, name_of, parse_time
+from peer.client.sync import Client
+from tools.cli.data.earlier import Earlier, at_time
+from tools.clikit.candidates import buckets, objects
+from tools.clikit.common_options import connects, current, lists
+from tools.clikit.exits import PARTLY
+from tools.clikit.limits import limits_text
+from tools.clikit.output import Column, clean, emit, emit_json_array, shown, size_text, time_text, write
+from tools.clikit.rules import Case, needs
+from tools.clikit.session import BucketName, connect, note, split_target
+
+_A_BUCKET = Case("a bucket", lambda given: given["target"])
+
+
+@click.command()
+@click.argument("bucket", type=BucketName())
+@click.option(
+    "--shards",
+    type=click.IntRange(1, 1024),
+    help="Into how many shards its keys are divided; cannot be changed later.  [64]",
+)
+@connects
+def mb(bucket: str, shards: int | None) -> None:
+    """Make a bucket. If your tenant has it already, that is no error, and nothing is changed."""
+    with connect() as client:
+        new = client.create_bucket(bucket, shards=shards)
+    note(f"bucket {bucket} made" if new else f"bucket {bucket} is yours already; nothing was changed")
+
+
+@click.command()
+@click.argument("bucket", type=BucketName(), shell_complete=buckets)
+@connects
+def rb(bucket: str) -> None:
+    """Remove an empty bucket. Old versions and delete markers count as content. Unfinished uploads are discarded."""
+    with connect() as client:
+        client.delete_bucket(bucket)
+    note(f"bucket {bucket} removed")
+
+
+@click.command()
+@needs("--recursive", _A_BUCKET)
+@needs("--at", _A_BUCKET)
+@click.argument("target", metavar="[BUCKET[/PREFIX]]", required=False, shell_complete=objects)
+@click.option("-r", "--recursive", is_flag=True, help="List every key, not only one level of folders.")
+@click.option("--limit", type=click.IntRange(min=1), help="List at most so many.")
+@click.option(
+    "--after",
+    metavar="KEY",
+    help="Start after this name as it is listed: a whole key without its bucket (docs/a.txt), or a bucket.",
+)
+@at_time
+@lists
+@connects
+def ls(target: str | None, recursive: bool, limit: int | None, after: str | None, at: datetime | None) -> int:
+    """List buckets, or the objects and folders whose keys begin with PREFIX. Objects inside those folders need -r."""
+    with connect() as client:
+        if not target:
+            _buckets(client, after, limit)
+            return 0
+        bucket, prefix = split_target(target)
+        return _objects(client, bucket, prefix, None if recursive else "/", after, limit, at)
+
+
+def _buckets(client: Client, after: str | None, limit: int | None) -> None:
+    """Print up to `limit` buckets whose names sort after `after`, and say if more follow. None: no such restriction."""
+    found = [bucket for bucket in client.buckets() if after is None or bucket.name > after]
+    columns = [
+        Column("CREATED", lambda row: time_text(parse_time(row["created"]))),
+        Column("SHARDS", lambda row: str(row["shards"]), right=True),
+        Column("NAME", lambda row: row["name"]),
+    ]
+    emit((bucket.to_json() for bucket in found[:limit]), columns, lambda row: str(row["name"]))
+    if limit is not None and len(found) > limit:
+        _more_follow(found[limit - 1].name)
+
+
+def _objects(
+    client: Client,
+    bucket: str,
+    prefix: str,
+    delimiter: str | None,
+    after: str | None,
+    limit: int | None,
+    at: datetime | None,
+) -> int:
+    """Print up to `limit` (None: all) objects and folders of a listing, and say if more follow. To find that out, the
+    peer is asked for one more. Returns the exit code."""
+    page_limit = limit + 1 if limit is not None and limit < 1000 else None
+    earlier = None if at is None else Earlier(client, bucket, at)
+    if earlier is None:
+        entries = client.list(bucket, prefix, delimiter=delimiter, after=after, page_limit=page_limit)
+    else:
+        entries = earlier.entries(prefix, delimiter, after, page_limit)
+    last = ""
+
+    def wanted() -> Iterator[ObjectInfo | Prefix]:
+        """Yield up to `limit` entries, and keep the name of the latest one in `last`."""
+        nonlocal last
+        for entry in islice(entries, limit and min(limit, sys.maxsize)):
+            last = name_of(entry)
+            yield entry
+
+    _print(wanted())
+    if next(entries, None) is not None:
+        _more_follow(last)
+    return PARTLY if earlier and earlier.missing else 0
+
+
+def _more_follow(last: str) -> None:
+    """Say on stderr how to go on with a listing that --limit has ended at the name `last`."""
+    sys.stdout.flush()
+    note(clean(f"more follow; go on with --after {shlex.quote(last)}"))
+
+
+def _print(entries: Iterable[ObjectInfo | Prefix]) -> None:
+    """Print each entry as it arrives: a listing may be larger than memory."""
+    form = current().output
+    if form == "json":
+        emit_json_array(entry.to_json() for entry in entries)
+    elif form == "jsonl":
+        emit((entry.to_json() for entry in entries), [], str)
+    else:
+        for entry in entries:
+            write(shown(name_of(entry)) if form == "name" else _line(entry))
+
+
+def _line(entry: ObjectInfo | Prefix) -> str:
+    """One line of a listing: time, size and key of an object, or a prefix."""
+    if isinstance(entry, Prefix):
+        return f"{'':20}  {'':>10}  {clean(entry.prefix)}"
+    return f"{time_text(entry.modified):20}  {size_text(entry.size):>10}  {clean(entry.key)}"
+
+
+def describe_bucket(client: Client, name: str) -> tuple[dict[str, Any], list[tuple[str, str]]]:
+    """Fetch a bucket. Returns its JSON record, and (title, text) pairs for people. The pairs omit versioning and object
+    lock."""
+    info = client.bucket(name)
+    lines = [("bucket", info.name), ("created", time_text(info.created)), ("shards", str(info.shards))]
+    if info.title:
+        lines.insert(1, ("title", info.title))
+    if info.tenant:
+        lines.append(("tenant", info.tenant))
+    if info.max_bytes or info.max_objects:
+        lines.append(("limits", limits_text(info.max_bytes, info.max_objects)))
+    lines.append(("encrypted", "yes" if info.encrypted else "no"))
+    return info.to_json(), lines

@@ -1,0 +1,265 @@
+"""`atoll cp` and `atoll mv`: copy and move objects within the cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeVar
+
+import click
+
+from peer.client.model import Moved, Stored, name_of
+from peer.client.sync import Client
+from peer.errors import Conflict, NotFound, UnknownArgument
+from tools.cli.data.describing import of_version, pairs_in
+from tools.cli.data.measure import COUNT_S, measure
+from tools.cli.data.places import Below, below, is_path
+from tools.cli.data.share import cannot_rename, links_following
+from tools.clikit.candidates import objects
+from tools.clikit.common_options import connects, lists
+from tools.clikit.output import Records, clean, size_text
+from tools.clikit.parallel import Tally, run_parallel, terminable
+from tools.clikit.progress import Steps, has_terminal
+from tools.clikit.rules import Case, excludes
+from tools.clikit.session import connect, explain_folder, need_key, note, split_target
+
+
+@dataclass(frozen=True, slots=True)
+class Pair:
+    """The bucket and key of an object, and those of its copy."""
+
+    source: tuple[str, str]
+    target: tuple[str, str]
+
+
+J = TypeVar("J")
+Work = Callable[[Client, Pair], Stored]
+
+
+def _names(command: Callable[..., int]) -> Callable[..., int]:
+    """Add the arguments and options that `cp` and `mv` both have."""
+    for decorate in (
+        excludes("--recursive", Case("several sources", lambda given: len(given["names"]) > 2)),
+        connects,
+        lists,
+        click.option(
+            "--jobs", type=click.IntRange(1, 256), default=16, show_default=True, help="Objects at a time."
+        ),
+        click.option("--if-none-match", metavar="*", help="With `*`: only if the target does not exist."),
+        click.option(
+            "-r",
+            "--recursive",
+            is_flag=True,
+            help="Everything below KEY/; it keeps its names below the target.",
+        ),
+        click.argument(
+            "names", metavar="BUCKET/KEY... BUCKET[/KEY]", nargs=-1, required=True, shell_complete=objects
+        ),
+    ):
+        command = decorate(command)
+    return command
+
+
+@click.command()
+@excludes("--version", "--recursive", Case("several objects", lambda given: len(given["names"]) > 2))
+@of_version("Copy this version")
+@click.option("--content-type", metavar="TYPE", help="The copy's type.  [default: that of the source]")
+@click.option(
+    "--meta", metavar="NAME=VALUE", multiple=True, help="User metadata of the copy, in place of the source's."
+)
+@_names
+def cp(
+    names: tuple[str, ...],
+    recursive: bool,
+    if_none_match: str | None,
+    jobs: int,
+    version: str | None,
+    content_type: str | None,
+    meta: tuple[str, ...],
+) -> int:
+    """Copy objects within the cluster. The data does not pass through this machine.
+
+    \b
+      atoll cp photos/a.jpg photos/b.jpg
+      atoll cp photos/a.jpg photos/b.jpg backup/    # both keep their names
+      atoll cp -r photos/2026 backup/2026
+
+    Without --if-none-match, an object at the target is replaced. The source's ACL and lock are not copied. To store
+    local files use `atoll put`, to fetch objects `atoll get`.
+    """
+    metadata = pairs_in("--meta", meta) or None
+
+    def copy(client: Client, pair: Pair) -> Stored:
+        """Copy one object with the command's options."""
+        return client.copy(
+            *pair.source,
+            *pair.target,
+            version=version,
+            if_none_match=if_none_match,
+            content_type=content_type,
+            metadata=metadata,
+        )
+
+    return _run("copied", names, recursive, jobs, copy)
+
+
+@click.command()
+@click.option(
+    "--rename",
+    is_flag=True,
+    help="Keep the file's time, and leave no version behind, so that it needs no room.",
+)
+@_names
+def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs: int, rename: bool) -> int:
+    """Move or rename objects within the cluster. The data does not pass through this machine.
+
+    \b
+      atoll mv photos/a.jpg photos/b.jpg
+      atoll mv -r photos/2026 archive/2026
+
+    Each object is copied first, then removed, so an interruption loses nothing. Run the command again to continue.
+    Without --if-none-match, an object at the target is replaced. Old versions, ACLs and locks are not moved.
+
+    In a bucket with versions the source stays as an old version, and counts twice. With --rename it is removed, as in
+    the page; a locked object is refused then. Share links follow; those that cannot are named, and end.
+    """
+
+    def move(client: Client, pair: Pair) -> Moved:
+        """Move one object. Raises Conflict if the source has changed meanwhile; the copy stays then."""
+        try:
+            moved = client.move(*pair.source, *pair.target, if_none_match=if_none_match, rename=rename)
+        except UnknownArgument:
+            raise cannot_rename() from None
+        if not moved.removed:
+            raise Conflict(
+                "it was replaced while it was copied, so it exists in both places now; move it again"
+            )
+        return moved
+
+    return _run("moved", names, recursive, jobs, move, with_links=rename)
+
+
+def _run(
+    verb: str, names: tuple[str, ...], recursive: bool, jobs: int, work: Work, *, with_links: bool = False
+) -> int:
+    """Call `work` for each object to copy or move, `jobs` at a time, and return the exit code. `names`: the sources, then
+    the target. `verb`: "copied" or "moved", for messages. Raises UsageError if the names cannot be used, NotFound if the
+    target's bucket is missing or nothing is below the source's prefix. If a single object is named without `recursive`, its
+    error is raised; otherwise failures of objects are printed and counted (`copy_each`, which may give up)."""
+    if len(names) < 2:
+        raise click.UsageError("give source and target: BUCKET/KEY... BUCKET[/KEY]")
+    for name in names:
+        if is_path(name):
+            raise click.UsageError(
+                f"{name} is a path on this machine: `atoll put` stores files, `atoll get` fetches objects"
+            )
+    with terminable(), connect() as client, ExitStack() as stack:
+        pairs: Iterator[Pair]
+        if recursive:
+            source, target = below(names[0]), below(names[1])
+            total = _count(client, source, target)
+            pairs = _in_tree(client, source, target)
+            named = [Pair((source.bucket, source.prefix), (target.bucket, target.prefix))]
+        else:
+            singles = list(_singles(names))
+            total, pairs = len(singles), iter(singles)
+            named = [one for one in singles if not one.source[1].endswith("/")]
+        if with_links:
+            stack.enter_context(links_following(client, [(one.source, one.target) for one in named]))
+        if total == 1 and not recursive:
+            with explain_folder(client, *singles[0].source):
+                return _single(verb, names[0], lambda: work(client, singles[0]))
+        client.bucket(split_target(names[-1])[0])  # report a missing bucket once, not for each object
+        with Steps(verb, total) as steps:
+            return copy_each(
+                client,
+                pairs,
+                lambda pair: work(client, pair),
+                lambda pair: "/".join(pair.source),
+                steps,
+                jobs,
+            )
+
+
+def copy_each(
+    client: Client,
+    copies: Iterable[J],
+    work: Callable[[J], Stored],
+    name: Callable[[J], str],
+    steps: Steps,
+    jobs: int,
+) -> int:
+    """Make each copy with `work`, `jobs` at a time. Prints failures, a summary and, unless the output is a table, a
+    record for each copy. `name` returns the name of a copy's source, for messages. Returns the exit code. If it gives
+    up (`Tally.count`) or is interrupted, `client` is closed."""
+    client.on_trouble(steps.say)
+    tally, records = Tally(jobs, steps.say), Records(steps.write)
+    with closing(run_parallel(copies, work, workers=jobs, stop=client.close)) as outcomes:
+        for outcome in outcomes:
+            if outcome.result is not None:
+                records.add(outcome.result.to_json(), outcome.result.key)
+                steps.advance(1)
+            if not tally.count(name(outcome.job), outcome.error):
+                break
+    records.end()
+    steps.summary(tally.failed)
+    return tally.exit_code()
+
+
+def _single(verb: str, name: str, work: Callable[[], Stored]) -> int:
+    """Call `work` to copy or move the object `name`, print the result and return 0. Errors are raised; a missing bucket
+    becomes UsageError if `name` is an existing local path."""
+    records = Records()
+    try:
+        stored = work()
+    except NotFound as problem:
+        if problem.code == "NoSuchBucket" and Path(name).exists():
+            raise click.UsageError(f"{name} is a path on this machine: `atoll put` stores files") from None
+        raise
+    records.add(stored.to_json(), stored.key)
+    records.end()
+    note(clean(f"{verb} {name} to {stored.bucket}/{stored.key}, {size_text(stored.size)}"))
+    return 0
+
+
+def _singles(names: tuple[str, ...]) -> Iterator[Pair]:
+    """The source and target of each object. `names`: the sources, then the target. If there are several sources, or the
+    target is a bucket or ends in `/`, each keeps the last part of its key. Raises UsageError if a source has no key, if
+    the part to keep is empty, or if two sources would get the same key."""
+    bucket, key = split_target(names[-1])
+    into_folder = len(names) > 2 or not key or key.endswith("/")
+    folder = below(names[-1]).prefix if into_folder else ""
+    taken: dict[str, str] = {}
+    for name in names[:-1]:
+        source = need_key(name)
+        wanted = key
+        if into_folder:
+            last = source[1].rpartition("/")[2]
+            if not last:
+                raise click.UsageError(f"{name} ends in `/`; to include everything below it, use -r")
+            wanted = folder + last
+        if wanted in taken:
+            raise click.UsageError(f"{taken[wanted]} and {name} would get the same key: {wanted}")
+        taken[wanted] = name
+        yield Pair(source, (bucket, wanted))
+
+
+def _count(client: Client, source: Below, target: Below) -> int | None:
+    """Count the objects below the source. Returns None if there are too many to count in COUNT_S, or without a terminal
+    if there are 1,000 or more. Raises UsageError if the two places overlap, NotFound if there are no objects below a
+    prefix. An empty bucket counts as 0."""
+    if source.overlaps(target):
+        raise click.UsageError(f"{source} and {target} overlap: neither may contain the other")
+    extent = measure(client.list(source.bucket, source.prefix), COUNT_S if has_terminal() else 0.0)
+    if source.prefix and not extent.objects:
+        raise NotFound(f"there is nothing below {source}")
+    return extent.objects if extent.whole else None
+
+
+def _in_tree(client: Client, source: Below, target: Below) -> Iterator[Pair]:
+    """Each object below `source`, with the place below `target` to which it is copied."""
+    for info in client.list(source.bucket, source.prefix):
+        key = name_of(info)
+        yield Pair((source.bucket, key), (target.bucket, target.prefix + key[len(source.prefix) :]))

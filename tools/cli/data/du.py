@@ -1,0 +1,186 @@
+"""`atoll du`: counts the objects and bytes in a bucket or below a prefix, for each folder."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import click
+
+from peer.client.model import BucketInfo, ObjectInfo, Prefix, VersionInfo
+from peer.client.sync import Client
+from peer.errors import AtollError, NotFound
+from tools.cli.data.places import Below, below
+from tools.clikit.candidates import objects
+from tools.clikit.common_options import connects, current, lists
+from tools.clikit.output import Records, clean, count_text, size_text
+from tools.clikit.parallel import terminable
+from tools.clikit.progress import Steps
+from tools.clikit.rules import Case, needs
+from tools.clikit.session import connect
+
+PAGE = 1000
+"""How many objects are counted between two updates of the progress."""
+LISTED_MOST = 5000
+"""A bucket with more versions is summed up from the peers' running totals, which may lag behind a write for a moment."""
+
+
+@dataclass(slots=True)
+class Sum:
+    """The objects and bytes below a name."""
+
+    name: str
+    size: int = 0
+    objects: int = 0
+    old_size: int = 0
+    old_versions: int = 0
+    """Versions that were replaced or deleted and are still kept."""
+
+    def add(self, other: Sum) -> None:
+        """Add the counts and sizes of `other` to this sum."""
+        self.size += other.size
+        self.objects += other.objects
+        self.old_size += other.old_size
+        self.old_versions += other.old_versions
+
+    def to_json(self) -> dict[str, Any]:
+        """The sum as a record for JSON output. Sizes are in bytes."""
+        fields = {"name": self.name, "size": self.size, "objects": self.objects}
+        return fields | {"old_size": self.old_size, "old_versions": self.old_versions}
+
+
+@click.command()
+@needs("--depth", Case("a bucket", lambda given: given["target"] or given["depth"] <= 1))
+@click.argument("target", metavar="[BUCKET[/PREFIX]]", required=False, shell_complete=objects)
+@click.option(
+    "--depth",
+    type=click.IntRange(min=0),
+    default=1,
+    show_default=True,
+    help="With BUCKET: levels of folders to show; 0: only the sum.",
+)
+@lists
+@connects
+def du(target: str | None, depth: int) -> None:
+    """Count objects and bytes: in each bucket, or below BUCKET/PREFIX for each folder and in total.
+
+    Sizes are those of the objects. On the disks, each object takes that size once for each replica. Old versions are
+    counted separately. The total of a bucket comes at once, however large it is; for folders, every key is read.
+    """
+    with terminable(), connect() as client, Steps("counted") as steps:
+        client.on_trouble(steps.say)
+        found = _place(client, below(target), depth, steps) if target else _buckets(client, steps)
+        _print(found, steps)
+
+
+def _buckets(client: Client, steps: Steps) -> Iterator[Sum]:
+    """One sum for each bucket."""
+    totals = _totals(client)
+    for bucket in client.buckets():
+        place = Below(bucket.name, "")
+        yield from [totals[place]] if place in totals else _below(client, place, 0, steps, bucket)
+
+
+def _place(client: Client, place: Below, depth: int, steps: Steps) -> Iterable[Sum]:
+    total = None if place.prefix else _totals(client).get(place)
+    if total is not None:
+        if not depth:
+            return [total]
+        steps.say(
+            f"{place} holds {size_text(total.size)} in {count_text(total.objects, 'object')}. Reading every key to count"
+            " its folders; --depth 0 skips that."
+        )
+    return _below(client, place, depth, steps)
+
+
+def _totals(client: Client) -> dict[Below, Sum]:
+    """The sums of the large buckets that need no listing. There are none for a key that may see only a part of them."""
+    try:
+        lines = client.usage()
+    except AtollError:  # a listing gives the answer, or the better error
+        return {}
+    found = {}
+    for line in lines if any(line.kind == "tenant" for line in lines) else ():
+        old_size, old, parts = line.old_bytes, line.old_objects, line.part_bytes
+        if (
+            old_size is not None
+            and old is not None
+            and parts is not None
+            and line.complete
+            and line.objects > LISTED_MOST
+        ):
+            place = Below(line.name, "")
+            found[place] = Sum(str(place), line.bytes - old_size - parts, line.objects - old, old_size, old)
+    return found
+
+
+def _below(
+    client: Client, place: Below, depth: int, steps: Steps, bucket: BucketInfo | None = None
+) -> Iterator[Sum]:
+    """List a place, including old versions, and yield its `sums`. `bucket`: its bucket's record; None: fetch it. Raises
+    NotFound if there is nothing below a prefix."""
+    keeps = (bucket or client.bucket(place.bucket)).versioning != "off"
+    listing = (client.versions if keeps else client.list)(place.bucket, place.prefix)
+    for found in sums(_counted(listing, steps), place, depth):
+        if place.prefix and not found.objects and not found.old_versions:
+            raise NotFound(f"there is nothing below {place}")
+        yield found
+
+
+def sums(objects: Iterable[ObjectInfo | VersionInfo], place: Below, depth: int) -> Iterator[Sum]:
+    """The sums of the folders down to `depth` levels below a place, each after the folders in it, and that of the place
+    itself at the end.
+
+    The objects must come in the order of a listing.
+    """
+    path = [Sum(str(place))]
+    for info in objects:
+        name = f"{place.bucket}/{info.key}"
+        while not name.startswith(path[-1].name):
+            yield _close(path)
+        while len(path) <= depth and (end := name.find("/", len(path[-1].name))) >= 0:
+            path.append(Sum(name[: end + 1]))
+        if isinstance(info, ObjectInfo) or info.latest:
+            path[-1].add(Sum("", info.size, 1))
+        else:
+            path[-1].add(Sum("", 0, 0, info.size, 1))
+    while path:
+        yield _close(path)
+
+
+def _close(path: list[Sum]) -> Sum:
+    """Remove the last folder from `path`, add its sum to the folder above, and return the removed folder's sum."""
+    closed = path.pop()
+    if path:
+        path[-1].add(closed)
+    return closed
+
+
+def _counted(
+    entries: Iterable[ObjectInfo | VersionInfo | Prefix], steps: Steps
+) -> Iterator[ObjectInfo | VersionInfo]:
+    """The objects of a listing, or their versions without delete markers. Updates the progress meanwhile."""
+    new = 0
+    for entry in entries:
+        assert not isinstance(entry, Prefix)  # a listing without a delimiter has no prefixes
+        if isinstance(entry, ObjectInfo) or not entry.marker:
+            yield entry
+        new += 1
+        if new == PAGE:
+            steps.advance(new)
+            new = 0
+
+
+def _print(found: Iterable[Sum], steps: Steps) -> None:
+    """Print each sum as soon as it is complete: there may be more folders than fit into memory."""
+    records = Records(steps.write)
+    for one in found:
+        if current().output == "table":
+            old = f"  and {count_text(one.old_versions, 'old version')}, {size_text(one.old_size)}"
+            steps.write(
+                f"{size_text(one.size):>10}  {count_text(one.objects, 'object'):>15}  {clean(one.name)}"
+                + old * (one.old_versions > 0)
+            )
+        records.add(one.to_json(), one.name)
+    records.end()

@@ -1,0 +1,111 @@
+"""The option `--at` of `ls` and `get`: objects as they were at an earlier time."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from datetime import datetime
+from typing import Any, TypeVar
+
+import click
+
+from peer.client.model import ObjectInfo, Page, Prefix
+from peer.client.sync import Client
+from peer.client.wire import is_unknown
+from peer.errors import AtollError, Conflict, NotFound
+from tools.clikit.moments import PastTime, moment_text
+from tools.clikit.output import clean
+from tools.clikit.session import note
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def at_time(command: F) -> F:
+    """Add the option --at."""
+    says = "As it was then, in a bucket with versions: 'yesterday 18:00', '2h ago', 2026-12-24T18:00 (local)."
+    return click.option("--at", type=PastTime(), help=says)(command)
+
+
+@contextmanager
+def needing_rewind(what: str) -> Iterator[None]:
+    """Explain the refusal of a peer that cannot look into the past. `what`: the option or command."""
+    try:
+        yield
+    except AtollError as error:
+        if not is_unknown(error):
+            raise
+        raise Conflict(
+            f"the peer runs a version without {what}; upgrade all peers, or name a newer one with --endpoint"
+        ) from None
+
+
+class Warnings:
+    """Prints each warning of a peer once, although every page repeats it."""
+
+    MOST = 1000
+
+    def __init__(self, say: Callable[[str], None] = note) -> None:
+        self._say = say
+        self._said: set[str] = set()
+
+    def tell(self, warnings: Iterable[str]) -> None:
+        """Print those that are new."""
+        for warning in warnings:
+            if warning not in self._said:
+                self._say(clean(f"warning: {warning}"))
+                if len(self._said) < self.MOST:
+                    self._said.add(warning)
+
+
+class Earlier:
+    """A bucket as it was at a time. Says at once how the time was understood."""
+
+    def __init__(self, client: Client, bucket: str, at: datetime, say: Callable[[str], None] = note) -> None:
+        self._client, self._bucket, self._at = client, bucket, at
+        self._say = say
+        self._warnings = Warnings(say)
+        self.missing = 0
+        """How many objects of that time `entries` could not list."""
+        self._named_to = ""
+        say(f"as of {moment_text(at)}")
+
+    def entries(
+        self,
+        prefix: str,
+        delimiter: str | None = None,
+        after: str | None = None,
+        page_limit: int | None = None,
+    ) -> Iterator[ObjectInfo | Prefix]:
+        """As `Client.list`, and prints warnings and missing objects. A second listing does not repeat them."""
+        while True:
+            page = self._page(prefix, delimiter, after, page_limit)
+            for key, why in page.missing.items():
+                if key > self._named_to:
+                    self.missing, self._named_to = self.missing + 1, key
+                    self._say(clean(f"atoll: {why}"))
+            yield from page.entries()
+            if page.next is None:
+                return
+            after = page.next
+
+    def find(self, key: str) -> ObjectInfo:
+        """The object that had this key. Raises NotFound, or Denied if it was renamed out of reach."""
+        page = self._page(key, None, None, 1)  # a key sorts before all others that begin with it
+        if page.objects and page.objects[0].key == key:
+            return page.objects[0]
+        if key in page.missing:
+            raise page.missing[key]
+        name = f"{self._bucket}/{key}"
+        if self._page(key.removesuffix("/") + "/", None, None, 1).objects:
+            raise NotFound(f"{name} was a folder then; give -r for everything in it", code="NoSuchKey")
+        raise NotFound(
+            f"there was no {name} then; `atoll versions` lists what is kept of it", code="NoSuchKey"
+        )
+
+    def _page(self, prefix: str, delimiter: str | None, after: str | None, limit: int | None) -> Page:
+        with needing_rewind("--at"):
+            page = self._client.list_page(
+                self._bucket, prefix, delimiter=delimiter, after=after, limit=limit, at=self._at
+            )
+        self._warnings.tell(page.warnings)
+        return page

@@ -1,0 +1,249 @@
+"""`atoll get`: fetches objects into files and folders."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
+from pathlib import Path
+from typing import BinaryIO
+
+import click
+
+from peer.base.filetimes import modified_ns
+from peer.base.system import is_dir
+from peer.client.download import Download
+from peer.client.files import open_stream, through_links
+from peer.client.model import ObjectInfo, Prefix
+from peer.client.sync import Client
+from peer.errors import AtollError, NotFound
+from tools.cli.data.describing import of_version
+from tools.cli.data.earlier import Earlier, at_time
+from tools.cli.data.measure import COUNT_S, measure
+from tools.cli.data.places import below
+from tools.clikit.candidates import objects
+from tools.clikit.common_options import connects
+from tools.clikit.exits import PARTLY
+from tools.clikit.localtree import LocalTree, Shadows, Unmappable, parts_of
+from tools.clikit.parallel import Tally, run_parallel, terminable
+from tools.clikit.progress import Transfers, has_terminal
+from tools.clikit.rules import excludes
+from tools.clikit.session import connect, explain_folder, need_key
+
+
+@dataclass(frozen=True, slots=True)
+class Fetch:
+    """One object to fetch into the file at `parts`, or with `folder` as the folder there. `size` is None unless a listing
+    gave it."""
+
+    key: str
+    parts: list[str]
+    size: int | None
+    folder: bool = False
+    version: str | None = None
+    now: tuple[str, str] | None = None
+    """The bucket and key that have `version`, if it was renamed."""
+
+
+@click.command()
+@excludes("--version", "--recursive", "--at")
+@click.argument("source", metavar="BUCKET/KEY", shell_complete=objects)
+@click.argument("target", metavar="[PATH]", required=False)
+@click.option("-r", "--recursive", is_flag=True, help="Fetch everything below KEY/ into the folder PATH.")
+@click.option("--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Files at a time.")
+@of_version("This version of a single object")
+@at_time
+@connects
+def get(
+    source: str, target: str | None, recursive: bool, jobs: int, version: str | None, at: datetime | None
+) -> int:
+    """Fetch an object into PATH. By default the file has the object's name; `-` is stdout.
+
+    The data is verified in a temporary file, which is then renamed to PATH. Objects that were uploaded in parts through
+    S3 may not be verifiable, and are fetched anyway. The file gets the modification time that `put` stored, or else the
+    time when the object was stored. A file that is replaced keeps its mode. Without -r, links are followed, and devices
+    and pipes are written to. Like stdout, they get the data before it is verified.
+
+    With -r nothing is ever written outside PATH: keys that cannot be files below it are listed, and the exit code is 7.
+    """
+    with terminable():
+        if recursive:
+            return _tree(source, target, jobs, at)
+        return _single(source, target, version, at)
+
+
+def _single(source: str, target: str | None, version: str | None, at: datetime | None) -> int:
+    """Fetch one object to `target`: a file, a device or pipe, or `-` for stdout. If `target` is a folder or None (the
+    current folder), the file is named after the last part of the key. Returns 0; errors are raised."""
+    bucket, key = need_key(source)
+
+    def locate(client: Client) -> tuple[tuple[str, str], str | None]:
+        """The name that has the object now, and its version."""
+        if at is None:
+            return (bucket, key), version
+        then = Earlier(client, bucket, at).find(key)
+        return then.now or (bucket, key), then.version
+
+    if target == "-":
+        with connect() as client, explain_folder(client, bucket, key), _explain_broken_pipe(source):
+            name, wanted = locate(client)
+            client.get(*name, prefer_owner=True, version=wanted).write_to(sys.stdout.buffer)
+            sys.stdout.buffer.flush()
+        return 0
+    path = _path_for(key, target)
+    stream = open_stream(path)
+    path = through_links(path)
+    with (
+        connect() as client,
+        explain_folder(client, bucket, key),
+        LocalTree(path.parent) as tree,
+        Transfers("fetched") as transfers,
+    ):
+        client.on_trouble(transfers.say)
+        name, wanted = locate(client)
+        if stream is None:
+            fetch(client, bucket, Fetch(key, [path.name], None, version=wanted, now=name), tree, transfers)
+        else:
+            download = client.get(*name, prefer_owner=True, version=wanted)
+            with _explain_broken_pipe(source), stream, download:
+                _receive(download, stream, key, transfers)
+    transfers.summary()
+    return 0
+
+
+@contextmanager
+def _explain_broken_pipe(source: str) -> Iterator[None]:
+    """While an object is written to a pipe: raise an error that says so if the reader closes it too early."""
+    try:
+        yield
+    except BrokenPipeError:
+        raise AtollError(f"{source}: the reader closed the pipe before the end of the object") from None
+
+
+def _path_for(key: str, target: str | None) -> Path:
+    """The file to which a single object is written. If `target` is a folder, ends in `/` or is None (the current
+    folder), the file is in that folder and is named after the last part of the key. Otherwise it is `target`. Raises
+    UsageError if that part is needed and cannot be a file name."""
+    if target is not None and not target.endswith("/") and not is_dir(Path(target)):
+        return Path(target)
+    name = key.rpartition("/")[2]
+    if name in ("", ".", "..") or "\0" in name:
+        what = "give a PATH, or -r for everything below it" if key.endswith("/") else "give a PATH"
+        raise click.UsageError(f"the end of {key!r} cannot be a file name; {what}")
+    return Path(target or ".") / name
+
+
+def _tree(source: str, target: str | None, jobs: int, at: datetime | None) -> int:
+    """Fetch everything below a key into a folder. Returns the exit code. Raises UsageError if `target` is None or `-`,
+    NotFound if there is nothing below the key."""
+    if target is None or target == "-":
+        raise click.UsageError("give the folder to write to: get -r BUCKET/KEY DIR")
+    place, unmapped = below(source), 0
+    bucket, prefix = place.bucket, place.prefix
+    with connect() as client, LocalTree(Path(target)) as tree, Transfers("fetched") as transfers:
+        client.on_trouble(transfers.say)
+        earlier = None if at is None else Earlier(client, bucket, at, transfers.say)
+        listing = partial(client.list, bucket) if earlier is None else earlier.entries
+        extent = measure(listing(prefix), COUNT_S if has_terminal() else 0.0)
+        if prefix and not extent.objects and not (earlier and earlier.missing):
+            raise NotFound(
+                f"there was nothing below {place} then" if at else f"there is nothing below {place}"
+            )
+        if extent.whole:
+            transfers.expect(extent.objects, extent.size)
+        tree.make()
+        tally = Tally(jobs, transfers.say)
+
+        def refuse(key: str, why: Unmappable) -> None:
+            """Print why the key is not written, and count it, so that the exit code is PARTLY."""
+            nonlocal unmapped
+            unmapped += 1
+            tally.fail(f"{key}: not written", why)
+
+        entries = listing(prefix)
+        fetches = _plan(entries, prefix, None if extent.whole else transfers, refuse)
+
+        def work(job: Fetch) -> None:
+            """Fetch one object into the tree, or create its folder. Runs in a worker thread."""
+            fetch(client, bucket, job, tree, transfers)
+
+        with closing(run_parallel(fetches, work, workers=jobs, stop=client.close)) as outcomes:
+            for outcome in outcomes:
+                if isinstance(outcome.error, Unmappable):
+                    refuse(outcome.job.key, outcome.error)
+                elif not tally.count(outcome.job.key, outcome.error):
+                    break
+    missing = earlier.missing if earlier else 0
+    transfers.summary(tally.failed + missing)
+    return PARTLY if unmapped or missing else tally.exit_code()
+
+
+def _plan(
+    entries: Iterable[ObjectInfo | Prefix],
+    prefix: str,
+    growing: Transfers | None,
+    refuse: Callable[[str, Unmappable], None],
+) -> Iterator[Fetch]:
+    """Yield a `Fetch` for each entry of a listing, with its path relative to `prefix`. The folder marker of `prefix`
+    itself is skipped. A key that cannot be a path goes to `refuse` instead. Each fetch is added to the totals of
+    `growing`; None: the totals are known already."""
+    shadows = Shadows()
+    for entry in entries:
+        assert isinstance(entry, ObjectInfo)  # without a delimiter there are no prefixes
+        relative = entry.key[len(prefix) :]
+        folder = entry.size == 0 and entry.key.endswith("/")  # how S3 tools mark a folder
+        if folder and not relative:
+            continue  # the object that stands for the folder itself
+        try:
+            parts = parts_of(relative.removesuffix("/") if folder else relative)
+            shadows.check(entry.key)
+        except Unmappable as why:
+            refuse(entry.key, why)
+            continue
+        if growing is not None:
+            growing.expect(1, entry.size)
+        yield Fetch(entry.key, parts, entry.size, folder, entry.version, entry.now)
+
+
+def fetch(client: Client, bucket: str, job: Fetch, tree: LocalTree, transfers: Transfers) -> None:
+    """Fetch one object into a temporary file, verify it if its ETag allows that, and rename it into place. The file
+    gets the modification time in the object's metadata, or else the time when it was stored. With `job.folder`, only
+    create the folder. Raises Unmappable if something in the tree is in the way.
+
+    If `job.size` is None, the object is added to the totals of `transfers`. Otherwise they must include it already.
+    """
+    if job.folder:
+        tree.make_folder(job.parts)
+        transfers.begin(job.key, 0).end(worked=True)
+        return
+    single = job.size is None
+    owner = True if single else None
+    name = job.now or (bucket, job.key)
+    known = client.get(*name, size_hint=job.size, prefer_owner=owner, version=job.version)
+    with known as download:
+        part = tree.create(job.parts)
+        try:
+            _receive(download, part.file, job.key, transfers, expected=not single)
+            info = download.info
+            part.commit(modified_ns(info.metadata, int(info.modified.timestamp()) * 10**9))
+        finally:
+            part.discard()
+
+
+def _receive(
+    download: Download, file: BinaryIO, key: str, transfers: Transfers, *, expected: bool = False
+) -> None:
+    """Write a download to a file and show its progress. `expected`: the totals include it already."""
+    if not expected:
+        transfers.expect(1, download.length)
+    item = transfers.begin(key, download.length)
+    download.on_progress(item.moved)
+    worked = False
+    try:
+        download.write_to(file)
+        worked = True
+    finally:
+        item.end(worked=worked)

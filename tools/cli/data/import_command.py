@@ -1,0 +1,325 @@
+"""`atoll import`: copies buckets from another S3 store, and the users of MinIO."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from peer.client.peers import normal_url
+from peer.errors import AtollError, NotFound, Unavailable
+from tools.cli.env_command import s3_access
+from tools.clikit.common_options import connects, current
+from tools.clikit.exits import DONE, PARTLY
+from tools.clikit.output import Column, clean, count_text, emit, size_text
+from tools.clikit.parallel import Tally, terminable
+from tools.clikit.progress import Transfers
+from tools.clikit.rules import COMMAND, Case, excludes, needs, overrides
+from tools.clikit.session import client_of, keys_in, note, resolve, split_target
+
+if TYPE_CHECKING:
+    from peer.client import Profile
+    from tools.importing.passes import Passes
+    from tools.importing.places import Place
+    from tools.importing.plan import Planned
+    from tools.importing.report import Report
+
+EVERY_S = 10.0
+SAID_MOST = 10_000
+BUCKET = Case("BUCKET", lambda given: given["source"] is not None)
+
+
+@click.command("import")
+@needs(COMMAND, "--from", "--users")
+@needs(BUCKET, "--from")
+@needs("--from-credentials-file", "--from")
+@needs("--from-ca-file", "--from")
+@needs("--versions", "--from")
+@needs("--follow", "--from")
+@needs("--tenant", "--users")
+@excludes("--from", "--tenant")
+@overrides("--dry-run", "--follow")
+@click.argument("source", metavar="[BUCKET[/PREFIX]]", required=False)
+@click.argument("into", metavar="[INTO]", required=False)
+@click.option("--from", "url", metavar="URL", help="The S3 endpoint of the other store.")
+@click.option(
+    "--from-credentials-file", "keys", type=click.Path(path_type=Path), metavar="FILE",
+    help="Its access_key and secret_key, as JSON. Without it: AWS_ACCESS_KEY_ID or ~/.aws, as other S3 programs do.",
+)  # fmt: skip
+@click.option(
+    "--from-ca-file", "from_ca", metavar="FILE", help="Certificate authorities to trust there, as PEM."
+)
+@click.option(
+    "--versions/--latest",
+    default=None,
+    help="Copy all versions, or only the latest ones.  [all, if the bucket keeps them]",
+)
+@click.option(
+    "--users", type=click.Path(path_type=Path, dir_okay=False), metavar="FILE",
+    help="The zip from `mc admin cluster iam export`: take over its users, keys, groups and policies. For operators.",
+)  # fmt: skip
+@click.option(
+    "--tenant", metavar="NAME", help="The tenant that gets the users.  [your own, which gets the buckets]"
+)
+@click.option("--dry-run", is_flag=True, help="Only show what would be copied, and what would not.")
+@click.option("--follow", is_flag=True, help="Keep copying changes until Ctrl-C.")
+@click.option("--jobs", type=click.IntRange(1, 64), default=8, show_default=True, help="Objects at a time.")
+@connects
+def import_(
+    source: str | None, into: str | None, url: str | None, keys: Path | None, from_ca: str | None, versions: bool | None,
+    users: Path | None, tenant: str | None, dry_run: bool, follow: bool, jobs: int,
+) -> int:  # fmt: skip
+    """Copy all buckets of MinIO, Garage, AWS or any other S3 store, or one BUCKET, which is named INTO here if that is
+    given. With a PREFIX, only the keys that begin with it are copied. Objects keep their whole keys.
+
+    \b
+      atoll import --from http://minio:9000 --dry-run
+      atoll import --from http://minio:9000
+      atoll import --from http://minio:9000 --follow    # until all clients have moved
+      atoll import photos pictures --from http://minio:9000
+      atoll import --users minio-iam-info.zip --tenant shop
+
+    The data is verified as far as the source's ETags and checksums allow. Metadata, tags, ACLs, versions, locks and times
+    (as the metadata entry mtime) are copied, too, and so are the bucket's settings unless it holds other objects here.
+    The exit code is 0 only if the bucket here equals the source; each difference is listed. If you run it again, it
+    copies only what is missing or has changed. --follow also deletes the copies of objects that are deleted at the source
+    meanwhile. Objects that clients have stored here are kept. Copying buckets needs an access key of this
+    cluster; `atoll login` is not enough.
+
+    With --users, MinIO's clients keep their keys and their rights. What cannot be kept is listed, and never widens a
+    right. Users, keys, groups and policies that exist here are not changed.
+    """
+    named = _named(source, into)
+    there_keys = keys_in(keys) if keys is not None else (None, None)
+    profile = resolve(current())
+    code = DONE if users is None else _users(profile, users, tenant, dry_run, alone=url is None)
+    if url is None:
+        return code
+    from tools.importing.places import Place
+
+    there = Place([normal_url(url)], *there_keys, jobs=jobs, ca_file=from_ca, name=normal_url(url))
+    profile, addresses = s3_access("import ...", profile)
+    here = Place(addresses, profile.access_key, profile.secret_key, jobs=jobs, ca_file=profile.ca_file)
+    return _buckets(there, here, named, versions, dry_run, follow, jobs) or code
+
+
+def _users(profile: Profile, file: Path, tenant: str | None, dry_run: bool, *, alone: bool) -> int:
+    """Import the users. Unless they come `alone`, standard output is left to the buckets."""
+    from tools.importing.minio_export import read_export
+    from tools.importing.users import UserImport
+
+    export = read_export(file)
+    with terminable(), client_of(profile, current()) as client:
+        work = UserImport(client, tenant, lambda text: note(clean(text)), dry=dry_run)
+        rows = [one._asdict() for one in work.run(export)]
+    if alone:
+        emit(rows, USER_COLUMNS, lambda row: str(row["name"]))
+    note(clean(work.summary()))
+    return PARTLY if work.differs else DONE
+
+
+def _buckets(
+    there: Place, here: Place, named: Wanted, versions: bool | None, dry_run: bool, follow: bool, jobs: int
+) -> int:
+    from tools.importing.plan import need_another, plan
+
+    with terminable(), closing(Import(there, here, jobs, versions)) as work:
+        wanted = named or _all(there)
+        need_another(there, here, wanted)
+        planned = plan(there, here, wanted, jobs)
+        if dry_run:
+            rows = [_row(one, work.look(bucket, one)) for bucket, one in zip(wanted, planned, strict=True)]
+            emit(rows, COLUMNS, lambda row: str(row["bucket"]))
+            return PARTLY if any(row["problem"] or row["differs"] for row in rows) else DONE
+        code = work.run(wanted, planned)
+        silent = False
+        while follow:
+            time.sleep(EVERY_S)
+            try:
+                code, silent = work.run(named or _all(there)), False
+            except Unavailable as error:  # a store is down: the next pass copies what this one missed
+                if not silent:
+                    note(clean(f"waiting until the store answers again: {error}"))
+                silent = True
+    return code
+
+
+Wanted = Sequence[tuple[str, str, str]]
+"""The buckets to copy: the name at the source, the name here, and the prefix of the keys."""
+
+
+def _named(source: str | None, into: str | None) -> Wanted:
+    """The one bucket to copy, from the arguments BUCKET[/PREFIX] and INTO; [] if neither is given. Without `into` the
+    bucket keeps its name.
+
+    Raises UsageError for an `into` without a bucket to copy. Also raises it if `into` has another prefix than `source`,
+    apart from a final slash: keys are not changed, as the copied policy and lifecycle rules refer to them.
+    """
+    if not source:
+        if into:
+            raise click.UsageError("BUCKET is empty; name the bucket that is to be copied into INTO")
+        return []
+    name, prefix = split_target(source)
+    target, below = split_target(into) if into else (name, "")
+    if below and below.removesuffix("/") != prefix.removesuffix("/"):
+        raise click.UsageError(
+            f"an import keeps the keys, so it cannot put objects below {below!r}; give only a bucket as INTO, and move "
+            "them afterwards with `atoll mv -r`"
+        )
+    return [(name, target, prefix)]
+
+
+def _all(there: Place) -> Wanted:
+    """All buckets of the source, each into one of the same name."""
+    from tools.importing.plan import buckets_of
+
+    return [(name, name, "") for name in buckets_of(there)]
+
+
+class Import:
+    """Copies the buckets of one command, pass after pass."""
+
+    def __init__(self, there: Place, here: Place, jobs: int, versions: bool | None) -> None:
+        """`there`: the source store. `here`: this cluster. `jobs`: objects at a time. `versions`: whether to copy old
+        versions; None: for each bucket that has ever kept them."""
+        self._there = there
+        self._here = here
+        self._jobs = jobs
+        self._versions = versions
+        self._passes: dict[str, Passes] = {}
+        self._reports: list[Report] = []
+        self._transfers: Transfers | None = None
+        """The progress of the present pass."""
+        self._refused: set[str] = set()
+        """Buckets that cannot be copied."""
+        self._said: set[str] = set()
+        """Problems that were already reported, as each pass finds them again."""
+        self._open = ExitStack()
+
+    def close(self) -> None:
+        """Discard the temporary files that record which keys the passes have seen and copied."""
+        self._open.close()
+
+    def look(self, bucket: tuple[str, str, str], planned: Planned) -> bool:
+        """Print what an import would leave different about a bucket, and return whether there is any. Changes nothing."""
+        from tools.importing.passes import Passes
+        from tools.importing.report import Report
+
+        if planned.problem:
+            return False
+        report = Report(planned.name, lambda text: note(clean(text)))
+        try:
+            Passes(
+                self._there, self._here, bucket, report, jobs=self._jobs, versions=self._versions, dry=True
+            ).look()
+        except AtollError as error:
+            report.left(str(error))
+        return report.differs
+
+    def run(self, wanted: Wanted, planned: Sequence[Planned] | None = None) -> int:
+        """Run one pass over all buckets and return the exit code. The pass ends early if it gives up (`Tally.count`).
+        `planned`: the plan in the first pass, None in later ones, which print a summary only if they changed something
+        or found a new problem. A bucket that fails with another error than Unavailable is skipped in later passes.
+
+        Raises AtollError if the only bucket cannot be copied, Unavailable if in a later pass a store does not answer a
+        request about a whole bucket, such as a listing.
+        """
+        amounts = {one.name: one.amount for one in planned or () if not one.problem}
+        counted = (
+            planned is not None and all(amount.whole for amount in amounts.values()) and not self._versions
+        )
+        with Transfers("imported") as transfers:
+            self._transfers, said_before = transfers, len(self._said)
+            tally = Tally(self._jobs, self._say)
+            if counted:
+                for amount in amounts.values():
+                    transfers.expect(amount.objects, amount.size)
+            for name, into, prefix in wanted:
+                if name in self._refused:
+                    continue
+                done, same = transfers.done, transfers.same
+                try:
+                    going_on = self._passes_of((name, into, prefix)).run(transfers, tally, counted=counted)
+                except AtollError as error:
+                    if error.code == "NoSuchBucket":  # the source has no such bucket
+                        error = NotFound(f"{error}; run this with --dry-run and no bucket to list all")
+                    if len(wanted) == 1 or (isinstance(error, Unavailable) and planned is None):
+                        raise error
+                    if not isinstance(error, Unavailable):
+                        self._refused.add(name)
+                    if not tally.count(name, error):
+                        break
+                    continue
+                if len(wanted) > 1 and transfers.done > done:
+                    there = f", {transfers.same - same:,} there already" if transfers.same > same else ""
+                    transfers.say(f"{name}: {count_text(transfers.done - done, 'object')}{there}")
+                if not going_on:
+                    break
+            same_text = f", {count_text(transfers.same, 'object')} there already" if transfers.same else ""
+            if transfers.done or len(self._said) > said_before or planned is not None:
+                transfers.summary(tally.failed, same_text)
+            differs = any(report.differs for report in self._reports)
+            return tally.exit_code(partly=transfers.same > 0) or (PARTLY if differs else DONE)
+
+    def _say(self, text: str) -> None:
+        """Print a problem unless it was printed before. At most SAID_MOST problems are remembered."""
+        assert self._transfers is not None, "a pass is running"
+        if text not in self._said:
+            if len(self._said) < SAID_MOST:
+                self._said.add(text)
+            self._transfers.say(text)
+
+    def _passes_of(self, bucket: tuple[str, str, str]) -> Passes:
+        """The import of a bucket, which its first pass begins."""
+        from tools.importing.passes import Passes
+        from tools.importing.report import Report
+
+        name = bucket[0]
+        if name not in self._passes:
+            report = Report(name, self._say)
+            self._reports.append(report)
+            passes = Passes(self._there, self._here, bucket, report, jobs=self._jobs, versions=self._versions)
+            self._passes[name] = self._open.enter_context(closing(passes))
+        return self._passes[name]
+
+
+def _row(one: Planned, differs: bool) -> dict[str, Any]:
+    """The plan for one bucket as JSON. `differs`: whether the copy would not equal the source."""
+    return {
+        "bucket": one.name, "into": one.into, "objects": one.amount.objects, "bytes": one.amount.size,
+        "counted": one.amount.whole and not one.problem, "exists": one.exists, "problem": one.problem or None,
+        "differs": differs,
+    }  # fmt: skip
+
+
+def _state(row: Any) -> str:
+    """What will happen to a bucket, in words."""
+    if row["problem"]:
+        return f"not copied: {row['problem']}"
+    state = "exists already: what is missing is added" if row["exists"] else "new"
+    return f"{state}; it will differ, see above" if row["differs"] else state
+
+
+COLUMNS = (
+    Column("BUCKET", lambda row: str(row["bucket"])),
+    Column("OBJECTS", lambda row: _amount(row, f"{row['objects']:,}"), right=True),
+    Column("SIZE", lambda row: _amount(row, size_text(row["bytes"])), right=True),
+    Column("INTO", lambda row: str(row["into"])),
+    Column("STATE", _state),
+)
+
+USER_COLUMNS = (
+    Column("KIND", lambda row: str(row["kind"])),
+    Column("NAME", lambda row: str(row["name"])),
+    Column("STATE", lambda row: str(row["state"])),
+)
+
+
+def _amount(row: Any, text: str) -> str:
+    """The formatted number `text`, with a plus if there is more than was counted; "?" if the bucket cannot be
+    copied."""
+    return "?" if row["problem"] else text if row["counted"] else f"{text}+"

@@ -1,0 +1,131 @@
+"""`atoll cat`, `stat` and `rm`."""
+
+from __future__ import annotations
+
+import sys
+
+import click
+
+from peer.client.model import ObjectInfo
+from peer.client.sync import Client
+from peer.errors import AtollError, NotFound
+from tools.cli.data.buckets import describe_bucket
+from tools.cli.data.describing import of_version
+from tools.cli.root import tell
+from tools.clikit.candidates import objects
+from tools.clikit.common_options import confirms, connects, lists
+from tools.clikit.exits import PARTLY
+from tools.clikit.output import emit_one, size_text, time_text
+from tools.clikit.rules import Case, excludes, needs
+from tools.clikit.session import connect, explain_folder, need_key, of_other_tenant, split_target
+
+_AN_OBJECT = Case("a key", lambda given: split_target(given["target"])[1])
+_SEVERAL = Case("several objects", lambda given: len(given["targets"]) > 1)
+
+
+@click.command()
+@excludes("--version", _SEVERAL)
+@click.argument("targets", metavar="BUCKET/KEY...", nargs=-1, required=True, shell_complete=objects)
+@of_version("This version")
+@connects
+def cat(targets: tuple[str, ...], version: str | None) -> None:
+    """Write objects to stdout, one after the other. Each is verified only at its end, so check the exit code.
+
+    The command stops at the first error. Objects that were uploaded in parts through S3 may not be verifiable, and are
+    written anyway.
+    """
+    names = [need_key(target) for target in targets]
+    with connect() as client:
+        for bucket, key in names:
+            sys.stdout.flush()
+            client.get(bucket, key, prefer_owner=True, version=version).write_to(sys.stdout.buffer)
+            sys.stdout.buffer.flush()
+
+
+@click.command()
+@needs("--version", _AN_OBJECT)
+@click.argument("target", metavar="BUCKET[/KEY]", shell_complete=objects)
+@of_version("This version")
+@lists
+@connects
+def stat(target: str, version: str | None) -> None:
+    """Describe an object, or a bucket."""
+    bucket, key = split_target(target)
+    with connect() as client:
+        if not key:
+            row, lines = describe_bucket(client, bucket)
+            emit_one(row, bucket, lines)
+            return
+        info = _described(client, bucket, key, version)
+    emit_one({"bucket": bucket} | info.to_json(), key, _lines(info))
+
+
+def _described(client: Client, bucket: str, key: str, version: str | None = None) -> ObjectInfo:
+    """The object's record. Raises NotFound that says whether the bucket, the key or the version is missing. The answer
+    to a HEAD does not tell that, so further requests check the bucket."""
+    try:
+        return client.stat(bucket, key, version=version)
+    except NotFound:
+        if tenant := client.bucket(bucket).tenant:  # an operator can describe the buckets of all tenants
+            try:
+                client.tags(bucket, key, version=version)
+            except AtollError as error:
+                if error.code == "NoSuchBucket":
+                    raise of_other_tenant(bucket, tenant) from None
+        if version is not None:
+            raise NotFound(f"{bucket}/{key} has no version {version!r}", code="NoSuchVersion") from None
+        raise NotFound(f"bucket {bucket!r} has no object {key!r}", code="NoSuchKey") from None
+
+
+def _lines(info: ObjectInfo) -> list[tuple[str, str]]:
+    """The properties of an object as lines of (name, value)."""
+    return [
+        ("bucket", info.bucket),
+        ("key", info.key),
+        ("size", f"{info.size} ({size_text(info.size)})" if info.size >= 1024 else f"{info.size} B"),
+        ("etag", info.etag),
+        ("modified", time_text(info.modified)),
+        ("type", info.content_type),
+        *([("version", info.version)] if info.version else []),
+        *((name.replace("_", "-"), value) for name, value in info.described.items()),
+        *((f"meta {name}", value) for name, value in sorted(info.metadata.items())),
+        *((f"tag {name}", value) for name, value in info.tags.items()),
+    ]
+
+
+@click.command()
+@excludes("--version", "--recursive", _SEVERAL)
+@needs("--versions", "--recursive")
+@click.argument("targets", metavar="BUCKET/KEY...", nargs=-1, required=True, shell_complete=objects)
+@click.option("-r", "--recursive", is_flag=True, help="Everything below KEY/, or the whole bucket's content.")
+@click.option(
+    "--versions", is_flag=True, help="With -r: old versions and delete markers, too. They cannot be restored."
+)
+@click.option("-f", "--force", is_flag=True, help="Do not fail if a key does not exist.")
+@click.option("--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Requests at a time.")
+@of_version("Remove this version for good")
+@confirms
+@connects
+def rm(
+    targets: tuple[str, ...], recursive: bool, versions: bool, force: bool, jobs: int, version: str | None
+) -> int:
+    """Remove objects. If the bucket's versioning is enabled they can be restored, unless you give --version or
+    --versions."""
+    if recursive:
+        from tools.cli.data.remove_tree import remove_tree
+
+        return remove_tree(targets, jobs, force, versions)
+    names = [need_key(target) for target in targets]
+    done, code = 0, 0
+    with connect() as client:
+        for bucket, key in names:
+            try:
+                if not force:
+                    # Deleting a missing object succeeds, so check first whether it exists.
+                    with explain_folder(client, bucket, key):
+                        _described(client, bucket, key, version)
+                client.delete(bucket, key, version=version)
+                done += 1
+            except AtollError as problem:
+                code = tell(problem)
+    return code and (PARTLY if done else code)

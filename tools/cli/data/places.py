@@ -1,0 +1,100 @@
+"""Names on the command line that mean a folder on this machine or a place in a bucket."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+import click
+
+from peer.client.sync import Client
+from peer.errors import Invalid, NotFound
+from tools.clikit.session import SCHEMES, split_target
+
+_PATHS = ("/", "./", "../", "~/")
+"""The beginnings of names that can only be paths on this machine."""
+
+
+@dataclass(frozen=True, slots=True)
+class Below:
+    """All objects of a bucket whose keys begin with `prefix`, which is "" or ends in `/`."""
+
+    bucket: str
+    prefix: str
+
+    def __str__(self) -> str:
+        """The place as BUCKET/PREFIX."""
+        return f"{self.bucket}/{self.prefix}"
+
+    def overlaps(self, other: Below) -> bool:
+        """Whether an object could be in both places."""
+        alike = self.prefix.startswith(other.prefix) or other.prefix.startswith(self.prefix)
+        return self.bucket == other.bucket and alike
+
+
+def is_path(name: str) -> bool:
+    """Whether a name can only be a local path: it begins with `/`, or its first part is `.`, `..` or `~`."""
+    return name in (".", "..", "~") or name.startswith(_PATHS)
+
+
+def below(name: str) -> Below:
+    """Parse BUCKET[/KEY] as a folder in a bucket: a key gets a final `/` if it lacks one. Raises UsageError if `name`
+    has no bucket part."""
+    bucket, prefix = split_target(name)
+    return Below(bucket, f"{prefix}/" if prefix and not prefix.endswith("/") else prefix)
+
+
+def resolve(client: Client, source: str, target: str) -> tuple[Path | Below, Path | Below]:
+    """Return `source` and `target`, each as a local path or a place in a bucket. At most one is local. Asks the cluster
+    whether the buckets exist; an error such as Denied is raised.
+
+    An explicit path (`/x`, `./x`, `../x`, `~/x`) is not checked. Any other name must be an existing folder or lie in an
+    existing bucket; otherwise this raises UsageError for a local file, and NotFound for the rest. Also raises
+    UsageError if a name is empty, the pair is ambiguous, both are local, or both are the same.
+    """
+    found = {name: _readings(client, name) for name in (source, target)}
+    readings = [
+        (one, other)
+        for one in found[source]
+        for other in found[target]
+        if not (isinstance(one, Path) and isinstance(other, Path)) and one != other
+    ]
+    if len(readings) == 1:
+        return readings[0]
+    if readings:
+        name = next(name for name, meant in found.items() if len(meant) > 1)
+        raise click.UsageError(
+            f"{name!r} is both a folder here and a place in a bucket: write ./{name} for the folder,"
+            f" {SCHEMES[0]}{name} for the bucket"
+        )
+    if all(found.values()):
+        same = "source and target are the same" if found[source] == found[target] else "both are folders here"
+        raise click.UsageError(f"{same}; one of the two must be BUCKET[/PREFIX]")
+    name = next(name for name, meant in found.items() if not meant)
+    if Path(name).is_file():
+        raise click.UsageError(f"{name} is a file; for single files use `atoll put` and `atoll get`")
+    folder = (
+        "" if name.startswith(SCHEMES) else f", and no folder {name!r} here; for a new folder write ./{name}"
+    )
+    raise NotFound(f"there is no bucket {below(name).bucket!r}{folder}", code="NoSuchBucket")
+
+
+def _readings(client: Client, name: str) -> list[Path | Below]:
+    """What a name can mean: an existing local folder, a place in an existing bucket, both or neither. A name that can
+    only be a path is returned whether or not it exists. Raises UsageError for an empty name, AtollError if the cluster
+    does not tell whether the bucket exists."""
+    if not name:
+        raise click.UsageError("an empty name; write BUCKET[/PREFIX], or `.` for this folder")
+    if is_path(name):
+        return [Path(name).expanduser()]
+    found: list[Path | Below] = []
+    if not name.startswith(SCHEMES) and Path(name).is_dir():
+        found.append(Path(name))
+    place = below(name)
+    try:
+        client.bucket(place.bucket)
+    except Invalid as problem:
+        if isinstance(problem, NotFound) or problem.code == "InvalidBucketName":
+            return found
+        raise
+    return [*found, place]

@@ -1,0 +1,328 @@
+"""`atoll put`: stores files, folders and stdin as objects."""
+
+from __future__ import annotations
+
+import mimetypes
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import BinaryIO
+
+import click
+
+from peer.base.filetimes import with_time
+from peer.base.system import is_dir, is_file
+from peer.client.bodies import SHRANK
+from peer.client.model import Stored
+from peer.client.parts import worth_parts
+from peer.client.sync import Client
+from peer.errors import Invalid, NotFound
+from tools.cli.data.describing import headers_in, pairs_in
+from tools.clikit.candidates import files_then_objects
+from tools.clikit.common_options import connects, lists
+from tools.clikit.localtree import LINKS, LocalFile, Unmappable, walk
+from tools.clikit.output import Records
+from tools.clikit.parallel import Tally, run_parallel, terminable
+from tools.clikit.progress import Transfers
+from tools.clikit.rules import needs
+from tools.clikit.session import connect, note, split_target
+
+MANY_PARTS, SOME_PARTS = 4, 2
+"""How many parts of a large file are sent at once: if it is the only file, and if there are several."""
+TRIES = 3
+"""How often a file is tried that becomes shorter while it is read, as logs do."""
+COMPRESSED = {"gzip": "application/gzip", "bzip2": "application/x-bzip2", "xz": "application/x-xz"}
+"""Media types for files whose names end in .gz and so on."""
+
+
+@dataclass(frozen=True, slots=True)
+class Upload:
+    """One object to store. `path` is None for stdin; `size` and `modified_ns` (ns since 1970) are None for streams."""
+
+    path: Path | None
+    key: str
+    size: int | None
+    modified_ns: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class Manner:
+    """How the objects of one command are stored."""
+
+    content_type: str | None
+    metadata: dict[str, str]
+    headers: dict[str, str]
+    tags: dict[str, str]
+    if_match: str | None
+    if_none_match: str | None
+    parts: int = SOME_PARTS
+    """How many parts of a large file are sent at once."""
+    resume: bool = True
+
+
+@click.command()
+@needs("--links", "--recursive")
+@click.argument(
+    "names", metavar="PATH... BUCKET[/KEY]", nargs=-1, required=True, shell_complete=files_then_objects
+)
+@click.option(
+    "-r",
+    "--recursive",
+    is_flag=True,
+    help="PATH is a folder: store its content below KEY/, without empty folders.",
+)
+@click.option(
+    "--links",
+    type=click.Choice(LINKS),
+    default="follow",
+    show_default=True,
+    help="Symbolic links below PATH: store what they lead to, leave them out, or report them as not stored.",
+)
+@click.option(
+    "--resume/--no-resume",
+    default=True,
+    show_default=True,
+    help="Continue an interrupted upload of a large file.",
+)
+@click.option("--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Files at a time.")
+@click.option("--content-type", metavar="TYPE", help="[default: guessed from the key]")
+@click.option("--meta", metavar="NAME=VALUE", multiple=True, help="User metadata.")
+@click.option(
+    "--header",
+    metavar="'NAME: VALUE'",
+    multiple=True,
+    help="Returned with the object: Cache-Control, Content-Disposition, -Encoding, -Language or Expires.",
+)
+@click.option("--tag", metavar="NAME=VALUE", multiple=True, help="A tag; see `atoll tag`.")
+@click.option("--if-match", metavar="ETAG", help="Only if this is the ETag of the current object.")
+@click.option("--if-none-match", metavar="*", help="With `*`: only if the object does not exist.")
+@lists
+@connects
+def put(
+    names: tuple[str, ...],
+    recursive: bool,
+    links: str,
+    resume: bool,
+    jobs: int,
+    content_type: str | None,
+    meta: tuple[str, ...],
+    header: tuple[str, ...],
+    tag: tuple[str, ...],
+    if_match: str | None,
+    if_none_match: str | None,
+) -> int:
+    """Store files; `-` is stdin. Files keep their names below KEY/ with -r, or if KEY ends in `/` or is left out.
+    Otherwise a single file is stored as KEY. By default, existing objects are replaced.
+
+    The stored data is compared with what was read. The metadata entry `mtime` stores when a file was modified, unless
+    --meta sets that entry or leaves no room for it. Exit code 7 if only a part could be stored.
+    """
+    if len(names) < 2:
+        raise click.UsageError("give at least one PATH and then BUCKET[/KEY]")
+    bucket, key = split_target(names[-1])
+    manner = Manner(
+        content_type,
+        pairs_in("--meta", meta),
+        headers_in(header),
+        pairs_in("--tag", tag),
+        if_match,
+        if_none_match,
+        resume=resume,
+    )
+    sources = names[:-1]
+    plan = _Plan(sources, key, recursive, links)
+    with terminable(), _hint_if_interrupted(plan), connect() as client, Transfers("stored") as transfers:
+        client.on_trouble(transfers.say)
+        tally, records = Tally(jobs, transfers.say), Records(transfers.write)
+        files, size = plan.totals()
+        transfers.expect(files, size)
+        if files <= 1:
+            manner = replace(manner, parts=MANY_PARTS)
+
+        def work(upload: Upload) -> Stored:
+            """Store one file or stream in the bucket; runs in a worker thread."""
+            return store(client, bucket, upload, manner, transfers)
+
+        uploads = plan.uploads(lambda refused: tally.fail("not stored", refused))
+        with closing(run_parallel(uploads, work, workers=jobs, stop=client.close)) as outcomes:
+            for outcome in outcomes:
+                name = str(outcome.job.path or "-")
+                if outcome.result is not None:
+                    records.add(outcome.result.to_json(), outcome.result.key)
+                if not tally.count(name, outcome.error) or _has_no_bucket(outcome.error):
+                    break
+    records.end()
+    transfers.summary(tally.failed)
+    return tally.exit_code()
+
+
+def _has_no_bucket(error: Exception | None) -> bool:
+    """Whether `error` says that the bucket does not exist, so that nothing can be stored."""
+    return isinstance(error, NotFound) and error.code == "NoSuchBucket"
+
+
+@contextmanager
+def _hint_if_interrupted(plan: _Plan) -> Iterator[None]:
+    """If the command is interrupted and `plan` has a file that is sent in parts, say that running it again continues
+    the upload. The KeyboardInterrupt is raised again."""
+    try:
+        yield
+    except KeyboardInterrupt:
+        if worth_parts(plan.largest):
+            note("the sent parts of large files are kept: run the same command again to continue")
+        raise
+
+
+def type_of(name: str) -> str | None:
+    """The media type for a file's name; None if it is unknown. For a compressed file, it is that of the compression,
+    not of the content."""
+    kind, encoding = mimetypes.guess_type(name)
+    return kind if encoding is None else COMPRESSED.get(encoding)
+
+
+class _Plan:
+    """Which files are stored under which keys. The folders are read twice, first for the totals, so memory does not grow
+    with them."""
+
+    def __init__(self, sources: tuple[str, ...], key: str, recursive: bool, links: str) -> None:
+        """Raises UsageError if stdin comes with other sources or without a whole key. Without `recursive`, also for a
+        folder, and for several files unless `key` is "" or ends in `/`. `links`: one of LINKS."""
+        self._folder = f"{key}/" if key and not key.endswith("/") else key
+        self._key = key
+        self._sources = sources
+        self._links = links
+        self.largest = 0
+        """The size of the largest file in bytes, known after `totals`."""
+        # A single file is stored as KEY itself. Everything else keeps its name below KEY.
+        self._into_folder = recursive or len(sources) > 1 or not key or key.endswith("/")
+        if sources.count("-") and (len(sources) > 1 or not key or key.endswith("/")):
+            raise click.UsageError("stdin (`-`) is stored alone, and needs a whole key: put - BUCKET/KEY")
+        if len(sources) > 1 and key and not key.endswith("/") and not recursive:
+            raise click.UsageError(f"to store several files, end the key with `/`: {key}/")
+        for source in sources:
+            if source != "-" and is_dir(Path(source)) and not recursive:
+                raise click.UsageError(f"{source} is a folder; to store its content, use -r")
+
+    def totals(self) -> tuple[int, int]:
+        """Walk the sources and return (files, bytes), without stdin. Also sets `largest`. Raises UsageError if two
+        files would get the same key, OSError if a source is missing."""
+        files = size = 0
+        self.largest = 0
+        for number, source in enumerate(self._sources):
+            earlier = self._sources[:number]
+            for item in self._files(source):
+                if isinstance(item, LocalFile):
+                    files, size = files + 1, size + item.size
+                    self.largest = max(self.largest, item.size)
+                    self._check_alone(item, earlier)
+        return files, size
+
+    def _check_alone(self, item: LocalFile, earlier: tuple[str, ...]) -> None:
+        """Raise UsageError if an earlier source has a file with the same key: the later one would silently replace
+        it."""
+        for source in earlier:
+            path = Path(source)
+            other = path / item.relative if is_dir(path) else path
+            if is_file(other) and (is_dir(path) or path.name == item.relative):
+                raise click.UsageError(f"{other} and {item.path} would get the same key: {item.relative}")
+
+    def uploads(self, refused: Callable[[Unmappable], None]) -> Iterator[Upload]:
+        """The objects to store. Calls `refused` for what cannot be stored."""
+        for source in self._sources:
+            if source == "-":
+                yield Upload(None, self._key, None, None)
+                continue
+            for item in self._files(source):
+                if isinstance(item, Unmappable):
+                    refused(item)
+                else:
+                    key = self._folder + item.relative if self._into_folder else self._key
+                    known = (item.size, item.modified_ns) if is_file(item.path) else (None, None)
+                    yield Upload(item.path, key, *known)
+
+    def _files(self, source: str) -> Iterator[LocalFile | Unmappable]:
+        """The files to store for one argument: all in a folder, or the file itself; none for stdin."""
+        path = Path(source)
+        if source == "-":
+            return
+        if is_dir(path):
+            yield from walk(path, self._links)
+        else:
+            status = path.stat()
+            yield LocalFile(path, path.name, status.st_size, status.st_mtime_ns)
+
+
+def store(client: Client, bucket: str, upload: Upload, manner: Manner, transfers: Transfers) -> Stored:
+    """Store one file or stream and show its progress. A file that shrinks while it is read is tried up to TRIES times;
+    then Invalid is raised. If it changes in another way, the object is kept and a warning is printed."""
+    changed = False
+    for tries_left in reversed(range(TRIES)):
+        before = _state(upload)
+        try:
+            stored = _store(client, bucket, replace(upload, modified_ns=before[1]), manner, transfers)
+        except Invalid as problem:
+            if problem.code != SHRANK or not tries_left:
+                raise
+        else:
+            with suppress(FileNotFoundError):
+                changed = _state(upload) != before
+            if changed:
+                transfers.say(
+                    f"atoll: {upload.path}: it changed while it was stored; store it again when it no longer changes"
+                )
+            return stored
+    raise AssertionError
+
+
+def _state(upload: Upload) -> tuple[int | None, int | None]:
+    """The file's size and modification time (ns since 1970) now; (None, None) for a stream. Raises OSError."""
+    if upload.modified_ns is None or upload.path is None:
+        return None, None
+    found = upload.path.stat()
+    return found.st_size, found.st_mtime_ns
+
+
+def _store(client: Client, bucket: str, upload: Upload, manner: Manner, transfers: Transfers) -> Stored:
+    """Put one object as `manner` says, and show its progress. For a file, adds the metadata entry `mtime` unless it is
+    given or has no room. Without a content type in `manner`, guesses one from the key."""
+    given = manner.metadata
+    item = transfers.begin(upload.key, upload.size)
+    worked = False
+    try:
+        with _source(upload) as data:
+            stored = client.put(
+                bucket,
+                upload.key,
+                data,
+                content_type=manner.content_type or type_of(upload.key),
+                metadata=given if upload.modified_ns is None else with_time(given, upload.modified_ns),
+                if_match=manner.if_match,
+                if_none_match=manner.if_none_match,
+                progress=item.moved,
+                cache_control=manner.headers.get("cache_control"),
+                content_disposition=manner.headers.get("content_disposition"),
+                content_encoding=manner.headers.get("content_encoding"),
+                content_language=manner.headers.get("content_language"),
+                expires=manner.headers.get("expires"),
+                tags=manner.tags,
+                parts=manner.parts,
+                resume=manner.resume,
+            )
+        worked = True
+        return stored
+    finally:
+        item.end(worked=worked)
+
+
+@contextmanager
+def _source(upload: Upload) -> Iterator[BinaryIO | Path]:
+    """What the client reads: the path of a regular file, or a stream, such as stdin or the pipe of `<(COMMAND)`."""
+    if upload.path is None:
+        yield sys.stdin.buffer
+    elif is_file(upload.path):
+        yield upload.path
+    else:
+        with upload.path.open("rb") as stream:
+            yield stream

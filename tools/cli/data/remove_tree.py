@@ -1,0 +1,86 @@
+"""`atoll rm -r`: removes everything below a prefix, after a confirmation."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from contextlib import closing
+
+from peer.client.model import Deleted, name_of
+from peer.client.sync import Client
+from tools.cli.data.measure import COUNT_S, measure
+from tools.cli.data.places import Below, below
+from tools.clikit.common_options import current
+from tools.clikit.exits import NOT_FOUND
+from tools.clikit.output import clean
+from tools.clikit.parallel import Tally, pages, run_parallel, terminable
+from tools.clikit.progress import Steps, has_terminal
+from tools.clikit.session import confirm, connect, note
+
+
+def remove_tree(targets: tuple[str, ...], jobs: int, force: bool, versions: bool) -> int:
+    """Remove all keys below each BUCKET/KEY/, or the content of a whole bucket. Returns the exit code of the last target
+    that failed, otherwise 0. An error of a listing, as for a missing bucket, is raised, and the later targets are skipped.
+    They are also skipped, with a message, after giving up on a target (`Tally.count`).
+
+    `force`: it is no error if there is nothing below a key. `versions`: also remove old versions, so that nothing can
+    be restored. Asks for a confirmation for each target that is not empty, and raises UnsafeRefusal without one.
+    """
+    code = 0
+    with terminable(), connect() as client:
+        gave_up = False
+        for target in targets:
+            if gave_up:  # which has closed the client
+                note(clean(f"atoll: skipped {target}"))
+            else:
+                result, gave_up = _remove(client, below(target), jobs, force, versions)
+                code = result or code
+    return code
+
+
+def _remove(client: Client, place: Below, jobs: int, force: bool, versions: bool) -> tuple[int, bool]:
+    """Remove everything below one place; with `versions` also old versions and delete markers. Returns the exit code,
+    and whether it gave up and closed `client`. The code is NOT_FOUND if there is nothing below a prefix, unless `force` is
+    set. Asks first, and raises UnsafeRefusal without a confirmation."""
+    counts = COUNT_S if has_terminal() or not current().yes else 0.0
+    keys: Iterable[str | tuple[str, str]]
+    if versions:
+        extent = measure(client.versions(place.bucket, place.prefix), counts, "version")
+        keys = ((one.key, one.version) for one in client.versions(place.bucket, place.prefix))
+    else:
+        extent = measure(client.list(place.bucket, place.prefix), counts)
+        keys = (name_of(entry) for entry in client.list(place.bucket, place.prefix))
+    if not extent.objects:
+        note(clean(f"there is nothing below {place}"))
+        return (0 if force or not place.prefix else NOT_FOUND), False
+    confirm(clean(f"Remove {extent} below {place}{' for good' if versions else ''}?"))
+    with Steps("removed", extent.objects if extent.whole else None) as steps:
+        client.on_trouble(steps.say)
+        tally = Tally(jobs, steps.say)
+        _remove_keys(client, place.bucket, keys, steps, tally, jobs)
+        steps.summary(tally.failed)
+    return tally.exit_code(), tally.gave_up
+
+
+def _remove_keys(
+    client: Client, bucket: str, keys: Iterable[str | tuple[str, str]], steps: Steps, tally: Tally, jobs: int
+) -> None:
+    """Remove `keys`, each a key or (key, version), in batches with `jobs` requests at once. Failed deletions are counted in
+    `tally`; an error from iterating `keys` is raised. If `tally` gives up, the rest is skipped and `client` is closed."""
+
+    def remove(page: Sequence[str | tuple[str, str]]) -> Sequence[Deleted]:
+        """Delete one batch of keys or versions, and return the result of each."""
+        return client.delete_many(bucket, page)
+
+    with closing(run_parallel(pages(keys), remove, workers=jobs, stop=client.close)) as outcomes:
+        for outcome in outcomes:
+            if outcome.error is not None:
+                first, count = str(outcome.job[0]), len(outcome.job)
+                name = f"{first} and {count - 1} more" if count > 1 else first
+                tally.count(name, outcome.error, count)
+            else:
+                results = outcome.result or ()
+                for result in results:
+                    tally.count(result.key, result.error)
+                steps.advance(sum(result.error is None for result in results))
+            if tally.gave_up:
+                break

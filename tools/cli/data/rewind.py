@@ -1,0 +1,291 @@
+"""`atoll rewind`: makes a bucket, a folder or an object what it was at an earlier time."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
+
+import click
+
+from peer.client.model import UsageInfo, format_time
+from peer.client.past import Change, RewindPage
+from peer.client.sync import Client
+from peer.errors import AtollError, Denied, Invalid, NotFound
+from tools.cli.data.earlier import Warnings, needing_rewind
+from tools.clikit.candidates import objects
+from tools.clikit.common_options import CLUSTER, confirms, connects, current, lists
+from tools.clikit.exits import PARTLY
+from tools.clikit.moments import PastTime, moment_text
+from tools.clikit.output import Records, clean, count_text, size_text
+from tools.clikit.parallel import terminable
+from tools.clikit.progress import Steps
+from tools.clikit.session import confirm, connect, note, split_target
+
+NAMED = 5
+"""How many keys of each kind are named before the question."""
+KINDS = {"returns": "come back", "changes": "change", "goes": "go"}
+STAYS = "cannot be rewound"
+
+
+@dataclass(frozen=True, slots=True)
+class Range:
+    """What is rewound: the one key `name`, or with `folder` all keys that begin with it."""
+
+    bucket: str
+    name: str
+    folder: bool
+
+    def __str__(self) -> str:
+        return f"{self.bucket}/{self.name}"
+
+    def holds(self, change: Change) -> bool:
+        """Whether the key lies in the range."""
+        inside = change.key.startswith(self.name) if self.folder else change.key == self.name
+        return inside and change.bucket == self.bucket
+
+    def pages(self, client: Client, to: datetime, as_of: datetime | None = None) -> Iterator[RewindPage]:
+        """The pages of the preview; with `as_of`, those of the rewind itself, each when it is done."""
+        prefix, key = (self.name, None) if self.folder else ("", self.name)
+        after = None
+        while True:
+            with needing_rewind("`rewind`"):
+                page = client.rewind_page(self.bucket, to, prefix=prefix, key=key, after=after, as_of=as_of)
+            yield page
+            if page.next is None:
+                return
+            after = page.next
+
+    def command(self, to: datetime) -> str:
+        """The command that rewinds the range to this time, in the same cluster."""
+        settings, words = current(), ["atoll", "rewind", str(self), "--to", format_time(to)]
+        for flag in CLUSTER:
+            if (name := flag[2:].replace("-", "_")) in settings.flagged:
+                words += [flag, str(getattr(settings, name))]
+        return " ".join(map(_quoted, words))
+
+
+class Summary:
+    """Counts changes by their kind, and keeps the first of each."""
+
+    def __init__(self, place: Range) -> None:
+        self._place = place
+        self._first: dict[str, list[Change]] = {kind: [] for kind in (*KINDS.values(), STAYS)}
+        self._counts = Counter[str]()
+        self._bytes = Counter[str]()
+        self._outsiders = 0
+        self._added_bytes = Counter[str]()  # by bucket
+        self._added_objects = Counter[str]()
+
+    @property
+    def failed(self) -> int:
+        """The number of keys that have an error."""
+        return self._counts[STAYS]
+
+    @property
+    def changed(self) -> int:
+        """The number of the other keys."""
+        return self._counts.total() - self.failed
+
+    def add(self, change: Change) -> None:
+        """Count one change."""
+        kind = _kind(change)
+        self._counts[kind] += 1
+        self._bytes[kind] += change.size
+        if len(first := self._first.setdefault(kind, [])) < NAMED:
+            first.append(change)
+        if not change.error and not self._place.holds(change):
+            self._outsiders += 1
+        if not change.error and change.change != "goes":
+            self._added_bytes[change.bucket] += change.size
+            self._added_objects[change.bucket] += 1
+
+    def lines(self, *, names: bool) -> Iterator[str]:
+        """The preview for people."""
+        for kind, first in self._first.items():
+            if count := self._counts[kind]:
+                what = count_text(count, "object")
+                yield (
+                    f"{what} {STAYS}"
+                    if kind == STAYS
+                    else f"{what} would {kind} ({size_text(self._bytes[kind])})"
+                )
+                if names:
+                    yield from (f"  {_name(change)}" for change in first)
+                    if count > len(first):
+                        yield f"  and {count - len(first):,} more; --dry-run lists all"
+        if self._outsiders:
+            yield f"renames are undone, which reaches {count_text(self._outsiders, 'object')} outside {self._place}"
+        if added := self._added_bytes.total():
+            yield f"the new versions count as {size_text(added)} towards quotas"
+
+    def overruns(self, client: Client) -> Iterator[str]:
+        """A warning for each quota that has no room for the new versions, as far as the sender may see quotas."""
+        usage: list[UsageInfo] = []
+        if self._added_objects:
+            with suppress(AtollError):
+                usage = client.usage()
+        own = [one.name for one in usage if one.kind == "bucket"]
+        for one in usage:
+            buckets = [one.name] if one.kind == "bucket" else own
+            for added, held, most, text in (
+                (self._added_bytes, one.bytes, one.max_bytes, size_text),
+                (self._added_objects, one.objects, one.max_objects, partial(count_text, thing="object")),
+            ):
+                if most and (needed := sum(added[name] for name in buckets)) > (left := max(0, most - held)):
+                    yield (
+                        f"warning: this needs {text(needed)}, but the quota of {one.kind} {one.name} leaves"
+                        f" {text(left)}; what does not fit stays as it is"
+                    )
+
+
+@click.command()
+@click.argument("target", metavar="BUCKET[/FOLDER or KEY]", shell_complete=objects)
+@click.option(
+    "--to", type=PastTime(), required=True, help="The time to go back to; local unless it has a zone."
+)
+@click.option("-n", "--dry-run", is_flag=True, help="List all that would change, and change nothing.")
+@confirms
+@lists
+@connects
+def rewind(target: str, to: datetime, dry_run: bool) -> int:
+    """Make a bucket, a folder or an object what it was at an earlier time. The bucket must keep versions.
+
+    Shows what would come back, change and go, and asks. Only versions and delete markers are added, so a rewind can be
+    rewound. Renames are undone. What others write meanwhile is left alone, and the exit code is 7. After an
+    interruption, run it again with the same time.
+
+    \b
+      atoll rewind photos/2026 --to 'yesterday 18:00'
+      atoll rewind photos/a.jpg --to '2h ago'
+      atoll rewind photos --to 2026-12-24T17:00Z --dry-run
+    """
+    with terminable(), connect() as client:
+        place = _range_of(client, target)
+        note(clean(f"{place} as of {moment_text(to)}:"))
+        plan, as_of, pages = _preview(client, place, to, dry_run)
+        sys.stdout.flush()
+        for line in (*plan.lines(names=not dry_run), *plan.overruns(client)):
+            note(clean(line))
+        if not plan.changed:
+            note("nothing can be rewound" if plan.failed else "nothing to rewind: it is as it was then")
+        if dry_run or not plan.changed:
+            if not dry_run and current().output != "table":  # programs get the errors as records, or none
+                if plan.failed:
+                    _preview(client, place, to, dry_run=True)
+                else:
+                    Records().end()
+            return PARTLY if plan.failed else 0
+        confirm(f"Rewind {count_text(plan.changed, 'object')}?")
+        return _act(client, place, to, as_of, plan.changed, pages)
+
+
+def _range_of(client: Client, target: str) -> Range:
+    """A name without a final slash is an object if one ever had it, and otherwise a folder. Raises NotFound if neither
+    has a version."""
+    bucket, name = split_target(target)
+    if not name or name.endswith("/"):
+        folder = Range(bucket, name, folder=True)
+    else:
+        folder = Range(bucket, f"{name}/", folder=True)
+        try:
+            if _first_key(client, bucket, name) == name:
+                if _first_key(client, bucket, folder.name) is not None:
+                    note(clean(f"this is the object {bucket}/{name}; for the folder write {folder}"))
+                return Range(bucket, name, folder=False)
+        except Denied:
+            pass  # the rights may begin at the folder
+    if name and _first_key(client, bucket, folder.name) is None:
+        raise NotFound(
+            f"{bucket}/{name}: there is no such object or folder, and there are no versions of one"
+        )
+    return folder
+
+
+def _first_key(client: Client, bucket: str, prefix: str) -> str | None:
+    return next((one.key for one in client.versions(bucket, prefix, page_limit=1)), None)
+
+
+def _preview(client: Client, place: Range, to: datetime, dry_run: bool) -> tuple[Summary, datetime, int]:
+    """What a rewind would do, the peer's time at the start of the preview, and the number of its pages. A dry run
+    prints every change."""
+    plan, as_of, pages = Summary(place), None, 0
+    with Steps("compared") as steps:
+        client.on_trouble(steps.say)
+        records, warnings = Records(steps.write), Warnings(steps.say)
+        for page in place.pages(client, to):
+            as_of, pages = as_of or page.as_of, pages + 1
+            warnings.tell(page.warnings)
+            for change in page.changes:
+                plan.add(change)
+                if dry_run:
+                    records.add(change.to_json(), change.key)
+                    if current().output == "table":
+                        word = "stays" if change.error else change.change
+                        steps.write(clean(f"{word:7}  {size_text(change.size):>10}  {_name(change)}"))
+            steps.advance(page.looked)
+        if dry_run:
+            records.end()
+    assert as_of is not None
+    return plan, as_of, pages
+
+
+def _act(client: Client, place: Range, to: datetime, as_of: datetime, total: int, pages: int) -> int:
+    """Rewind, and say how to undo it; after an interruption also how to finish it. Returns the exit code."""
+    done, undo = Summary(place), f"to undo: {place.command(as_of)}"
+    if pages > 1:  # a command that is killed cannot say it at its end
+        note(undo)
+    try:
+        with Steps("rewound", total) as steps:
+            client.on_trouble(steps.say)
+            records = Records(steps.write)
+            try:
+                for page in place.pages(client, to, as_of):
+                    for change in page.changes:
+                        done.add(change)
+                        records.add(change.to_json(), change.key)
+                        if change.error:
+                            steps.say(f"atoll: {change.error}")
+                    steps.advance(done.changed - steps.done)
+            finally:
+                records.end()
+    except (AtollError, KeyboardInterrupt) as problem:
+        if done.changed or not isinstance(problem, Invalid):  # otherwise nothing has changed
+            known = f" after {done.changed:,} of {count_text(total, 'object')}" if done.changed else ""
+            note(f"stopped{known}; the peer may still rewind those that it was working on")
+            note(f"to finish: {place.command(to)}\n{undo}")
+        raise
+    steps.summary(done.failed)
+    note(undo)
+    return PARTLY if done.failed else 0
+
+
+def _kind(change: Change) -> str:
+    return STAYS if change.error else KINDS.get(change.change, change.change)
+
+
+def _name(change: Change) -> str:
+    if change.error:
+        return str(change.error)
+    name = f"{change.bucket}/{change.key}"
+    if change.renamed is None:
+        return name
+    how = {"goes": "renamed from", "returns": "renamed to"}.get(change.change, "renamed to or from")
+    return f"{name}  ({how} {'/'.join(change.renamed)})"
+
+
+def _quoted(word: str) -> str:
+    """A word for bash or zsh. Control characters are written as escapes, so that it can be shown and pasted."""
+    if word.isprintable():
+        return shlex.quote(word)
+    escaped = (
+        f"\\x{byte:02x}" if byte in b"'\\" or not 32 <= byte < 127 else chr(byte)
+        for byte in os.fsencode(word)
+    )
+    return f"$'{''.join(escaped)}'"

@@ -1,0 +1,235 @@
+"""`atoll share`: links through which people without an account can read objects."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from datetime import timedelta
+from functools import partial
+from typing import Any, Final
+
+import click
+
+from peer.client.model import ShareInfo, parse_time
+from peer.client.sync import Client
+from peer.errors import AtollError, Conflict, Denied, NotFound
+from tools.cli.data.describing import of_version
+from tools.clikit.candidates import objects
+from tools.clikit.common_options import DAY_S, LIFETIME, connects, current, lists
+from tools.clikit.output import Column, clean, emit, emit_one, time_text, write
+from tools.clikit.rules import Case, excludes, needs, overrides
+from tools.clikit.session import connect, note, read_secret, split_target
+
+STEPS_MOST: Final = 200
+OBSTACLES: Final = {
+    "version": "it opens one version only",
+    "empty": "it opens nothing that could take it along",
+    "merged": "it would show other objects, too",
+    "unreadable": "its user may not read the new place",
+}
+Name = tuple[str, str]
+"""A bucket, and a key or folder."""
+
+
+class ShareGroup(click.Group):
+    """Makes `atoll share BUCKET/KEY` mean `atoll share create BUCKET/KEY`."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Assume the subcommand `create` if the first argument is neither a subcommand nor a request for help."""
+        if args and args[0] not in self.commands and args[0] not in ("--help", "-h"):
+            args = ["create", *args]
+        return super().parse_args(ctx, args)
+
+
+@click.group(cls=ShareGroup)
+def share() -> None:
+    """Links through which people without an account can read an object, or everything below a prefix.
+
+    \b
+      atoll share photos/a.jpg                      # for 7 days; prints the link
+      atoll share photos/2026/ --for 30d           # a folder
+      atoll share photos/a.jpg --downloads 1
+      atoll share list
+      atoll share revoke LINK
+    """
+
+
+def _names_an_object(given: Mapping[str, Any]) -> bool:
+    return split_target(given["target"])[1][-1:] not in ("", "/")
+
+
+@share.command()
+@excludes("--for", "--forever")
+@excludes("--password-file", "--ask-password")
+@overrides("--ask-password", "--no-input")
+@needs("--version", Case("a single object", _names_an_object))
+@click.argument("target", metavar="BUCKET[/KEY]", shell_complete=objects)
+@click.option(
+    "--for",
+    "life",
+    type=LIFETIME,
+    default=7 * DAY_S,
+    metavar="TIME",
+    help="How long it works, as in 12h or 30d.  [7d]",
+)
+@click.option(
+    "--forever", is_flag=True, help="Until it is revoked, or the access key that creates it expires."
+)
+@click.option("--downloads", type=click.IntRange(1, 1_000_000), metavar="N", help="The most downloads.")
+@click.option(
+    "--ask-password", "ask", is_flag=True, help="Ask for a password, which will be needed to open the link."
+)
+@click.option("--password-file", metavar="FILE", help="File with that password; `-` reads stdin.")
+@of_version("This version, not what the object is later")
+@lists
+@connects
+def create(
+    target: str, life: float, forever: bool, downloads: int | None, ask: bool, password_file: str | None,
+    version: str | None,
+) -> None:  # fmt: skip
+    """Create a link to an object, to a folder (KEY/), or to a whole bucket. `atoll share TARGET` does the same.
+
+    The link reads with your rights, so it ends with your account. If an access key creates it, it expires with that key
+    at the latest. A link to a folder also shows objects that are stored there later. A download that is interrupted and
+    continued from the same network within an hour counts once.
+    """
+    bucket, key = split_target(target)
+    secret = read_secret(password_file) if password_file is not None else None
+    if ask:
+        secret = click.prompt("Password of the link", hide_input=True, confirmation_prompt=True, err=True)
+    with connect() as client:
+        made = client.share(
+            bucket,
+            **_meant(client, bucket, key, version),
+            version=version,
+            life=None if forever else timedelta(seconds=life),
+            password=secret,
+            downloads=downloads,
+        )
+    if current().output == "table":
+        write(made.url)
+        note(clean(f"opens {_what(made)} {_until(made)}; `atoll share revoke {made.id}` ends it"))
+    else:
+        emit_one(made.to_json(), made.url, [])
+
+
+def _meant(client: Client, bucket: str, key: str, version: str | None) -> dict[str, Any]:
+    """The argument for `Client.share`: {"key": ...} for an object, {"prefix": ...} for a folder or a whole bucket.
+
+    For a key without a final `/` and without `version`, the cluster is asked which exists. The object wins if both do;
+    NotFound is raised if neither does.
+    """
+    if not key or key.endswith("/"):
+        return {"prefix": key}
+    if version is None:
+        try:
+            client.stat(bucket, key)
+        except NotFound:
+            if not _has_objects(client, bucket, f"{key}/"):
+                raise
+            return {"prefix": f"{key}/"}
+        except Denied:  # the rights may begin at the folder
+            with suppress(Denied):
+                if _has_objects(client, bucket, f"{key}/"):
+                    return {"prefix": f"{key}/"}
+            raise
+    return {"key": key}
+
+
+def _has_objects(client: Client, bucket: str, prefix: str) -> bool:
+    return next(iter(client.list(bucket, prefix, page_limit=1)), None) is not None
+
+
+@share.command("list")
+@lists
+@connects
+def list_links() -> None:
+    """List your links and what they open, the newest first. Expired links are still listed for 30 days."""
+    with connect() as client:
+        found = client.shares()
+    columns = [
+        Column("ID", lambda row: row["id"]),
+        Column("EXPIRES", lambda row: time_text(parse_time(row["expires"])) if row["expires"] else "never"),
+        Column(
+            "DOWNLOADS",
+            lambda row: f"{row['used']} of {row['downloads']}" if row["downloads"] else str(row["used"] or 0),
+            right=True,
+        ),
+        Column("PASSWORD", lambda row: "yes" if row["password"] else "no"),
+        Column("OPENS", lambda row: f"{row['bucket']}/{row.get('key') or row.get('prefix') or ''}"),
+        Column("LINK", lambda row: row["url"]),
+    ]
+    emit((one.to_json() for one in found), columns, lambda row: str(row["url"]))
+
+
+@share.command()
+@click.argument("links", metavar="LINK...", nargs=-1, required=True)
+@connects
+def revoke(links: tuple[str, ...]) -> None:
+    """Revoke your own links, named by address or id. After at most 5 seconds, no peer opens them.
+
+    The command stops at the first error, so the links after that one stay valid.
+    """
+    with connect() as client:
+        for link in links:
+            client.revoke_share(link)
+            note(clean(f"revoked {link}"))
+
+
+@contextmanager
+def links_following(client: Client, renames: Sequence[tuple[Name, Name]]) -> Iterator[None]:
+    """Let share links follow the renames that are made within the block. Those that cannot are named first."""
+    grouped: dict[tuple[str, str], list[tuple[str, str]]] = {}
+    for (bucket, key), (to_bucket, to) in renames:
+        grouped.setdefault((bucket, to_bucket), []).append((key, to))
+    begun = []
+    try:
+        for (bucket, to_bucket), steps in grouped.items():
+            for at in range(0, len(steps), STEPS_MOST):
+                announce = partial(
+                    client.announce_moves, bucket, dict(steps[at : at + STEPS_MOST]), to_bucket=to_bucket
+                )
+                links = _begin(announce)
+                begun += [announce] if links else []
+                for link in (one for one in links if one["obstacle"]):
+                    whose = f"the link of {link['user']}" if link["user"] else "your link"
+                    why = OBSTACLES.get(link["obstacle"], link["obstacle"])
+                    note(clean(f"{whose} to {bucket}/{link['key']} cannot follow, and ends: {why}"))
+        yield
+    except AtollError:
+        _end(begun)
+        raise
+    _end(begun)
+
+
+def _begin(announce: Callable[[str], Sequence[Mapping[str, Any]]]) -> Sequence[Mapping[str, Any]]:
+    try:
+        return announce("begin")
+    except AtollError as error:
+        if error.status != 405:  # earlier peers take the path for that of a link
+            raise
+        raise cannot_rename() from None
+
+
+def cannot_rename() -> Conflict:
+    """The error for a peer that does not know `--rename`."""
+    return Conflict("the peer runs a version without `rename`; upgrade all peers, or move without --rename")
+
+
+def _end(begun: Sequence[Callable[[str], object]]) -> None:
+    # A command that gives up has closed its client. Then each link is settled when it is next opened.
+    with suppress(AtollError, RuntimeError):
+        for announce in begun:
+            announce("end")
+
+
+def _what(made: ShareInfo) -> str:
+    """What a link shares, in words."""
+    if made.key is not None:
+        return f"{made.bucket}/{made.key}"
+    return f"everything below {made.bucket}/{made.prefix}" if made.prefix else f"all of {made.bucket}"
+
+
+def _until(made: ShareInfo) -> str:
+    """How long the share is valid: "until" and a time, or "until it is revoked"."""
+    return "until it is revoked" if made.expires is None else f"until {time_text(made.expires)}"

@@ -1,0 +1,52 @@
+"""`atoll uploads`: lists or aborts unfinished uploads in parts."""
+
+from __future__ import annotations
+
+import click
+
+from peer.client.model import parse_time
+from peer.errors import AtollError
+from tools.clikit.candidates import objects
+from tools.clikit.common_options import confirms, connects, lists
+from tools.clikit.output import Column, Records, count_text, emit, time_text
+from tools.clikit.parallel import Tally
+from tools.clikit.session import confirm, connect, note, split_target
+
+
+@click.command()
+@click.argument("target", metavar="BUCKET[/PREFIX]", shell_complete=objects)
+@click.option("--abort", is_flag=True, help="Abort them and delete what was sent.")
+@lists
+@confirms
+@connects
+def uploads(target: str, abort: bool) -> int:
+    """List large uploads that were interrupted or are still in progress. --abort aborts both kinds.
+
+    `atoll put` of the same file to the same key, with the same type, headers and tags, continues an interrupted one.
+    Until then, its parts use space that `atoll du` does not count.
+    """
+    bucket, prefix = split_target(target)
+    with connect() as client:
+        found = client.uploads(bucket, prefix)
+        if not abort:
+            columns = [
+                Column("BEGUN", lambda row: time_text(parse_time(row["begun"]))),
+                Column("UPLOAD", lambda row: row["upload"]),
+                Column("KEY", lambda row: row["key"]),
+            ]
+            emit((one.to_json() for one in found), columns, lambda row: str(row["key"]))
+            return 0
+        if found:
+            confirm(f"Abort {count_text(len(found), 'unfinished upload')} to {target}?")
+        tally, records = Tally(1, note), Records()
+        for one in found:
+            try:
+                client.abort_upload(bucket, one.key, one.upload)
+                tally.count(one.key, None)
+                records.add(one.to_json(), one.key)
+            except AtollError as problem:
+                if not tally.count(one.key, problem):
+                    break
+    records.end()
+    note(f"aborted {count_text(tally.done, 'upload')}")
+    return tally.exit_code()

@@ -1,0 +1,222 @@
+"""`atoll versions` and `atoll restore`: list old versions of objects, and restore them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from itertools import groupby, takewhile
+
+import click
+
+from peer.client.model import Stored, VersionInfo
+from peer.client.sync import Client
+from peer.errors import Conflict, Denied, NotFound, UnknownOutcome
+from tools.cli.data.copy import copy_each
+from tools.cli.data.describing import of_version
+from tools.cli.data.places import Below, below
+from tools.clikit.candidates import objects
+from tools.clikit.common_options import confirms, connects, current, lists
+from tools.clikit.output import Records, clean, count_text, size_text, time_text, write
+from tools.clikit.parallel import terminable
+from tools.clikit.progress import Steps
+from tools.clikit.rules import excludes
+from tools.clikit.session import confirm_or_warn, connect, need_key, note
+
+NULL = "null"
+"""The id of the version that is stored while a bucket keeps no versions. A key has at most one."""
+TRIES = 5
+"""How often restoring an object is tried if answers are lost."""
+
+
+@click.command()
+@click.argument("target", metavar="BUCKET/KEY", shell_complete=objects)
+@click.option("-r", "--recursive", is_flag=True, help="Of everything below KEY/, or in the whole bucket.")
+@lists
+@connects
+def versions(target: str, recursive: bool) -> None:
+    """List the versions of an object, newest first. `atoll get --version ID` fetches one, `atoll restore` restores it.
+
+    A bucket keeps replaced and deleted objects as versions after `atoll bucket versioning BUCKET --enable`.
+    """
+    with connect() as client:
+        if recursive:
+            place = below(target)
+            found: Iterable[VersionInfo] = client.versions(place.bucket, place.prefix)
+        else:
+            found = _of_object(client, *need_key(target))
+        records = Records()
+        for one in found:
+            if current().output == "table":
+                write(_line(one, recursive))
+            records.add(one.to_json(), one.version)
+        records.end()
+
+
+def _line(one: VersionInfo, with_key: bool) -> str:
+    """The table line for a version or delete marker: time, size, id, state and, if `with_key`, the key."""
+    state = "renamed" if one.moved_to else "deleted" if one.marker else "current" if one.latest else ""
+    size = "" if one.marker else size_text(one.size)
+    line = f"{time_text(one.modified):20}  {size:>10}  {one.version:32}  {state:7}"
+    if with_key:
+        line += f"  {clean(one.key)}"
+    if one.moved_to:
+        return f"{line} to {clean('/'.join(one.moved_to))}"
+    return line if with_key else line.rstrip()
+
+
+def _of_object(client: Client, bucket: str, key: str) -> list[VersionInfo]:
+    """All versions and delete markers of one object, newest first. Raises NotFound if there are none."""
+    found = list(takewhile(lambda one: one.key == key, client.versions(bucket, key)))
+    if not found:
+        raise NotFound(
+            f"{bucket}/{key}: there is no such object, and there are no versions of it", code="NoSuchKey"
+        )
+    return found
+
+
+@click.command()
+@excludes("--version", "--recursive")
+@click.argument("target", metavar="BUCKET/KEY", shell_complete=objects)
+@click.option(
+    "-r", "--recursive", is_flag=True, help="All deleted objects below KEY/, or in the whole bucket."
+)
+@click.option("--jobs", type=click.IntRange(1, 256), default=16, show_default=True, help="Objects at a time.")
+@of_version("Restore this version")
+@confirms
+@lists
+@connects
+def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int:
+    """Restore a deleted object or an old version. The current version is kept as an old one, with one exception.
+
+    While versioning is suspended, the restored object replaces the version "null" for good. On a terminal you are asked
+    first; elsewhere or with --yes there is a warning. The same holds if you may not read the bucket's settings.
+
+    \b
+      atoll restore photos/a.jpg                  # it was deleted
+      atoll restore photos/a.jpg --version ID     # as `atoll versions photos/a.jpg` lists them
+      atoll restore -r photos/2026                # everything that was deleted there
+    """
+    with terminable(), connect() as client:
+        if recursive:
+            return _restore_tree(client, target, jobs)
+        bucket, key = need_key(target)
+        if version is None:
+            newest, *older = _of_object(client, bucket, key)
+            if not newest.marker:
+                raise Conflict(
+                    f"{target} is not deleted; give the --version to restore: `atoll versions {target}` lists them"
+                )
+            if newest.moved_to:
+                raise Conflict(
+                    f"{target} is not deleted, but was renamed to {'/'.join(newest.moved_to)}; move it back, or give the"
+                    " --version of an older one"
+                )
+            version = _last(older)
+            if version is None:
+                raise NotFound(f"{target}: no version is left", code="NoSuchVersion")
+            _guard_null(client, bucket, key, version)
+            stored = _bring_back(client, bucket, key, version)
+        else:
+            _guard_null(client, bucket, key, version)
+            stored = client.copy(bucket, key, bucket, key, version=version)
+    records = Records()
+    records.add(stored.to_json(), stored.key)
+    records.end()
+    note(clean(f"restored {target}, {size_text(stored.size)}"))
+    return 0
+
+
+def _suspension(client: Client, bucket: str) -> str:
+    """The beginning of a warning if versioning is suspended, or if the credentials may not read that; otherwise ""."""
+    try:
+        return "versioning is suspended, so" if client.bucket(bucket).versioning == "suspended" else ""
+    except Denied:
+        return "you may not read whether versioning is suspended; if it is,"
+
+
+def _drops_null(versions: Iterable[VersionInfo], restored: str | None) -> bool:
+    """Whether an object with these versions loses data if `restored` is restored while versioning is suspended."""
+    stored = {one.version for one in versions if not one.marker}
+    return NULL in stored and restored in stored and restored != NULL
+
+
+def _guard_null(client: Client, bucket: str, key: str, version: str) -> None:
+    """Ask or warn if restoring this version would replace the object's null version. Raises UnsafeRefusal if the user
+    declines, NotFound if versioning is suspended and the object has no versions."""
+    if (why := _suspension(client, bucket)) and _drops_null(_of_object(client, bucket, key), version):
+        confirm_or_warn(clean(_danger(why, bucket, f"{bucket}/{key}")))
+
+
+def _guard_nulls(client: Client, place: Below) -> None:
+    """Ask or warn if restoring the deleted objects below a place would replace null versions. Raises UnsafeRefusal if
+    the user declines. With versioning suspended, this lists all versions there."""
+    if why := _suspension(client, place.bucket):
+        keys = groupby(client.versions(place.bucket, place.prefix), key=lambda one: one.key)
+        histories = (list(found) for _, found in keys)
+        if count := sum(found[0].marker and _drops_null(found, _last(found)) for found in histories):
+            confirm_or_warn(_danger(why, place.bucket, count_text(count, "object")))
+
+
+def _danger(why: str, bucket: str, objects: str) -> str:
+    """The warning that the null version of `objects` is replaced, and how to avoid that."""
+    return (
+        f'{why} restoring drops the version "{NULL}" of {objects} for good; to keep it, first run'
+        f" `atoll bucket versioning {bucket} --enable`"
+    )
+
+
+def _last(versions: Iterable[VersionInfo]) -> str | None:
+    """The id of the newest version that is not a delete marker; None if there is none, or the object was renamed
+    since. `versions` must be newest first."""
+    since = takewhile(lambda one: not one.moved_to, versions)
+    return next((one.version for one in since if not one.marker), None)
+
+
+def _restore_tree(client: Client, target: str, jobs: int) -> int:
+    """Restore each deleted object below the target that still has a version. Returns the exit code. First asks or warns
+    if that would replace null versions (`_guard_nulls`)."""
+    place = below(target)
+    _guard_nulls(client, place)
+
+    def bring_back(job: tuple[str, str]) -> Stored:
+        """Restore one deleted object; `job` is its key and the version to restore."""
+        return _bring_back(client, place.bucket, *job)
+
+    deleted = _deleted(client.versions(place.bucket, place.prefix))
+    with Steps("restored") as steps:
+        return copy_each(client, deleted, bring_back, lambda job: job[0], steps, jobs)
+
+
+def _bring_back(client: Client, bucket: str, key: str, version: str) -> Stored:
+    """Restore a deleted object by copying `version` to its key. Raises Conflict if the first try finds the key in use.
+
+    If an answer is lost, return the object that now has the key, even if another client stored it. If there is none,
+    try again; UnknownOutcome is raised after TRIES tries. The copy requires a free key, so at most one try succeeds.
+    """
+    for tries_left in reversed(range(TRIES)):
+        try:
+            return client.copy(bucket, key, bucket, key, version=version, if_none_match="*")
+        except UnknownOutcome:
+            if not tries_left:
+                raise
+        except Conflict:
+            if tries_left == TRIES - 1:
+                raise
+        with suppress(NotFound):
+            found = client.stat(bucket, key)
+            return Stored(bucket, key, found.size, found.etag, found.version)
+    raise UnknownOutcome("it may have been restored, but another client has deleted it again")
+
+
+def _deleted(versions: Iterable[VersionInfo]) -> Iterator[tuple[str, str]]:
+    """The deleted keys, each with its newest version that is not a delete marker. Keys with only markers are left out,
+    and so are renamed ones. `versions` must be ordered by key, then newest first."""
+    key, deleted = None, False
+    for one in versions:
+        if one.key != key:
+            key, deleted = one.key, one.marker
+        if one.moved_to:
+            deleted = False
+        elif deleted and not one.marker:
+            yield one.key, one.version
+            deleted = False

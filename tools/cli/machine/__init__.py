@@ -1,0 +1,1 @@
+"""Commands that run peers on this machine, or read their disks."""

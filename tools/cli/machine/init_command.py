@@ -1,0 +1,46 @@
+"""`atoll init`: founds a cluster unless it exists, and gives its key to the peers. For jobs that run before the peers."""
+
+from __future__ import annotations
+
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+import click
+
+from tools.cli.machine.peer_command import Choice, Sectioned, peer_options
+from tools.clikit.common_options import Folder
+from tools.clikit.output import clean, write
+
+
+@click.command(cls=Sectioned)
+@click.option(
+    "--secrets", type=Folder(), required=True, metavar="DIR", help="Where the cluster's keys are kept."
+)
+@click.option(
+    "--other",
+    "others",
+    type=Folder(),
+    multiple=True,
+    metavar="DIR",
+    help="Another peer's directory. If it was used before, no cluster is founded.",
+)
+@peer_options()
+def init(secrets: Path, others: tuple[Path, ...], **given: Any) -> None:
+    """Found a cluster in --data, unless it exists already, and end.
+
+    Run this in a job before the peers start. The cluster key and the root key are copied to --secrets. Each peer then
+    joins with --join and --cluster-key-file SECRETS/cluster.key. As no peer founds a cluster itself, a peer that loses
+    its disk cannot found a second one. The job may run any number of times.
+
+    The directories of --secrets and --other must exist. The other options are those of `atoll peer`, but --join,
+    --replace and --cluster-key-file are ignored. If a cluster is founded, the options are stored for its first peer.
+    """
+    given |= {
+        "found": True,
+        "join": (),
+        "replace": None,
+        "cluster_key_file": None,
+    }  # variables for peers must not change these
+    decided = Choice(given, ()).config()
+    write(clean(import_module("peer.runtime.bootstrap").found_once(decided, secrets, others)))

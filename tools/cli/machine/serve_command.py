@@ -1,0 +1,180 @@
+"""`atoll serve`: runs a machine with all its disks. This module decides the options; peer/machine runs them."""
+
+from __future__ import annotations
+
+import os
+import re
+from functools import partial
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+import click
+from click.core import ParameterSource
+
+from peer.errors import Invalid
+from peer.machine.settings import MachineConfig, parse_code
+from peer.runtime import settings
+from tools.cli.apply.command import apply_at_start, wishes
+from tools.cli.machine import braces
+from tools.cli.machine.peer_command import Given, Sectioned, peer_options
+from tools.clikit.common_options import Folder, current
+from tools.clikit.config_file import defaults_for, read_config
+from tools.clikit.local_peer import local_client
+from tools.clikit.rules import excludes
+
+_HELP = {
+    "name": "The peers are NAME-disk1 and so on.  [the zone]",
+    "zone": "The name of this machine.  [its entry in --join, or the host name]",
+    "capacity": "The weight and limit of each disk, as in 500GB; directories on one disk split it.  [its file system]",
+    "replicas": "Copies of everything, once there are as many disks.  [3]",
+    "port": "S3 port; the API is one above, and the peers count up from the next.  [7400]",
+    "peer_port": "Only the first of the peers' ports.",
+    "advertise": "The address for others.  [from --join]",
+    "host": "Listen on this address.  [from --join, or 127.0.0.1]",
+    "cluster_key_file": "The cluster's key, the same on every machine; for --join.",
+    "replace": "An empty disk replaces this dead peer (name or id).",
+}
+"""Where an option means something else for a machine than for one peer."""
+_ENTRY = r"(?:\{[^{}]*\}|[^,\s])+"
+"""One entry of --join; a comma in braces does not end it."""
+
+
+class _Disk(Folder):
+    """A directory that is not looked at here: one that hangs or cannot be read must not stop the others."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        return Path(value) if value != "" else super().convert(value, param, ctx)
+
+
+@click.command(cls=Sectioned)
+@excludes("--found", "--join")
+@click.argument("directories", nargs=-1, metavar="DIR...", type=_Disk())
+@click.option("--data", multiple=True, metavar="DIR", type=_Disk(), help="DIR; in a config file, the list.")
+@click.option("--join", multiple=True, metavar="HOST,...", help="The cluster's machines, or some of them.")
+@click.option("--rows", metavar="DIR", type=_Disk(), help="Keep the databases of new disks on this fast one.")
+@click.option("--trial", is_flag=True, help="Allow several copies on one disk.")
+@click.option(
+    "--apply",
+    metavar="FILE",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="Create the buckets, users and keys of this file, as `atoll apply`.",
+)
+@click.option("--buckets", metavar="NAME,...", default="", help="Create these buckets.")
+@peer_options("--data", "--join")
+def serve(
+    directories: tuple[Path, ...],
+    data: tuple[Path, ...],
+    join: tuple[str, ...],
+    rows: Path | None,
+    trial: bool,
+    apply: Path | None,
+    buckets: str,
+    code: str | None,
+    **options: Any,
+) -> int:
+    """Run this machine in the foreground: one peer for each directory, behind one address. Empty directories found a
+    cluster or join one. SIGHUP looks at the disks again.
+
+    \b
+    One disk:           atoll serve /srv/atoll
+    One machine:        atoll serve /mnt/disk{1..4}
+    On every machine:   atoll serve /mnt/disk{1..4} --join nas-1,nas-2,nas-3 --cluster-key-file FILE --tls auto
+    """
+    context = click.get_current_context()
+    source = context.get_parameter_source("data")
+    paths = _absolute(
+        *directories, *(data if source is ParameterSource.COMMANDLINE or not directories else ())
+    )
+    if not paths:
+        raise click.UsageError("give a directory on each disk, as in: atoll serve /mnt/disk1 /mnt/disk2")
+    if rows is not None and braces.paths(rows) != [rows]:
+        raise click.UsageError(f"--rows {rows}: give one directory, which all disks share")
+    found = options.pop("found")  # empty directories found by themselves
+    given = Given(options).values
+    if os.environ.get("ATOLL_IN_CONTAINER") and not (found or join):
+        given = _in_container(paths, given)
+    state = os.environ.get("STATE_DIRECTORY", "").partition(":")[0]
+    machine = MachineConfig(
+        paths=paths,
+        given=given,
+        join=_machines(join, given.get("peer_port", settings.DEFAULT_PORT + 2)),
+        rows=rows and rows.absolute(),
+        trial=trial,
+        code=parse_code(code),
+        state=Path(state) if state else None,
+    )
+    wished = wishes(apply, buckets) is not None
+    file = current().config
+    listed = file is not None and source is ParameterSource.DEFAULT_MAP and not directories
+    # Imported here, so that other commands do not import a peer.
+    exit_code: int = import_module("peer.machine.supervisor").serve(
+        machine,
+        partial(_listed_in, file.path) if file is not None and listed else lambda: paths,
+        partial(_apply, apply, buckets) if wished else None,
+    )
+    return exit_code
+
+
+serve.params.insert(  # among the options for founding
+    [one.name for one in serve.params].index("replicas") + 1,
+    click.Option(
+        ["--code"], metavar="auto|K+M|off", help="The erasure code, as by `atoll ring set-code`.  [off]"
+    ),
+)
+for _option in serve.params:
+    if isinstance(_option, click.Option):
+        _option.help = _HELP.get(str(_option.name), _option.help)
+        _option.hidden = _option.name == "found"
+
+
+def _absolute(*paths: Path) -> tuple[Path, ...]:
+    return tuple(one.absolute() for path in paths for one in braces.paths(path))
+
+
+def _in_container(paths: tuple[Path, ...], given: dict[str, Any]) -> dict[str, Any]:
+    """The options, with defaults by which a new store is reached through published ports. Its disks remember them."""
+    if "host" in given or any(map(_may_hold_a_peer, paths)):
+        return given
+    if not (given.get("insecure") or given.get("tls_cert") or given.get("tls") == "auto"):
+        raise click.UsageError(
+            "a new store in a container listens on all its addresses, where others may read credentials: set"
+            " ATOLL_TLS=auto for HTTPS, or ATOLL_INSECURE=true for plain HTTP"
+        )
+    # Not the container's name or address: they change, and the host may not reach them.
+    return {"host": "0.0.0.0", "advertise": "127.0.0.1"} | given
+
+
+def _may_hold_a_peer(path: Path) -> bool:
+    try:
+        return settings.is_initialised(path)
+    except OSError:
+        return True  # the look at the disks will name the cause
+
+
+def _machines(join: tuple[str, ...], port: int) -> tuple[tuple[str, int], ...]:
+    expanded = [one for word in re.findall(_ENTRY, " ".join(join)) for one in braces.words(word)]
+    names = [name for name in expanded if name]
+    if join and not names:
+        raise click.UsageError("--join is empty; name the machines, as in nas-1,nas-2,nas-3")
+    return tuple(settings.parse_address(name, port) for name in names)
+
+
+def _listed_in(file: Path) -> tuple[Path, ...]:
+    """The directories that a config file names now."""
+    try:
+        listed = defaults_for(read_config(file), ["serve"], serve, None).get("data", ())
+        if not listed or "" in listed:
+            raise click.UsageError(f"--config {file}: `data` lacks a directory")
+        return _absolute(*map(Path, listed))
+    except click.UsageError as problem:
+        raise Invalid(problem.message) from None
+
+
+def _apply(file: Path | None, buckets: str, peer: settings.PeerConfig) -> None:
+    """Apply the file as it is now, with the rights of the root key, through this machine's own port."""
+    wished = wishes(file, buckets)
+    if wished is None:
+        return
+    with local_client(peer) as client:
+        apply_at_start(wished, client)

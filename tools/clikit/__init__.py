@@ -1,0 +1,6 @@
+"""What all commands share. It has no command of its own.
+
+`common_options.current()` returns the options that all commands take, `session.connect()` a client made from them. `output`
+prints records as `-o` asks for, and `exits` turns an error into an exit code. With `rules` a command states which of its
+options need or exclude others. `parallel` and `progress` run and show many transfers.
+"""

@@ -1,0 +1,186 @@
+"""Options that many commands share, accepted before and after the command's name.
+
+A decorator adds them to a command. Their values are collected in one `Settings`, which `current()` returns.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+from click.core import ParameterSource
+
+from peer.errors import Invalid
+from tools.clikit.config_file import ConfigFile
+from tools.clikit.rules import excludes
+
+COMPLETE = "_ATOLL_COMPLETE"
+"""The environment variable by which a shell's completion script asks for candidates."""
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+class Folder(click.Path):
+    """The path of a directory. An empty path, as from `--data "$UNSET"`, is refused, as it would mean the current
+    directory."""
+
+    def __init__(self) -> None:
+        """Refuse the path of an existing file, and convert to `Path`. The directory need not exist."""
+        super().__init__(path_type=Path, file_okay=False)
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Convert the path as click does, but refuse an empty name."""
+        if value == "":
+            self.fail("the name of a directory is empty", param, ctx)
+        return super().convert(value, param, ctx)
+
+
+class Seconds(click.FloatRange):
+    """A time within bounds, in seconds or with a unit, as in 2m. `nan` is refused explicitly, as it passes the comparison
+    with the bounds."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Parse a number, or a duration with a unit, into seconds. NaN is refused."""
+        if isinstance(value, str):
+            try:
+                value = float(value)
+            except ValueError:
+                from peer.runtime.settings import parse_time  # imported here, as few commands get a time
+
+                try:
+                    value = parse_time(value)
+                except Invalid as problem:
+                    self.fail(str(problem), param, ctx)
+        number = super().convert(value, param, ctx)
+        if number != number:
+            self.fail(f"{value!r} is not a number of seconds", param, ctx)
+        return number
+
+
+DAY_S = 86_400
+LIFETIME = Seconds(1, 100 * 365 * DAY_S)
+"""How long an access key or a share link works."""
+
+
+@dataclass(slots=True)
+class Settings:
+    """The values of the options that all commands share."""
+
+    config: ConfigFile | None = None
+    endpoint: str | None = None
+    profile: str | None = None
+    access_key: str | None = None
+    secret_key_file: str | None = None
+    credentials_file: Path | None = None
+    ca_file: str | None = None
+    patience: float | None = None
+    """How long to retry, in seconds. None: the client's default."""
+    output: str = "table"
+    yes: bool = False
+    no_input: bool = False
+    flagged: set[str] = field(default_factory=set)
+    """Names of options that were given as flags. Only another flag overrides them."""
+
+
+def of(context: click.Context) -> Settings:
+    """The settings of the command line that `context` belongs to. They are created on first use."""
+    root = context.find_root()
+    if not isinstance(root.obj, Settings):
+        root.obj = Settings()
+    return root.obj
+
+
+def current() -> Settings:
+    """The settings of the running command."""
+    return of(click.get_current_context())
+
+
+def remember(context: click.Context, param: click.Parameter, value: Any) -> Any:
+    """Click callback: store the value of a shared option. A flag after the command's name overrides one before it. The
+    environment and the config file never override a flag, and None is not stored."""
+    settings, name = of(context), str(param.name)
+    if context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
+        settings.flagged.add(name)
+    elif name in settings.flagged:
+        return getattr(settings, name)
+    if value is not None:
+        setattr(settings, name, value)
+    return value
+
+
+def profile_names(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Completion: the profile names that begin with `incomplete`; [] if the profile file is not valid. Broken profiles
+    are included, as they can still be removed."""
+    from peer.client.profile import read_profiles
+
+    try:
+        found = read_profiles()
+    except Invalid:
+        return []
+    return sorted(name for name in (*found.usable, *found.broken) if name.startswith(incomplete))
+
+
+def _shared(*names: str, **attributes: Any) -> Callable[[F], F]:
+    """A click option whose value is stored in `Settings` instead of being passed to the command."""
+    return click.option(*names, expose_value=False, callback=remember, **attributes)
+
+
+KEYS = ("--access-key", "--secret-key-file", "--credentials-file")
+CLUSTER = ("--endpoint", "--profile", *KEYS, "--ca-file", "--patience")
+"""The options that `connects` adds."""
+
+
+def connects(command: F) -> F:
+    """Add the options that say which cluster a command uses, and with which keys."""
+    command = excludes("--credentials-file", "--access-key", "--secret-key-file")(command)
+    for option in reversed(
+        (
+            _shared("--endpoint", metavar="URL", help="Use only this peer (its API port)."),
+            _shared(
+                "--profile",
+                metavar="NAME",
+                help="The cluster to use; see `atoll profile list`.",
+                shell_complete=profile_names,
+            ),
+            _shared("--access-key", metavar="KEY", help="Needs --secret-key-file or ATOLL_SECRET_KEY, too."),
+            _shared("--secret-key-file", metavar="FILE", help="File with the secret key; `-` reads stdin."),
+            _shared(
+                "--credentials-file",
+                metavar="FILE",
+                type=click.Path(path_type=Path),
+                help="File with both keys as JSON, like a peer's root.json.",
+            ),
+            _shared("--ca-file", metavar="FILE", help="Certificate authorities to trust for https, as PEM."),
+            _shared(
+                "--patience",
+                metavar="SECONDS",
+                type=Seconds(0, 3600),
+                help="How long to retry while peers answer 503.  [5]",
+            ),
+        )
+    ):
+        command = option(command)
+    return command
+
+
+def lists(command: F) -> F:
+    """Add the option for the form in which a command prints records."""
+    forms = click.Choice(["table", "json", "jsonl", "name"])
+    return _shared("-o", "--output", type=forms, default=None, help="How to print: table, json, ...")(command)
+
+
+def confirms(command: F) -> F:
+    """Add --yes and --no-input, for commands that ask for confirmation."""
+    command = _shared(
+        "--no-input", is_flag=True, default=None, help="Never ask; do nothing that needs a confirmation."
+    )(command)
+    return _shared(
+        "--yes",
+        "-y",
+        is_flag=True,
+        default=None,
+        help="Answer yes to questions; names must still be typed.",
+    )(command)

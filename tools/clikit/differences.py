@@ -1,0 +1,86 @@
+"""Finds the differences between two trees of files and objects in one pass over both, in bounded memory. No I/O here."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from typing import TypeVar
+
+from peer.client.model import ObjectInfo
+from tools.clikit.localtree import LocalFile, Unmappable
+
+K = TypeVar("K", str, bytes)
+L = TypeVar("L")
+R = TypeVar("R")
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """A file or an object, with the name that it has on both sides."""
+
+    name: str
+    """The path below the tree, with `/`. If it ends in `/`, the entry is an object that stands for a folder."""
+    size: int
+    modified_ns: int
+    """When the file was modified, in ns since 1970. For an object, the file's time in its metadata, or else when it was
+    stored."""
+    origin: LocalFile | ObjectInfo
+
+    @property
+    def place(self) -> bytes:
+        """The name as bytes, by which both trees are sorted."""
+        return self.name.encode("utf-8", "surrogateescape")
+
+
+class Protected:
+    """Names that must not be deleted at the target, as the source has something there that could not be read."""
+
+    def __init__(self) -> None:
+        self._names: deque[bytes] = deque()
+
+    def add(self, relative: str) -> None:
+        """Keep this name and everything below it; "" keeps everything."""
+        self._names.append(relative.encode("utf-8", "surrogateescape"))
+
+    def covers(self, place: bytes) -> bool:
+        """Whether the name `place` (an `Entry.place`) must be kept. Call it with names in ascending order: it forgets
+        protected names that it has passed."""
+        while self._names and self._names[0] and self._names[0] + b"0" <= place:  # `0` follows `/`
+            self._names.popleft()
+        return any(not name or place == name or place.startswith(name + b"/") for name in self._names)
+
+
+def readable(entries: Iterable[Entry | Unmappable], refused: Callable[[Unmappable], None]) -> Iterator[Entry]:
+    """Yield each Entry, and pass each Unmappable to `refused`."""
+    for entry in entries:
+        if isinstance(entry, Unmappable):
+            refused(entry)
+        else:
+            yield entry
+
+
+def pairs(source: Iterable[Entry], target: Iterable[Entry]) -> Iterator[tuple[Entry | None, Entry | None]]:
+    """Yield each name once, with the entry of each side; None where a side lacks it. Both must be ordered by
+    `Entry.place`."""
+    sides = (((entry.place, entry) for entry in side) for side in (source, target))
+    return (both for _, both in merged(*sides))
+
+
+def merged(
+    left: Iterable[tuple[K, L]], right: Iterable[tuple[K, R]]
+) -> Iterator[tuple[K, tuple[L | None, R | None]]]:
+    """Merge two sequences that are ordered by key. Yields each key with both values, None where a side lacks it."""
+    lefts, rights = iter(left), iter(right)
+    one, other = next(lefts, None), next(rights, None)
+    while one is not None or other is not None:
+        if other is None or (one is not None and one[0] < other[0]):
+            assert one is not None
+            yield one[0], (one[1], None)
+            one = next(lefts, None)
+        elif one is None or other[0] < one[0]:
+            yield other[0], (None, other[1])
+            other = next(rights, None)
+        else:
+            yield one[0], (one[1], other[1])
+            one, other = next(lefts, None), next(rights, None)

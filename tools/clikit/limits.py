@@ -1,0 +1,72 @@
+"""Limits on bytes and objects: the options that set them, and their text."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+import click
+
+from peer.errors import Invalid
+from tools.clikit.output import count_text, size_text
+
+F = TypeVar("F", bound=Callable[..., Any])
+NONE = "none"
+LIMITS = ("--quota", "--quota-objects")
+
+
+class Size(click.ParamType):  # type: ignore[type-arg]  # not generic in all versions of click
+    """A number of bytes, as in 500GB, or `none`, which becomes 0."""
+
+    name = "size"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Parse a size such as 500GB into bytes. NONE gives 0, which means no limit."""
+        from peer.runtime.settings import parse_size  # imported here, as few commands get a size
+
+        if value == NONE:
+            return 0
+        try:
+            return parse_size(value)
+        except Invalid:
+            self.fail(f"{value!r}: give bytes, or a number with a unit as in 500GB, or {NONE}", param, ctx)
+
+
+class Count(click.ParamType):  # type: ignore[type-arg]  # not generic in all versions of click
+    """A number, or `none`, which becomes 0."""
+
+    name = "number"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Parse a whole number of up to 18 digits, ignoring commas. NONE gives 0, which means no limit."""
+        if value == NONE:
+            return 0
+        text = str(value).replace(",", "")
+        if not (text.isascii() and text.isdigit() and len(text) < 19):
+            self.fail(f"{value!r}: give a number, or {NONE}", param, ctx)
+        return int(text)
+
+
+def limits(command: F) -> F:
+    """Add the options --quota and --quota-objects, which become `max_bytes` and `max_objects`."""
+    command = click.option(
+        "--quota-objects",
+        "max_objects",
+        type=Count(),
+        metavar="N",
+        help="The most objects; `none` for no limit.",
+    )(command)
+    return click.option(
+        "--quota",
+        "max_bytes",
+        type=Size(),
+        metavar="SIZE",
+        help="The most bytes, as in 500GB; `none` for no limit.",
+    )(command)
+
+
+def limits_text(max_bytes: int, max_objects: int) -> str:
+    """Limits as text for people. 0 means no limit."""
+    found = [size_text(max_bytes)] if max_bytes else []
+    found += [count_text(max_objects, "object")] if max_objects else []
+    return ", ".join(found) or NONE

@@ -1,0 +1,350 @@
+"""Folders on this machine: reads one to store it, and writes objects into one without ever writing outside it.
+
+A key is any string, so it is not always a safe path: `..`, empty parts, a leading `/` or a symbolic link in the folder
+could all lead outside. Therefore every part of a path is opened relative to its parent, and links are not followed. A key
+that cannot be a path below the folder is refused with Unmappable; it is never changed to fit.
+
+When a folder is read, links in it are followed by default; `walk` detects loops.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import secrets
+import stat
+import threading
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import BinaryIO, Self
+
+from peer.errors import Invalid
+from tools.clikit.filetimes import set_modified
+
+NAME_MAX = 255
+_FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+_PART = re.compile(r"\.atoll-\w+\.part")
+"""The name of a temporary file that is still being written."""
+
+
+class Unmappable(Invalid):
+    """A key that cannot become a file below the folder, or something in the folder that cannot become an object."""
+
+    code = "Unmappable"
+
+    def __init__(self, message: str, relative: str = "", *, is_folder: bool = False) -> None:
+        """`relative`: the path below the folder. If it is a folder, the problem concerns everything below it.
+        `is_folder`: it is known to be one."""
+        super().__init__(message)
+        self.relative = relative
+        self.is_folder = is_folder
+
+
+@dataclass(frozen=True, slots=True)
+class LocalFile:
+    """A file to store. `relative` is its path below the folder, with `/`, and becomes the end of its key. `size` is in
+    bytes, `modified_ns` in ns since 1970."""
+
+    path: Path
+    relative: str
+    size: int
+    modified_ns: int
+
+
+LINKS = ("follow", "skip", "fail")
+"""What `walk` can do with symbolic links: store what they lead to, leave them out, or report each as not stored."""
+
+
+def walk(root: Path, links: str = "follow") -> Iterator[LocalFile | Unmappable]:
+    """The regular files below a folder, ordered by the bytes of their keys. What cannot be stored is yielded as an
+    Unmappable, not raised.
+
+    `links` is one of LINKS. A followed link is reported if its target is missing or contains the link. Temporary files
+    of unfinished downloads are left out.
+    """
+    yield from _Walk(links).files(root, "", (os.path.realpath(root),))
+
+
+class _Walk:
+    """One walk through a folder."""
+
+    def __init__(self, links: str) -> None:
+        """`links`: one of LINKS."""
+        self._links = links
+
+    def files(self, folder: Path, before: str, real: tuple[str, ...]) -> Iterator[LocalFile | Unmappable]:
+        """Yield what `walk` yields for one folder. `before` is its path below the root: "" or ending in `/`. `real`
+        holds the real path of this folder, and of each folder in which a link was followed to get here."""
+        try:
+            with os.scandir(folder) as found:
+                entries = sorted(found, key=_place)
+        except OSError as problem:
+            yield Unmappable(f"{folder}: {problem.strerror}", before.removesuffix("/"), is_folder=True)
+            return
+        for entry in entries:
+            path, relative = folder / entry.name, before + entry.name
+            try:
+                if entry.is_symlink() and self._links != "follow":
+                    if self._links == "fail":
+                        yield Unmappable(f"{path}: a symbolic link, not stored", relative)
+                    continue
+                status = entry.stat()
+            except OSError as problem:
+                yield Unmappable(f"{path}: {_why_not(entry, problem)}", relative)
+                continue
+            if stat.S_ISREG(status.st_mode):
+                if not _PART.fullmatch(entry.name):
+                    yield LocalFile(path, relative, status.st_size, status.st_mtime_ns)
+            elif not stat.S_ISDIR(status.st_mode):
+                yield Unmappable(f"{path}: neither file nor folder, not stored", relative)
+            elif not entry.is_symlink():
+                inner = (*real[:-1], os.path.join(real[-1], entry.name))
+                yield from self.files(path, f"{before}{entry.name}/", inner)
+            elif _contains(target := os.path.realpath(path), real):
+                yield Unmappable(
+                    f"{path}: a loop: this link leads to {target}, which contains it; not stored",
+                    relative,
+                    is_folder=True,
+                )
+            else:
+                yield from self.files(path, f"{before}{entry.name}/", (*real, target))
+
+
+def _place(entry: os.DirEntry[str]) -> bytes:
+    """The sort key of an entry. The keys below a folder continue with `/`, so that is added to a folder's name."""
+    try:
+        folder = entry.is_dir()
+    except OSError:
+        folder = False
+    return os.fsencode(entry.name) + b"/" * folder
+
+
+def _why_not(entry: os.DirEntry[str], problem: OSError) -> str:
+    """Why an entry of a folder could not be read."""
+    if problem.errno == errno.ELOOP:
+        return "a loop: this link leads back to itself; not stored"
+    if problem.errno == errno.ENOENT and entry.is_symlink():
+        return f"a link to {os.readlink(entry.path)}, which does not exist; `--links skip` leaves links out"
+    return str(problem.strerror)
+
+
+def _contains(folder: str, paths: tuple[str, ...]) -> bool:
+    """Whether any of `paths` is `folder` or is below it. All must be real paths."""
+    return any(os.path.commonpath((folder, path)) == folder for path in paths)
+
+
+def parts_of(relative: str) -> list[str]:
+    """Split the end of a key into the parts of a path below the folder. Raises Unmappable with the reason if it cannot be a
+    path."""
+    parts = relative.split("/")
+    for part in parts:
+        if part in ("", ".", ".."):
+            why = "an empty name" if not part else f"a name {part!r}"
+            raise Unmappable(f"it contains {why}, which no file can have")
+        if "\0" in part:
+            raise Unmappable("it contains a NUL character")
+        if len(os.fsencode(part)) > NAME_MAX:
+            raise Unmappable(f"a name in it is longer than {NAME_MAX} bytes")
+    return parts
+
+
+class Shadows:
+    """Finds keys below another key: `a/b` cannot be a file if `a` is one.
+
+    Keys must come in the order of a listing. Memory is bounded by the length of one key.
+    """
+
+    def __init__(self) -> None:
+        self._above: list[str] = []
+
+    def check(self, key: str) -> None:
+        """Raise Unmappable if an earlier key would have to be a folder for this one. Otherwise remember the key for
+        later calls."""
+        while self._above and not key.startswith(self._above[-1]):
+            self._above.pop()
+        for above in self._above:
+            if key.startswith(above + "/"):
+                raise Unmappable(f"its folder would have the same name as the object {above!r}")
+        self._above.append(key)
+
+
+class LocalTree:
+    """A folder to write files into. It is created by `make` or with the first file. Links in it are never followed.
+
+    The methods take a path below the folder as `parts`, the list of its names that `parts_of` returns; they do not
+    check the names again. Thread-safe, as every call opens the path again from the folder itself.
+    """
+
+    def __init__(self, root: Path) -> None:
+        """Remember the folder's path, without creating or opening it. `root` itself may be a link."""
+        self._path = root
+        self._lock = threading.Lock()
+        self._root: int | None = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Close the folder's descriptor, if it was opened."""
+        if self._root is not None:
+            os.close(self._root)
+
+    def make(self) -> int:
+        """Create the folder unless it exists, and return its descriptor, which the caller must not close. Raises
+        Invalid if something else has its name. Idempotent."""
+        with self._lock:
+            if self._root is None:
+                try:
+                    self._path.mkdir(parents=True, exist_ok=True)
+                    self._root = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+                except (FileExistsError, NotADirectoryError):
+                    raise Invalid(f"{self._path} cannot be a folder: a file has that name") from None
+            return self._root
+
+    def create(self, parts: list[str]) -> PartFile:
+        """Start writing the file with the path `parts`, under a temporary name, and create the folders above it. Raises
+        Unmappable if something else is in the way."""
+        folder = self._open_folder(parts[:-1])
+        try:
+            return PartFile(folder, parts[-1])
+        except OSError as problem:
+            os.close(folder)
+            where = str(self._path.joinpath(*parts))  # not the temporary name
+            raise OSError(problem.errno, problem.strerror, where) from None
+        except BaseException:
+            os.close(folder)
+            raise
+
+    def make_folder(self, parts: list[str]) -> None:
+        """Create the folder with the path `parts` and those above it, unless they exist. Raises Unmappable if a file or
+        a link is in the way."""
+        os.close(self._open_folder(parts))
+
+    def remove(self, parts: list[str]) -> None:
+        """Remove the file or link at `parts`. Raises Unmappable if the path leads through a link or a file. Raises
+        FileNotFoundError if it does not exist."""
+        folder = self._open_folder(parts[:-1], make=False)
+        try:
+            os.unlink(parts[-1], dir_fd=folder)
+        finally:
+            os.close(folder)
+
+    def remove_empty(self, parts: list[str]) -> bool:
+        """Remove the folder at `parts` if it is empty. Returns whether it was removed."""
+        try:
+            folder = self._open_folder(parts[:-1], make=False)
+        except (Unmappable, OSError):
+            return False
+        try:
+            os.rmdir(parts[-1], dir_fd=folder)
+        except OSError:
+            return False
+        finally:
+            os.close(folder)
+        return True
+
+    def set_time(self, parts: list[str], modified: int) -> None:
+        """Set the modification time of the file at `parts` (ns since 1970). Raises Unmappable if the path leads through
+        a link or a file. A missing file, or a failure to store the time, is ignored; a missing folder above the file
+        raises FileNotFoundError."""
+        folder = self._open_folder(parts[:-1], make=False)
+        try:
+            with suppress(OSError, OverflowError):  # some file systems cannot store it
+                os.utime(parts[-1], ns=(modified, modified), dir_fd=folder, follow_symlinks=False)
+        finally:
+            os.close(folder)
+
+    def _open_folder(self, parts: list[str], *, make: bool = True) -> int:
+        """Open the folder at `parts` and return a descriptor that the caller must close. With `make`, missing
+        folders are created; the root is created in any case. Raises Unmappable if a file or a link is in the way."""
+        folder = os.dup(self.make())
+        try:
+            for part in parts:
+                if make:
+                    with suppress(FileExistsError):
+                        os.mkdir(part, dir_fd=folder)
+                inner = os.open(part, _FOLDER, dir_fd=folder)
+                os.close(folder)
+                folder = inner
+        except OSError as problem:
+            os.close(folder)
+            if problem.errno in (errno.ENOTDIR, errno.ELOOP):
+                raise Unmappable("a file or a link is where a folder is needed") from None
+            raise OSError(problem.errno, problem.strerror, str(self._path.joinpath(*parts))) from None
+        return folder
+
+
+class PartFile:
+    """A file with a temporary name until `commit` renames it or `discard` removes it.
+
+    If it will replace a file, it gets that file's mode and, if permitted, its owner.
+    """
+
+    def __init__(self, folder: int, name: str) -> None:
+        """Create the temporary file in the directory with the descriptor `folder`. Takes ownership of that descriptor,
+        but only if no error is raised. Raises Unmappable if `name` is a folder, a device, a pipe or a socket."""
+        self._name = name
+        self._part = f".atoll-{secrets.token_hex(8)}.part"
+        before = _file_before(folder, name)
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
+        handle = os.open(self._part, flags, 0o666 if before is None else 0o600, dir_fd=folder)
+        if before is not None:
+            with suppress(OSError):
+                os.fchown(handle, before.st_uid, before.st_gid)
+            with suppress(OSError):  # some file systems have no modes
+                os.fchmod(handle, before.st_mode & 0o777)
+        self._folder = folder
+        self._open = True
+        self.file: BinaryIO = os.fdopen(handle, "wb", buffering=0)
+
+    def commit(self, modified_ns: int | None = None) -> None:
+        """Rename the file to its final name, and replace a file or link there. `modified_ns`: its modification time;
+        None: now.
+
+        Raises Unmappable if a folder has that name. After a failure the temporary file is removed. Nothing is synced to
+        disk.
+        """
+        try:
+            if modified_ns is not None:
+                set_modified(self.file.fileno(), modified_ns)
+            self.file.close()
+            os.rename(self._part, self._name, src_dir_fd=self._folder, dst_dir_fd=self._folder)
+        except OSError as problem:
+            self.discard()
+            if problem.errno in (errno.EISDIR, errno.ENOTEMPTY, errno.EEXIST):
+                raise Unmappable(f"a folder called {self._name!r} is in the way") from None
+            raise
+        self._close()
+
+    def discard(self) -> None:
+        """Remove the file. Idempotent, and does nothing after `commit`."""
+        if self._open:
+            with suppress(OSError):
+                self.file.close()
+            with suppress(OSError):
+                os.unlink(self._part, dir_fd=self._folder)
+            self._close()
+
+    def _close(self) -> None:
+        """Close the folder's descriptor, and make later calls of `discard` do nothing."""
+        self._open = False
+        os.close(self._folder)
+
+
+def _file_before(folder: int, name: str) -> os.stat_result | None:
+    """The status of the regular file `name` in the directory with the descriptor `folder`; None if there is none or it
+    is a link. Raises Unmappable for a folder, and for a device, a pipe or a socket, which a rename would destroy."""
+    try:
+        found = os.stat(name, dir_fd=folder, follow_symlinks=False)
+    except FileNotFoundError:
+        return None
+    if stat.S_ISREG(found.st_mode):
+        return found
+    if stat.S_ISDIR(found.st_mode):
+        raise Unmappable(f"a folder called {name!r} is in the way")
+    if stat.S_ISLNK(found.st_mode):
+        return None
+    raise Unmappable(f"{name!r} is a device, a pipe or a socket there")

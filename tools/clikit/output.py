@@ -1,0 +1,199 @@
+"""Prints records as a table, json, jsonl or names, always to stdout."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any
+
+from tools.clikit.common_options import current
+
+Row = Mapping[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class Column:
+    """One column of a table: its title, and the function that gets its text from a record."""
+
+    title: str
+    text: Callable[[Any], str]
+    right: bool = False
+
+
+def emit(rows: Iterable[Row], columns: Sequence[Column], name: Callable[[Row], str]) -> None:
+    """Print records in the form that `-o` asks for. json, jsonl and names are printed as they come; a table needs all
+    records first. `columns` are for the table; `name` gives a record's line for `-o name`."""
+    form = current().output
+    if form == "table":
+        print_table(columns, [[column.text(row) for column in columns] for row in rows])
+    elif form == "json":
+        emit_json_array(rows)
+    else:
+        for row in rows:
+            write(json_text(row) if form == "jsonl" else shown(name(row)))
+
+
+def emit_json_array(rows: Iterable[Row]) -> None:
+    """Print a JSON array; each record is written as it comes."""
+    before = "["
+    for row in rows:
+        write(before + "\n  " + json_text(row), end="")
+        before = ","
+    write("[]" if before == "[" else "\n]")
+
+
+class Records:
+    """Prints records of what a command does as they come, unless the form is a table, which the caller prints."""
+
+    def __init__(self, out: Callable[[str], None] | None = None) -> None:
+        """`out` writes a line; by default to stdout."""
+        self._form = current().output
+        self._write = out or write
+        self._last: str | None = None  # of an array: held back, as the comma depends on the next one
+
+    def add(self, row: Row, name: str) -> None:
+        """Print one record in the form that `-o` asks for. `name` is its line for `-o name`. Prints nothing for a
+        table. For json, the record appears only with the next `add` or with `end`."""
+        if self._form == "name":
+            self._write(shown(name))
+        elif self._form == "jsonl":
+            self._write(json_text(row))
+        elif self._form == "json":
+            self._write("[" if self._last is None else f"  {self._last},")
+            self._last = json_text(row)
+
+    def end(self) -> None:
+        """Complete a JSON array. Call it also if part of the work has failed."""
+        if self._form == "json":
+            self._write("[]" if self._last is None else f"  {self._last}\n]")
+
+
+def emit_one(row: Row, name: str, lines: Sequence[tuple[str, str]]) -> None:
+    """Print one record in the form that `-o` asks for: `row` for json and jsonl, `name` for name, and the (title, text)
+    pairs in `lines` for a table, which needs at least one."""
+    form = current().output
+    if form == "table":
+        width = max(len(title) for title, _ in lines)
+        for title, text in lines:
+            write(f"{title:<{width}}  {clean(text)}")
+    elif form == "name":
+        write(shown(name))
+    else:
+        write(json_text(row, indent=2 if form == "json" else None))
+
+
+def print_table(columns: Sequence[Column], cells: Sequence[Sequence[str]]) -> None:
+    """Print a table without borders. On a terminal, cells wrap to fit its width; otherwise they do not wrap."""
+    from rich.console import Console  # imported here: it takes 30 ms, and most commands print no table
+    from rich.table import Table
+    from rich.text import Text
+
+    console = Console(width=None if sys.stdout.isatty() else 10_000)
+    table = Table(box=None, pad_edge=False, header_style="bold")
+    for column in columns:
+        table.add_column(
+            column.title,
+            justify="right" if column.right else "left",
+            no_wrap=not sys.stdout.isatty(),
+            overflow="fold",
+        )
+    for row in cells:
+        table.add_row(*(Text(clean(text), style=_STYLES.get(text, "")) for text in row))
+    with console.capture() as capture:
+        console.print(table)
+    for line in str(capture.get()).splitlines():
+        write(line.rstrip())
+
+
+_STYLES = {
+    "alive": "green",
+    "healthy": "green",
+    "suspect": "yellow",
+    "degraded": "yellow",
+    "dead": "red",
+    "unavailable": "red",
+    "left": "dim",
+}
+
+
+def write(text: str, end: str = "\n") -> None:
+    """Write `text` and `end` to stdout's buffer, without flushing it. File names that are not UTF-8 are written as
+    their original bytes."""
+    sys.stdout.buffer.write((text + end).encode("utf-8", "surrogateescape"))
+
+
+def clean(text: str) -> str:
+    """Make control characters visible, so that a key cannot send commands to the terminal."""
+    if text.isprintable():
+        return text
+    return "".join(c if c.isprintable() else _escaped(c) for c in text)
+
+
+def clean_lines(text: str) -> str:
+    """Clean each line, and keep the line breaks."""
+    return "\n".join(map(clean, text.split("\n")))
+
+
+def _escaped(character: str) -> str:
+    """The escape for a character that cannot be printed. If it stands for a byte that is not UTF-8, the escape is that of
+    the byte."""
+    if "\udc80" <= character <= "\udcff":
+        return f"\\x{ord(character) - 0xDC00:02x}"
+    return character.encode("unicode_escape").decode()
+
+
+def json_text(row: Any, **options: Any) -> str:
+    """A record as JSON, without escaping characters outside ASCII. On a terminal, control characters are escaped, including
+    those that JSON allows."""
+    text = json.dumps(row, ensure_ascii=False, **options)
+    if text.isprintable() or not sys.stdout.isatty():
+        return text
+    return "".join(c if c.isprintable() or c == "\n" else json.dumps(c)[1:-1] for c in text)
+
+
+def shown(text: str) -> str:
+    """A name for `-o name`: unchanged for programs, with control characters made visible on a terminal."""
+    return clean(text) if sys.stdout.isatty() else text
+
+
+def size_text(size: float | None) -> str:
+    """A number of bytes as text: 1.5 MiB; "?" for None."""
+    if size is None:
+        return "?"
+    if size < 1024:
+        return f"{int(size)} B"
+    for unit in ("KiB", "MiB", "GiB", "TiB"):
+        size /= 1024
+        if size < 1024:
+            return f"{size:.1f} {unit}"
+    return f"{size / 1024:.1f} PiB"
+
+
+def count_text(count: int, thing: str) -> str:
+    """A number with its noun: 1 object, 84,000 objects."""
+    return f"{count:,} {thing}{'' if count == 1 else 's'}"
+
+
+def time_text(moment: datetime) -> str:
+    """A time as text, in UTC, to the second."""
+    return moment.astimezone(UTC).strftime("%Y-%m-%d %H:%M:%SZ")
+
+
+def rate_text(rate: float) -> str:
+    """A rate per second as text: 0.07, 12.5, 4,260."""
+    return f"{rate:,.0f}" if rate >= 99.5 else f"{rate:.3g}"
+
+
+def seconds_text(seconds: float | None) -> str:
+    """A duration as text: 0.3 s, 4 min, 3 h, 2 d; "?" for None."""
+    if seconds is None:
+        return "?"
+    if seconds < 10:
+        return f"{seconds:.1f} s"
+    for limit, step, unit in ((120, 1, "s"), (7200, 60, "min"), (172_800, 3600, "h")):
+        if seconds < limit:
+            return f"{seconds / step:.0f} {unit}"
+    return f"{seconds / 86_400:.0f} d"

@@ -1,0 +1,159 @@
+"""Runs many transfers at once. The number is bounded, and the others go on if one fails."""
+
+from __future__ import annotations
+
+import signal
+import threading
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
+
+from peer.errors import AtollError, Unavailable
+from tools.clikit.exits import OTHER, PARTLY, code_of, remedy, sentence
+
+J = TypeVar("J")
+R = TypeVar("R")
+
+PAGE = 250
+"""Objects in one request that handles many: few enough that progress is visible and several requests can run at once."""
+HOPELESS = 3
+"""After so many failures per worker in a row because no peer answered, a command gives up."""
+
+
+@dataclass(frozen=True, slots=True)
+class JobResult(Generic[J, R]):
+    """The result of one job, or its error."""
+
+    job: J
+    result: R | None
+    error: Exception | None
+
+
+def run_parallel(
+    jobs: Iterable[J], work: Callable[[J], R], *, workers: int, stop: Callable[[], None]
+) -> Generator[JobResult[J, R], None, None]:
+    """Run `work` for the jobs in `workers` threads, and yield each outcome as it comes. At most two jobs per worker are
+    taken from `jobs` in advance.
+
+    Use it with `contextlib.closing`, so that no thread runs on after its client is closed.
+
+    An AtollError or OSError of `work` becomes the outcome of its job. Any other error, including an interruption and
+    any error from iterating `jobs`, ends the run: `stop` is called to abort the jobs in progress, and the error is
+    raised when all threads have ended. Closing the generator before its end calls `stop`, too.
+    """
+    pending: dict[Future[R], J] = {}
+    pool = ThreadPoolExecutor(workers, thread_name_prefix="transfer")
+    try:
+        source = iter(jobs)
+        more = True
+        while more or pending:
+            while more and len(pending) < 2 * workers:
+                try:
+                    job = next(source)
+                except StopIteration:
+                    more = False
+                else:
+                    pending[pool.submit(work, job)] = job
+            done, _ = wait(pending, return_when=FIRST_COMPLETED) if pending else (set(), None)
+            for future in done:
+                job = pending.pop(future)
+                try:
+                    outcome: JobResult[J, R] = JobResult(job, future.result(), None)
+                except (AtollError, OSError) as problem:
+                    outcome = JobResult(job, None, problem)
+                yield outcome
+    except BaseException:
+        for future in pending:
+            future.cancel()
+        stop()
+        raise
+    finally:
+        pool.shutdown(wait=True, cancel_futures=True)
+
+
+def pages(items: Iterable[J]) -> Iterator[Sequence[J]]:
+    """Split the items into lists of PAGE; the last may be shorter."""
+    page: list[J] = []
+    for item in items:
+        page.append(item)
+        if len(page) == PAGE:
+            yield page
+            page = []
+    if page:
+        yield page
+
+
+class Tally:
+    """Counts outcomes, reports failures, and determines the exit code."""
+
+    def __init__(self, workers: int, say: Callable[[str], None]) -> None:
+        """`workers`: how many jobs run at once, which decides when to give up. `say` prints a message."""
+        self.done = 0
+        self.failed = 0
+        self.gave_up = False
+        """Whether `count` has returned False. Leaving `run_parallel` then closes the client of most commands."""
+        self._first: Exception | None = None
+        self._say = say
+        self._silent = 0  # failures in a row because no peer answers
+        self._limit = HOPELESS * workers
+
+    def count(self, name: str, error: Exception | None, count: int = 1) -> bool:
+        """Count the outcome of one job for `count` objects, and print its error if it has one. Returns False if the
+        command should give up: HOPELESS jobs per worker have failed in a row with Unavailable, now or earlier."""
+        if error is None:
+            self.done += count
+            self._silent = 0
+            return not self.gave_up
+        self.fail(name, error, count)
+        self._silent = self._silent + 1 if isinstance(error, Unavailable) else 0
+        if self._silent >= self._limit and not self.gave_up:
+            self.gave_up = True
+            self._say(f"atoll: gave up after {self._silent} failures in a row")
+        return not self.gave_up
+
+    def fail(self, name: str, error: Exception, count: int = 1) -> None:
+        """Count `count` objects as failed and print the error. This does not count towards giving up."""
+        self.failed += count
+        self._say(f"atoll: {name}: {sentence(error)}")
+        if self._first is None:
+            self._first = error
+            advice = remedy(error)
+            if advice is not None:
+                self._say(f"  {advice}")
+
+    def exit_code(self, *, partly: bool = False) -> int:
+        """0 if nothing failed, 7 if only a part failed, otherwise the code of the first failure. `partly`: something
+        was in place already, so failures give 7 even if no job succeeded."""
+        if not self.failed:
+            return 0
+        if self.done or partly:
+            return PARTLY
+        return code_of(self._first) if self._first is not None else OTHER
+
+
+@contextmanager
+def terminable() -> Iterator[None]:
+    """Treat SIGTERM, and SIGHUP from a closed terminal, like Ctrl-C, so that temporary files are removed.
+
+    If SIGHUP is ignored, as under nohup, it stays ignored. Does nothing outside the main thread.
+    """
+
+    def interrupt(number: int, frame: Any) -> None:
+        """Signal handler: raise KeyboardInterrupt, as Ctrl-C does."""
+        raise KeyboardInterrupt
+
+    if threading.current_thread() is not threading.main_thread():
+        yield  # only the main thread can handle signals
+        return
+    before = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGHUP)}
+    if before[signal.SIGHUP] is signal.SIG_IGN:
+        del before[signal.SIGHUP]
+    try:
+        for number in before:
+            signal.signal(number, interrupt)
+        yield
+    finally:
+        for number, handler in before.items():
+            signal.signal(number, handler)

@@ -1,0 +1,339 @@
+"""Makes a client from the shared options, reads keys, and asks for confirmation."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
+
+import click
+
+from peer.base.textfile import read_text, text_of
+from peer.client.attempts import PATIENCE_S
+from peer.client.peers import normal_url
+from peer.client.profile import Profile, config_path, load_profile, read_profiles
+from peer.client.sync import Client
+from peer.errors import AtollError, Denied, Invalid, NotFound
+from tools.clikit.common_options import Settings, current
+from tools.clikit.exits import UnsafeRefusal
+from tools.clikit.output import clean_lines
+
+if TYPE_CHECKING:
+    from peer.client.aio import AsyncClient
+
+
+SCHEMES = ("atoll://", "s3://")
+"""Accepted before the name of a bucket, as other tools require them."""
+
+
+def without_scheme(text: str) -> str:
+    """Remove a leading s3:// or atoll://."""
+    scheme = next((scheme for scheme in SCHEMES if text.startswith(scheme)), "")
+    return text.removeprefix(scheme)
+
+
+class BucketName(click.ParamType):  # type: ignore[type-arg]  # not generic in all versions of click
+    """The name of a bucket, also written as s3://BUCKET/."""
+
+    name = "bucket"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        """Reduce a bucket URL to its name by removing the scheme and a final slash. Does not validate the name."""
+        bare = without_scheme(str(value))
+        return bare if bare == value else bare.removesuffix("/")
+
+
+class _Client(Client):
+    """Peers call another tenant's bucket missing. An operator can describe it, and so is told whose it is."""
+
+    def __exit__(self, *exception: Any) -> None:
+        error, tenant = exception[1], ""
+        found = isinstance(error, NotFound) and re.search(r"bucket '([^']+)' does not exist", str(error))
+        try:
+            with suppress(AtollError):
+                tenant = self.bucket(found[1]).tenant if found else ""
+        finally:
+            super().__exit__(*exception)
+        if found and tenant:
+            raise of_other_tenant(found[1], tenant) from None
+
+
+def of_other_tenant(bucket: str, tenant: str) -> NotFound:
+    return NotFound(
+        f"bucket {bucket!r} belongs to tenant {tenant}; use a key of one of its users", code="NoSuchBucket"
+    )
+
+
+def connect(settings: Settings | None = None) -> Client:
+    """A client for the cluster that the options name.
+
+    With `--endpoint` it uses only that peer; otherwise a profile says where the cluster is. Keys come from the options
+    (`given_keys`); otherwise the profile's session or keys are used (`resolve`). Raises NotFound (code NoSuchProfile)
+    if there is neither an endpoint nor a profile, Invalid for options that are not valid.
+    """
+    settings = settings or current()
+    return client_of(resolve(settings), settings)
+
+
+def client_of(profile: Profile, settings: Settings) -> Client:
+    """A client for the profile that `resolve(settings)` has returned. It prints its notices on stderr. Use it instead
+    of `connect` after `resolve`, as a secret key on stdin can be read only once."""
+    patience_s = PATIENCE_S if settings.patience is None else settings.patience
+    client = _Client.from_profile(profile, pin=settings.endpoint is not None, patience_s=patience_s)
+    client.on_trouble(note)
+    return client
+
+
+def connect_async(settings: Settings) -> AsyncClient:
+    """An asynchronous client for the cluster that the options name, for commands that follow events. It ignores
+    --patience. Raises NotFound (code NoSuchProfile) without a cluster, Invalid for options that are not valid."""
+    from peer.client.aio import AsyncClient  # imported here, as aiohttp is slow to import
+
+    return AsyncClient.from_profile(resolve(settings), pin=settings.endpoint is not None)
+
+
+def resolve(settings: Settings) -> Profile:
+    """The profile to connect with. An endpoint, keys or a CA file from options or the environment replace the stored
+    ones; such keys also displace the session token. Without --endpoint, warns if others can read the profile file. With
+    --endpoint and no --profile, stored credentials are used only if they are for that cluster; finding that out may
+    send requests.
+
+    Raises NotFound (code NoSuchProfile) if the named profile does not exist, or if there is neither an endpoint nor a
+    default profile. Raises Invalid for options or a profile that are not valid.
+    """
+    keys = given_keys(settings)
+    if settings.endpoint is None:
+        profile = load_profile(settings.profile)
+        _warn_if_readable()
+    elif settings.profile is not None:
+        profile = replace(load_profile(settings.profile), endpoints=(settings.endpoint,))
+    else:
+        profile = _profile_of_endpoint(settings.endpoint, settings.ca_file)
+    if keys is not None:
+        profile = replace(profile, access_key=keys[0], secret_key=keys[1], token=None)
+    if settings.ca_file is not None:
+        profile = replace(profile, ca_file=settings.ca_file)
+    return profile
+
+
+def _profile_of_endpoint(endpoint: str, ca_file: str | None) -> Profile:
+    """A profile with only this endpoint. Its credentials are those of a stored profile that has the endpoint, or else
+    of one for the same host and the same cluster. Among several, the default profile wins. If none matches, the result
+    has no name and no credentials.
+
+    Sends requests to find out the cluster, but only if a profile has the host and none has the endpoint. `ca_file`: the
+    value of --ca-file.
+    """
+    url = normal_url(endpoint)
+    with suppress(AtollError):  # a broken profile file must not matter if it is not needed
+        profiles = read_profiles()
+        ordered = sorted(profiles.usable.values(), key=lambda profile: profile.name != profiles.default)
+        for profile in ordered:
+            if url in map(normal_url, profile.endpoints):
+                return replace(profile, endpoints=(endpoint,))
+        for profile in ordered:
+            if _host(url) in map(_host, profile.endpoints) and _is_of_cluster(url, profile, ca_file):
+                return replace(profile, endpoints=(endpoint,))
+    return Profile("", (endpoint,))
+
+
+def _is_of_cluster(url: str, profile: Profile, ca_file: str | None) -> bool:
+    """Whether the normalised `url` leads to the profile's cluster, as a peer or a proxy. Asks `url` and the profile's
+    endpoints for their members; `url` gets no credentials. `ca_file`: the value of --ca-file.
+
+    If both answer, they must have a member in common. If only one does, an address of the other must be among its
+    members. This prevents mistakes, not attacks: a server can claim any members, and only TLS proves who it is.
+    """
+    there = members_of(Profile("", (url,), ca_file=ca_file or profile.ca_file))
+    listed = any(normal_url(known) in there.values() for known in profile.endpoints)
+    # --endpoint is often given because the profile's peer hangs. If it is listed, its answer is not waited for long.
+    ours = members_of(replace(profile, ca_file=profile.ca_file or ca_file), brief=listed)
+    if there and ours:
+        return not there.keys().isdisjoint(ours)
+    return listed or url in ours.values()
+
+
+def members_of(profile: Profile, *, brief: bool = False) -> dict[str, str]:
+    """The id and the normalised API address of each member, as one of the profile's endpoints reports them; {} if that
+    fails. Does not retry. The profile's credentials are sent only if the peer refuses to answer without them.
+    `brief`: as for `Client.members`."""
+    # Without credentials first, because a session that has ended would be refused.
+    anonymous = replace(profile, access_key=None, secret_key=None, token=None)
+    with suppress(AtollError):
+        try:
+            with Client.from_profile(anonymous, pin=True, patience_s=0.0) as client:
+                nodes = client.members(brief=brief)
+        except (Denied, NotFound):  # peers of earlier versions name their members only to operators
+            if profile == anonymous:
+                raise
+            with Client.from_profile(profile, pin=True, patience_s=0.0) as client:
+                nodes = client.nodes()
+        return {node.id: normal_url(node.api_url) for node in nodes if node.api_url}
+    return {}
+
+
+def _host(url: str) -> str:
+    """The host name or IP address of an endpoint, without scheme and port."""
+    return str(urlsplit(normal_url(url)).hostname)
+
+
+def given_keys(settings: Settings) -> tuple[str, str] | None:
+    """The access key and the secret key from --credentials-file, or else from --access-key with --secret-key-file or
+    ATOLL_SECRET_KEY. None if none of the three options is set.
+
+    A flag --access-key or --secret-key-file overrides a credentials file that only the environment or the config file
+    names. Raises Invalid if only one key is found, or a file cannot be read.
+    """
+    flagged = settings.flagged
+    overridden = "credentials_file" not in flagged and not flagged.isdisjoint(
+        ("access_key", "secret_key_file")
+    )
+    if settings.credentials_file is not None and not overridden:
+        return keys_in(settings.credentials_file)
+    secret = os.environ.get("ATOLL_SECRET_KEY")
+    if settings.secret_key_file is not None:
+        secret = read_secret(settings.secret_key_file)
+    if settings.access_key is None and settings.secret_key_file is None:
+        return None
+    if not settings.access_key or not secret:
+        raise Invalid(
+            "--access-key and its secret belong together: give ATOLL_SECRET_KEY or --secret-key-file FILE as well"
+        )
+    return settings.access_key, secret
+
+
+def read_secret(name: str) -> str:
+    """Read the secret from the file `name`, or one line from stdin for `-`. White space around it is removed. Raises
+    Invalid if it is empty or cannot be read."""
+    try:
+        text = text_of(sys.stdin.buffer.readline(), "stdin") if name == "-" else read_text(Path(name))
+    except OSError as problem:
+        raise Invalid(f"{name} cannot be read: {problem.strerror}") from None
+    if not text.strip():
+        raise Invalid(f"{name} is empty; it should hold a secret key")
+    return text.strip()
+
+
+def keys_in(path: Path) -> tuple[str, str]:
+    """Read the access key and the secret key from a credentials file. Raises Invalid."""
+    return _credentials_in(path)[:2]
+
+
+def _credentials_in(path: Path) -> tuple[str, str, str]:
+    """The two keys, and the region or "". The file is read once, as it may be a pipe."""
+    wanted = "it should hold access_key and secret_key, like a peer's root.json"
+    try:
+        keys = json.loads(read_text(path))
+    except OSError as problem:
+        raise Invalid(f"{path} cannot be read: {problem.strerror}") from None
+    except json.JSONDecodeError as problem:
+        raise Invalid(f"{path}, line {problem.lineno}, is not JSON ({problem.msg}); {wanted}") from None
+    except RecursionError:
+        keys = None
+    access_key, secret_key = (_text(keys, name) for name in ("access_key", "secret_key"))
+    if not access_key or not secret_key:
+        missing = "secret_key" if access_key else "access_key"
+        raise Invalid(f"{path} has no {missing}, or an empty one; {wanted}")
+    return access_key, secret_key, _text(keys, "region")
+
+
+def store_credentials(keys: Path | None, ca: str | None) -> dict[str, str] | None:
+    """The keys, region and certificate authorities for the S3 store of a backup; None without either file."""
+    found = {}
+    try:
+        if keys is not None:
+            found["access_key"], found["secret_key"], region = _credentials_in(keys.expanduser())
+            if region:
+                found["region"] = region
+        if ca is not None:
+            found["ca"] = read_text(Path(ca).expanduser())
+    except OSError as problem:
+        raise Invalid(f"{problem.filename} cannot be read: {problem.strerror}") from None
+    return found or None
+
+
+def _text(keys: Any, name: str) -> str:
+    """A key from a credentials file, where it may also be a number; "" if it is missing."""
+    value = keys.get(name) if isinstance(keys, dict) else None
+    return str(value).strip() if isinstance(value, str | int) and not isinstance(value, bool) else ""
+
+
+def _warn_if_readable() -> None:
+    """Print a warning if the profile file, which holds the keys, grants any permission to group or others."""
+    with suppress(OSError):
+        if config_path().stat().st_mode & 0o077:
+            note(f"warning: others can read the keys in {config_path()}; run: chmod 600 {config_path()}")
+
+
+def note(text: str) -> None:
+    """Print a message on stderr, with control characters other than line breaks made visible."""
+    click.echo(clean_lines(text), err=True)
+
+
+def can_ask() -> bool:
+    """Whether the user can be asked: stdin is a terminal, and --no-input was not given."""
+    return not current().no_input and sys.stdin.isatty()
+
+
+def confirm_or_warn(danger: str) -> None:
+    """Ask whether to go on despite `danger`, a sentence without its full stop. Raises UnsafeRefusal unless the answer
+    is yes. With --yes, or if no prompt is possible, only prints a warning."""
+    if can_ask() and not current().yes:
+        confirm(f"{danger}. Go on?")
+    else:
+        note(f"warning: {danger}")
+
+
+def confirm(question: str) -> None:
+    """Ask the user, unless `--yes` was given. Raises UnsafeRefusal (exit code 6) unless the answer is yes, also with
+    --no-input or without a terminal."""
+    if current().yes:
+        return
+    if not can_ask():
+        raise UnsafeRefusal(f"{question} Cannot ask here, so nothing was done; use --yes to agree")
+    if not click.confirm(question, default=False, err=True):
+        raise UnsafeRefusal("not confirmed, so nothing was done")
+
+
+def split_target(text: str) -> tuple[str, str]:
+    """Split BUCKET/KEY into (bucket, key), ignoring a leading s3:// or atoll://. The key is "" if there is none. Raises
+    UsageError if the bucket part is empty."""
+    bucket, _, key = without_scheme(text).partition("/")
+    if not bucket:
+        raise click.UsageError(f"{text!r} names no bucket; write BUCKET/KEY")
+    return bucket, key
+
+
+def need_key(text: str) -> tuple[str, str]:
+    """Split BUCKET/KEY into (bucket, key). Raises UsageError if either part is empty."""
+    bucket, key = split_target(text)
+    if not key:
+        raise click.UsageError(f"{text!r} names no object; write BUCKET/KEY")
+    return bucket, key
+
+
+@contextmanager
+def explain_folder(client: Client, bucket: str, key: str) -> Iterator[None]:
+    """For commands that have -r: if the block raises NoSuchKey and there are objects below KEY/, raise a NoSuchKey that
+    says so instead. Finding that out takes a request."""
+    try:
+        yield
+    except NotFound as problem:
+        if problem.code == "NoSuchKey" and _is_folder(client, bucket, key):
+            words = f"{bucket}/{key} is a folder; give -r for everything in it"
+            raise NotFound(words, code=problem.code) from None
+        raise
+
+
+def _is_folder(client: Client, bucket: str, key: str) -> bool:
+    """Whether there is an object below KEY/; False if that cannot be found out."""
+    with suppress(AtollError):
+        return bool(client.list_page(bucket, key.removesuffix("/") + "/", limit=1).objects)
+    return False

@@ -1,0 +1,430 @@
+"""The requests that clients send: put, get, range, head, delete, list. Each is assembled from prepared bytes.
+
+Each class is a `load.Source` for one client. Keys consist of letters, digits, dashes and slashes, so they need no escaping.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import json
+import random
+import re
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import lru_cache
+from itertools import cycle, pairwise
+from urllib.parse import quote
+
+from tools.lab.bench.bodies import Bodies
+from tools.lab.bench.load import MORE
+from tools.lab.bench.wire import Endpoint, Part
+
+NEXT = re.compile(rb'"next"\s*:\s*("(?:[^"\\]|\\.)*"|null)\s*\}\s*$')
+REPEATED_S = 300.0
+KEY = re.compile(rb"<Key>([^<]*)<")
+ENTRY = re.compile(rb"(?:<Key>|<CommonPrefixes>\s*<Prefix>)([^<]*)<")
+TOKEN = re.compile(rb"<NextContinuationToken>([^<]+)<")
+
+
+@dataclass(frozen=True, slots=True)
+class Heads:
+    """Builds request heads for one bucket with one access key."""
+
+    bucket: str
+    access_key: str
+    secret_key: str
+    _ends: dict[tuple[Endpoint, int | None], bytes] = field(
+        default_factory=dict, init=False, repr=False, compare=False
+    )
+
+    @property
+    def base(self) -> str:
+        """The bucket's path in the HTTP API."""
+        return f"/v1/buckets/{self.bucket}"
+
+    def of_object(self, method: str, name: str, endpoint: Endpoint, length: int | None = None) -> bytes:
+        """The head of a request for an object, whose `name` must be URL-escaped already. `length`: the bytes of the
+        body; None if no body follows."""
+        return f"{method} {self.base}/objects/{name}".encode() + self.after_key(endpoint, length)
+
+    def after_key(self, endpoint: Endpoint, length: int | None = None) -> bytes:
+        """The part of a head after the path. It is built once for each endpoint and length."""
+        found = self._ends.get((endpoint, length))
+        if found is None:
+            body = "" if length is None else f"Content-Length: {length}\r\n"
+            found = self._ends[endpoint, length] = (
+                f" HTTP/1.1\r\nHost: {endpoint.header}\r\n"
+                f"Authorization: Bearer {self.access_key}:{self.secret_key}\r\n{body}\r\n"
+            ).encode()
+        return found
+
+    def whole(self, method: str, path: str, endpoint: Endpoint, body: bytes = b"") -> list[Part]:
+        """A complete request for any path of the HTTP API, for use outside the measurement. Only PUT and POST may have
+        a `body`, a short one."""
+        length = len(body) if method in ("PUT", "POST") else None
+        head = f"{method} {path}".encode() + self.after_key(endpoint, length)
+        return [head + body]
+
+
+class S3Heads(Heads):
+    """Builds signed request heads for the S3 port. The signature does not cover the body, as with rclone."""
+
+    __slots__ = ()
+
+    def of_object(self, method: str, name: str, endpoint: Endpoint, length: int | None = None) -> bytes:
+        """The signed head of a request for an object. Without `length`, it is reused for up to REPEATED_S."""
+        if length is not None:
+            return self.signed(method, f"/{self.bucket}/{name}", "", endpoint, length)
+        # Signatures are valid for 15 minutes, so reads repeat them: signing would slow the generator down.
+        return _read_head(self, method, f"/{self.bucket}/{name}", endpoint, time.monotonic() // REPEATED_S)
+
+    def signed(
+        self,
+        method: str,
+        path: str,
+        query: str,
+        endpoint: Endpoint,
+        length: int | None = None,
+        more: str = "",
+    ) -> bytes:
+        """The signed head of any request. `query`: parameters in alphabetical order, each with a value. `path` and
+        `query` must be URL-escaped already. `more`: further header lines, each with its line end; they are not signed."""
+        date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+        signed = "host;x-amz-content-sha256;x-amz-date"
+        canonical = (
+            f"{method}\n{path}\n{query}\nhost:{endpoint.header}\nx-amz-content-sha256:UNSIGNED-PAYLOAD\nx-amz-date:{date}\n\n"
+            f"{signed}\nUNSIGNED-PAYLOAD"
+        )
+        scope = f"{date[:8]}/us-east-1/s3/aws4_request"
+        text = f"AWS4-HMAC-SHA256\n{date}\n{scope}\n{hashlib.sha256(canonical.encode()).hexdigest()}"
+        signature = hmac.digest(_signing_key(self.secret_key, date[:8]), text.encode(), "sha256").hex()
+        body = "" if length is None else f"Content-Length: {length}\r\n"
+        return (
+            f"{method} {path}{'?' * bool(query)}{query} HTTP/1.1\r\nHost: {endpoint.header}\r\n"
+            "x-amz-content-sha256: UNSIGNED-PAYLOAD\r\n"
+            f"x-amz-date: {date}\r\nAuthorization: AWS4-HMAC-SHA256 Credential={self.access_key}/{scope}, "
+            f"SignedHeaders={signed}, Signature={signature}\r\n{body}{more}\r\n"
+        ).encode()
+
+
+@lru_cache(20_000)
+def _read_head(heads: S3Heads, method: str, path: str, endpoint: Endpoint, _: float) -> bytes:
+    """The signed head of a request without a body, cached. The last argument numbers the period of REPEATED_S, so that
+    each period gets a new signature."""
+    return heads.signed(method, path, "", endpoint)
+
+
+@lru_cache(4)
+def _signing_key(secret_key: str, day: str) -> bytes:
+    """Derive the key with which S3 requests of `day` (YYYYMMDD) are signed."""
+    key = f"AWS4{secret_key}".encode()
+    for part in (day, "us-east-1", "s3", "aws4_request"):
+        key = hmac.digest(key, part.encode(), "sha256")
+    return key
+
+
+class _Source:
+    """What all sources have in common. By default, bodies are dropped, status 200 is right and no units are counted."""
+
+    keep = False
+    head_only = False
+    want: tuple[int, ...] = (200,)
+
+    def __init__(self, heads: Heads) -> None:
+        self.heads = heads
+
+    def judge(self, status: int, length: int, body: bytes) -> str:
+        """Return "" if the answer's status is one of `want`, else "status N". Length and body are not checked."""
+        return "" if status in self.want else f"status {status}"
+
+    def weigh(self, length: int) -> tuple[int, int]:
+        """(bytes moved, keys counted) of the last request: the answer's `length`, and 0."""
+        return length, 0
+
+
+class Put(_Source):
+    """Stores bodies of one size under the given names, until there are no more names."""
+
+    def __init__(self, heads: Heads, bodies: Bodies, names: Iterable[str], size: int) -> None:
+        """Sources that are given the same iterator as `names` divide its names among them."""
+        super().__init__(heads)
+        self._bodies = bodies
+        self._names = iter(names)
+        self._size = size
+
+    def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        """The PUT request for the next name; None if no name is left."""
+        name = next(self._names, None)
+        if name is None:
+            return None
+        head = self.heads.of_object("PUT", name, endpoint, self._size)
+        if self._size <= self._bodies.piece:
+            return [head + self._bodies.small(name, self._size)]
+        parts: list[Part] = [head]
+        for stamp, rest in self._bodies.pieces(name, self._size):
+            parts += (stamp, rest)
+        return parts
+
+    def weigh(self, length: int) -> tuple[int, int]:
+        """(bytes moved, keys counted) of the last request: the size of the body sent, and 0."""
+        return self._size, 0
+
+
+class Get(_Source):
+    """Reads the given objects again and again. `verify`: compare every byte."""
+
+    method = "GET"
+
+    def __init__(
+        self, heads: Heads, bodies: Bodies, names: Sequence[str], size: int, *, verify: bool
+    ) -> None:
+        """`names` must not be empty. `size`: the length in bytes that each object must have."""
+        super().__init__(heads)
+        self.keep = verify
+        self._bodies = bodies
+        self._names = cycle(names)
+        self._size = size
+        self._asked = ""
+
+    def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        """The request for the next name, which is remembered for `judge`."""
+        self._asked = next(self._names)
+        return [self.heads.of_object(self.method, self._asked, endpoint)]
+
+    def judge(self, status: int, length: int, body: bytes) -> str:
+        """What is wrong with the answer's status, length or (only with `verify`) bytes; "" if nothing is."""
+        if status != 200:
+            return f"status {status}"
+        if length != self._size:
+            return "wrong length"
+        if self.keep and not self._bodies.matches(self._asked, self._size, body):
+            return "wrong bytes"
+        return ""
+
+
+class Head(Get):
+    """Sends HEAD requests for the given objects and checks the length in the answer."""
+
+    method = "HEAD"
+    head_only = True
+
+    def __init__(self, heads: Heads, bodies: Bodies, names: Sequence[str], size: int) -> None:
+        """`size`: the length in bytes that each answer must report."""
+        super().__init__(heads, bodies, names, size, verify=False)
+
+    def weigh(self, length: int) -> tuple[int, int]:
+        """(0, 0): a HEAD counts neither bytes nor keys."""
+        return 0, 0
+
+
+class S3Range(_Source):
+    """Reads ranges at random, unaligned offsets of one object through the S3 port. `verify`: compare every byte."""
+
+    want = (206,)
+
+    def __init__(
+        self, heads: S3Heads, bodies: Bodies, name: str, size: int, length: int, *, verify: bool
+    ) -> None:
+        """`size`: the bytes of the object. `length`: those of each range."""
+        super().__init__(heads)
+        self.keep = verify
+        self._signed = heads.signed
+        self._bodies = bodies
+        self._name = name
+        self._size = size
+        self._length = length
+        self._start = 0
+
+    def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        """The request for another range; never None."""
+        self._start = random.randint(0, self._size - self._length)
+        asked = f"Range: bytes={self._start}-{self._start + self._length - 1}\r\n"
+        return [self._signed("GET", f"/{self.heads.bucket}/{self._name}", "", endpoint, more=asked)]
+
+    def judge(self, status: int, length: int, body: bytes) -> str:
+        """What is wrong with the answer's status, length or (only with `verify`) bytes; "" if nothing is."""
+        if wrong := super().judge(status, length, body):
+            return wrong
+        if length != self._length:
+            return "wrong length"
+        return (
+            "wrong bytes" if self.keep and body != self._bodies.span(self._name, self._start, length) else ""
+        )
+
+
+class Delete(_Source):
+    """Deletes the given keys. They come from a listing, so they are escaped here. A key that is gone already is no
+    error."""
+
+    want = (200, 204, 404)
+
+    def __init__(self, heads: Heads, keys: Iterator[str]) -> None:
+        """Sources that are given the same iterator as `keys` divide its keys among them."""
+        super().__init__(heads)
+        self._keys = keys
+
+    def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        """The DELETE request for the next key; None if no key is left."""
+        key = next(self._keys, None)
+        if key is None:
+            return None
+        return [self.heads.of_object("DELETE", quote(key, safe="/"), endpoint)]
+
+    def weigh(self, length: int) -> tuple[int, int]:
+        """(0, 1): a DELETE counts no bytes and one key."""
+        return 0, 1
+
+
+class List(_Source):
+    """Lists keys page by page, and starts again after the last page. Units are keys.
+
+    With `verify`, every page is parsed and its keys must ascend. Without it only the last page is; the others count as
+    `limit` keys each. Either way a complete listing must have `total` keys.
+    """
+
+    keep = True
+
+    def __init__(self, heads: Heads, prefix: str, limit: int, total: int, *, verify: bool) -> None:
+        """`limit`: the keys to ask for in each page. `total`: how many keys begin with `prefix`."""
+        super().__init__(heads)
+        self._path = f"GET {heads.base}/objects?prefix={quote(prefix, safe='')}&limit={limit}"
+        self._limit = limit
+        self._total = total
+        self._verify = verify
+        self._after: str | None = None
+        self._walked = 0
+        self._last = ""
+        self._keys = 0
+
+    def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        """The request for the next page; never None. Only `judge` advances the listing."""
+        after = "" if self._after is None else f"&after={quote(self._after, safe='')}"
+        return [(self._path + after).encode() + self.heads.after_key(endpoint)]
+
+    def judge(self, status: int, length: int, body: bytes) -> str:
+        """Return what is wrong with a page; "" if nothing is. Without `verify`, a page before the last needs only
+        status 200 and a `next` marker. A valid page also advances the listing, so call this once for each answer."""
+        if status != 200:
+            return f"status {status}"
+        match = NEXT.search(body, max(len(body) - 8192, 0))
+        if match is None or self._verify or match[1] == b"null":
+            return self._whole(body)
+        self._after = json.loads(match[1])
+        self._keys = self._limit
+        self._walked += self._keys
+        return ""
+
+    def _whole(self, body: bytes) -> str:
+        """Parse a whole page and advance the listing. Returns "", or what is wrong: the page is malformed, its keys are
+        out of order (only with `verify`), or the listing ends with another number of keys than `total`."""
+        try:
+            page = json.loads(body)
+            keys = [entry["key"] for entry in page["objects"]]
+            self._after = page["next"]
+        except (ValueError, KeyError, TypeError):
+            return "not a listing"
+        self._keys = len(keys)
+        self._walked += self._keys
+        if self._verify and not all(a < b for a, b in zip([self._last, *keys], keys, strict=False)):
+            return "keys out of order"
+        self._last = keys[-1] if keys else self._last
+        if self._after is None:
+            walked, self._walked, self._last = self._walked, 0, ""
+            if walked != self._total:
+                return "wrong number of keys"
+        return ""
+
+    def weigh(self, length: int) -> tuple[int, int]:
+        """(bytes, keys) of the page that was judged last. A page that was not parsed counts as `limit` keys."""
+        return length, self._keys
+
+
+class S3List(_Source):
+    """Lists keys page by page through the S3 port, and starts again after the last page. Units are keys.
+
+    With `verify`, the keys must ascend, and a complete listing must have `total` keys.
+    """
+
+    keep = True
+
+    def __init__(
+        self, heads: S3Heads, prefix: str, limit: int, total: int = 0, *, verify: bool = False
+    ) -> None:
+        """`limit`: the keys to ask for in each page. `total`: how many keys begin with `prefix`; only for `verify`."""
+        super().__init__(heads)
+        self._signed = heads.signed
+        self._query = f"list-type=2&max-keys={limit}&prefix={quote(prefix, safe='')}"
+        self._total = total
+        self._verify = verify
+        self._token = ""
+        self._walked = 0
+        self._last = b""
+        self._keys = 0
+
+    def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        """The request for the next page; never None. Only `judge` advances the listing."""
+        return [self._signed("GET", f"/{self.heads.bucket}", self._token + self._query, endpoint)]
+
+    def judge(self, status: int, length: int, body: bytes) -> str:
+        """Return what is wrong with a page; "" if nothing is. An empty page is wrong. The keys' order and total are
+        checked only with `verify`. Status 200 also advances the listing, so call this once for each answer."""
+        if status != 200:
+            return f"status {status}"
+        token = TOKEN.search(body)
+        self._token = "" if token is None else f"continuation-token={quote(token[1].decode(), safe='')}&"
+        self._keys = body.count(b"<Key>")
+        wrong = self._check(KEY.findall(body)) if self._verify else ""
+        return wrong if self._keys else "no keys"
+
+    def _check(self, keys: list[bytes]) -> str:
+        """Count the keys of a page. Returns "", or what is wrong with their order or, on the last page, their number."""
+        chain, walked = [self._last, *keys], self._walked + len(keys)
+        self._last, self._walked = (chain[-1], walked) if self._token else (b"", 0)
+        if not all(a < b for a, b in pairwise(chain)):
+            return "keys out of order"
+        return "" if self._token or walked == self._total else "wrong number of keys"
+
+    def weigh(self, length: int) -> tuple[int, int]:
+        """(bytes, keys) of the page that was judged last."""
+        return length, self._keys
+
+
+class S3Folders(_Source):
+    """Lists folders through the S3 port, one after the other and again and again. A listing is one operation, however
+    many pages it takes, and its keys and folders are always compared."""
+
+    keep = True
+
+    def __init__(
+        self, heads: S3Heads, folders: Mapping[str, Sequence[str]], *, flat: bool = False, most: int = 1000
+    ) -> None:
+        """`folders`: the entries that each prefix must have. `flat`: list without a delimiter. `most`: ask
+        for no more entries."""
+        super().__init__(heads)
+        self._signed = heads.signed
+        self._query = f"{'' if flat else 'delimiter=%2F&'}list-type=2&max-keys={most}"
+        self._most = most
+        self._folders = cycle(folders.items())
+        self._prefix = self._token = ""
+        self._wanted: Sequence[str] = ()
+        self._entries: list[str] = []
+
+    def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        """The request for the next page of this folder, or for the first of the next; never None."""
+        if not self._token:
+            (self._prefix, self._wanted), self._entries = next(self._folders), []
+        query = f"{self._token}{self._query}&prefix={quote(self._prefix, safe='')}"
+        return [self._signed("GET", f"/{self.heads.bucket}", query, endpoint)]
+
+    def judge(self, status: int, length: int, body: bytes) -> str:
+        """Return what is wrong with the listing, MORE if it has another page, else ""."""
+        self._entries += (one.decode(errors="replace") for one in ENTRY.findall(body))
+        token = None if status != 200 or len(self._entries) >= self._most else TOKEN.search(body)
+        self._token = "" if token is None else f"continuation-token={quote(token[1], safe='')}&"
+        if status != 200:
+            return f"status {status}"
+        if self._token:
+            return MORE
+        return "" if self._entries == list(self._wanted[: self._most]) else "wrong entries"

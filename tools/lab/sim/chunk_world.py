@@ -1,0 +1,282 @@
+"""One seeded run of one peer's chunk store: clients store, read and delete while the power fails.
+
+Checked: an acknowledged chunk or fragment that no client deleted reads back whole after any number of crashes (P2). No read
+ever returns wrong bytes (P5). The segments' state machine never breaks one of its invariants.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections import Counter
+from dataclasses import dataclass, field
+from typing import Any
+
+from blake3 import blake3
+
+from peer.errors import Corrupt, NotFound
+from peer.replication.chunks.rows import (
+    BOTH,
+    COPIES,
+    LIVE,
+    chunk_key,
+    decode_chunk_row,
+    encode_chunk_row,
+    named_extents,
+    tables_of,
+)
+from peer.replication.fragments.names import fragment_name
+from peer.storage.records import Extent, pack_trailer
+from peer.storage.segments import InvariantError
+from tools.lab.sim.chunkfiles import SimChunkFiles, file_name
+from tools.lab.sim.disk import SimDisk, SimRows
+from tools.lab.sim.env import SimEnv
+from tools.lab.sim.files import SimFiles
+from tools.lab.sim.loop import VirtualLoop
+from tools.lab.sim.story import Story
+
+CONTROLS = {
+    "row_before_sync": "the row is committed before a sync covers the bytes",
+    "sync_before_write_returned": "the sync began before the write returned",
+    "punch_before_removal": "an extent is punched before the removal of its row is durable",
+    "punch_under_reader": "a reader does not pin the extent",
+    "scrub_before_adoption": "after the rows were lost, bytes without a row are punched before adoption has read them",
+    "scrub_chunks_only": "scrub punches the records that no row of a copy names",
+}
+SEEDS_A_CONTROL = 8
+POWER = 8
+ROWS_LOST = 0.15
+"""The share of crashes in which the rows are lost as well."""
+
+
+@dataclass
+class ChunkResult:
+    problems: list[str]
+    counts: Counter[str]
+    digest: str
+
+
+@dataclass
+class ChunkWorld:
+    """The machine, the process on it, and what its clients know."""
+
+    seed: int
+    unsafe: frozenset[str] = frozenset()
+    operations: int = 400
+    problems: list[str] = field(default_factory=list)
+    counts: Counter[str] = field(default_factory=Counter)
+
+    def __post_init__(self) -> None:
+        """Create the event loop and a machine with an empty disk. No process runs yet."""
+        self.loop = VirtualLoop(limit_s=600)
+        self.rng = random.Random(f"chunks {self.seed}")
+        self.story = Story(self.loop.time)
+        self.disk = SimDisk()
+        self.files = SimFiles(self._later)
+        self.acknowledged: dict[bytes, bytes] = {}  # name -> payload, not deleted
+        self.done = 0
+        self.adopting = False
+
+    def run(self) -> ChunkResult:
+        """Run the simulation to its end. A broken invariant or assertion in a task becomes a problem of the result. One
+        in a callback of the disk raises Crashed. A run that hangs raises Deadlock or Stuck."""
+        try:
+            self.loop.run(self._main())
+        except (InvariantError, AssertionError) as error:
+            self.problems.append(f"{type(error).__name__}: {error}")
+        return ChunkResult(self.problems, self.counts, self.story.digest())
+
+    def _later(self, act: Any) -> None:
+        """Run `act` after a random time, so that disk operations end in any order."""
+        slow = 20 if self.rng.random() < 0.1 else 1
+        self.loop.call_later(0.0002 + 0.002 * slow * self.rng.random(), act)
+
+    def _start(self) -> None:
+        """Start a process on the machine's files and rows. Each row whose extent is lost adds a problem."""
+        self.env = SimEnv(self.loop, "peer", f"{self.seed} {self.counts['crash']}")
+        self.env.on_task_failure = lambda _, error: self.problems.append(f"{type(error).__name__}: {error}")
+        self.rows = SimRows(self.disk, self.env, self.rng, self.story)
+        named = named_extents(self.rows)
+        adopting = self.adopting and "scrub_before_adoption" not in self.unsafe
+        self.chunks = SimChunkFiles(self.files, named, adopting=adopting, unsafe=self.unsafe)
+        for name, extent, reason in self.chunks.lost:
+            self.problems.append(f"lost after a crash: {name.hex()[:8]} at {extent}: {reason}")
+
+    async def _adopt(self) -> None:
+        """Recover from the loss of all rows: write a new row for each intact record, as adoption does. Before that,
+        report every record as stray, as scrub would. The state machine should refuse to punch them; those that it
+        queues are only counted, as "punched unadopted"."""
+        machine = self.chunks.machine
+        segments = sorted(segment.id for segment in machine.all.values() if segment.earlier)
+        found = {segment: self.chunks.scan(segment) for segment in segments}
+        for _, extent in (record for segment in segments for record in found[segment]):
+            self.counts["punched unadopted"] += machine.stray(extent)
+        self.chunks.pump(flush=True)
+        await self.env.sleep(0.2)
+        for segment in (one for one in segments if file_name(one) in self.files.names()):
+            for name, extent in self.chunks.scan(segment):
+                if self._find(name) is None:
+                    await self._commit(name, extent)
+                    machine.adopt(extent)
+                    self.counts["adopted"] += 1
+            machine.adopted(segment)
+        self.adopting = False
+
+    def _scrub(self) -> None:
+        """Have the records of earlier starts punched that no row names (FRAG-8)."""
+        named = set(named_extents(self.rows, kinds=[COPIES] if "scrub_chunks_only" in self.unsafe else BOTH))
+        machine = self.chunks.machine
+        for segment in sorted(segment.id for segment in machine.all.values() if segment.earlier):
+            if file_name(segment) in self.files.names():
+                strays = [extent for name, extent in self.chunks.scan(segment) if (name, extent) not in named]
+                self.counts["strays"] += sum(machine.stray(extent) for extent in strays)
+
+    def _check_everything(self) -> None:
+        """Add a problem for each acknowledged chunk without a row, and for each row whose bytes cannot be read."""
+        rows = dict(named_extents(self.rows))
+        for name in sorted(self.acknowledged):
+            if name not in rows:
+                self.problems.append(f"acknowledged chunk {name.hex()[:8]} has no row")
+        for name, extent in rows.items():
+            try:
+                self.chunks.read(extent, name)
+                self.counts["read after a crash"] += 1
+            except (Corrupt, NotFound) as error:
+                self.problems.append(f"row without its bytes: {error}")
+
+    async def _main(self) -> None:
+        """Let clients work until a crash, then check everything; repeat that until enough operations are done or a
+        problem is found. If the last crash loses the rows, nothing is checked after it."""
+        self._start()
+        while self.done < self.operations and not self.problems:
+            if self.adopting:
+                await self._adopt()
+            self._check_everything()
+            if self.rng.random() < 0.3:
+                self._scrub()
+            clients = [self.env.spawn(self._client(), "client") for _ in range(6)]
+            await asyncio.sleep(0.05 + 0.4 * self.rng.random() ** 2)
+            for client in clients:
+                client.cancel()
+            await asyncio.gather(*clients, return_exceptions=True)
+            self._crash()
+        if not self.adopting:
+            self._check_everything()
+
+    def _crash(self) -> None:
+        """Simulate a power loss, in some cases with the loss of all rows, and start the next process."""
+        self.counts["crash"] += 1
+        self.env.kill()
+        self.rows.crash()
+        self.files = self.files.crash(self.rng, self._later)
+        if self.rng.random() < ROWS_LOST:
+            for kind in BOTH:
+                self.disk.tables[kind.chunks].clear()
+            self.adopting = True
+        self._start()
+
+    async def _client(self) -> None:
+        """One client: store, read and delete random chunks for ever."""
+        while True:
+            draw = self.rng.random()
+            if draw < 0.45 or not self.acknowledged:
+                await self._store()
+            elif draw < 0.7:
+                await self._read()
+            else:
+                await self._delete()
+            self.done += 1
+            if self.rng.random() < 0.05:
+                self.chunks.pump(flush=True)
+
+    async def _store(self) -> None:
+        """Store a random chunk, a fragment, or a fragment and a chunk with the very same payload."""
+        payload = self.rng.randbytes(self.rng.choice([10, 4000, 5000, 20_000, 60_000]))
+        draw, chunk, index = self.rng.random(), self.rng.randbytes(32), self.rng.randrange(6)
+        if draw < 0.5:
+            payload += pack_trailer(chunk, 4, index, 4 * len(payload))
+            await self._put(payload, fragment_name(4, index, chunk))
+            self.counts["fragments"] += 1
+        if draw > 0.4:
+            await self._put(payload, b"")
+
+    async def _put(self, payload: bytes, fragment: bytes) -> None:
+        """Store the bytes, then the row. Only then it counts as acknowledged."""
+        name = fragment or blake3(payload).digest()
+        future = self.env.future()
+        chunks = self.chunks
+        chunks.append(payload, lambda got: None if future.done() else future.set_result(got), fragment)
+        extent = await future
+        assert isinstance(extent, Extent)
+        await self._commit(name, extent)
+        chunks.machine.named(extent)
+        self.acknowledged[name] = payload
+        self.counts["stored"] += 1
+        self.story.bytes(name)
+
+    async def _read(self) -> None:
+        """Read a random acknowledged chunk while other clients may delete it. Skips a chunk that has no row or cannot
+        be pinned. Adds a problem if its bytes are overwritten or removed during the read."""
+        name = self.rng.choice(sorted(self.acknowledged))
+        payload, extent, machine = self.acknowledged[name], self._find(name), self.chunks.machine
+        if extent is None:
+            return
+        pinned = "punch_under_reader" not in self.unsafe
+        if pinned and not machine.pin(extent):
+            self.counts["gone before it was pinned"] += 1
+            return
+        try:
+            await self.env.sleep(0.01 * self.rng.random())  # the request waits for a thread
+            found = self.chunks.read_pinned(extent, name)
+            assert found == payload, "wrong bytes served"
+            self.counts["read"] += 1
+            self.story.bytes(name)
+        except (Corrupt, FileNotFoundError) as error:
+            self.problems.append(f"a reader found {extent} overwritten or gone: {error}")
+        finally:
+            if pinned and not self.env.dead and machine is self.chunks.machine:
+                machine.unpin(extent)
+
+    async def _delete(self) -> None:
+        """Delete a random acknowledged chunk, if it has a row: first remove the row, then queue its bytes to be
+        punched. A negative control does it the other way round."""
+        name = self.rng.choice(sorted(self.acknowledged))
+        extent, chunks = self._find(name), self.chunks
+        if extent is None or self.acknowledged.pop(name, None) is None:
+            return
+        if "punch_before_removal" in self.unsafe:
+            chunks.machine.unnamed(extent)
+            chunks.pump(flush=True)
+            await self.env.sleep(0.005)
+        await self._commit(name, None)
+        if "punch_before_removal" not in self.unsafe:
+            chunks.machine.unnamed(extent)
+        chunks.pump()
+        self.counts["deleted"] += 1
+        self.story.bytes(name)
+
+    def _find(self, name: bytes) -> Extent | None:
+        key = chunk_key(name, POWER)
+        row = self.rows.get(tables_of(name).chunks, key)
+        return None if row is None else decode_chunk_row(key, row)[1]
+
+    async def _commit(self, name: bytes, extent: Extent | None) -> None:
+        """Write or delete a row, and wait until that is durable. Raises AssertionError if the commit fails."""
+        future, key = self.env.future(), chunk_key(name, POWER)
+        write = tables_of(name).chunks, key, None if extent is None else encode_chunk_row(key, LIVE, extent)
+        self.rows.commit([write], lambda error: None if future.done() else future.set_result(error))
+        assert await future is None
+
+
+def run_chunk_seed(seed: int, unsafe: frozenset[str] = frozenset()) -> ChunkResult:
+    """Run one seed of the chunk store. `unsafe` names the rules to break, as keys of CONTROLS."""
+    return ChunkWorld(seed, unsafe).run()
+
+
+def hunt(name: str, seeds: int = SEEDS_A_CONTROL) -> tuple[int, str] | None:
+    """Run up to `seeds` seeds with the control `name` of CONTROLS. Returns the first seed that has a problem, and the
+    problem; None if there is none."""
+    for seed in range(seeds):
+        if problems := run_chunk_seed(seed, frozenset({name})).problems:
+            return seed, problems[0]
+    return None

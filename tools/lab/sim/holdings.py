@@ -1,0 +1,99 @@
+"""Reads from simulated disks which copies and fragments they hold, whatever their peers believe."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
+from itertools import combinations
+from typing import NamedTuple
+
+from peer.errors import Corrupt
+from peer.replication.chunks.rows import (
+    BOTH,
+    LIVE,
+    Tables,
+    chunk_partition,
+    decode_chunk_row,
+    decode_reference,
+)
+from peer.replication.fragments.names import COPY
+from peer.storage.records import NAME_BYTES, Extent, unpack_trailer
+from ring.epoch import Epoch
+from tools.lab.sim.cluster import SimPeer
+from tools.lab.sim.disk import SimDisk
+
+Form = tuple[int, int]
+"""(k, index) of a fragment, or COPY."""
+
+
+class Held(NamedTuple):
+    """A copy or fragment on one machine."""
+
+    peer: SimPeer
+    form: Form
+    good: bool
+    """Whether its row and its bytes are intact."""
+    attempts: Mapping[bytes, bool]
+    """Its references, and whether their rows are intact."""
+
+
+def split_key(key: bytes) -> tuple[bytes, Form]:
+    """(chunk name, form) of the row key of a copy or fragment."""
+    return key[-NAME_BYTES:], (key[2], key[3]) if len(key) > 2 + NAME_BYTES else COPY
+
+
+def good_records(disk: SimDisk, tables: Tables) -> dict[bytes, Extent]:
+    """Key -> extent of each copy or fragment whose row is intact and LIVE, and whose bytes are correct."""
+    found = {}
+    for key, row in disk.tables[tables.chunks].items():
+        with suppress(Corrupt):
+            state, extent = decode_chunk_row(key, row)
+            if state == LIVE and extent in disk.extents and disk.name_in(extent) == key[2:]:
+                found[key] = extent
+    return found
+
+
+def length_of(disk: SimDisk, extent: Extent) -> int:
+    """The length of the chunk of which this extent has a good copy or fragment."""
+    return unpack_trailer(disk.extents[extent]).length if extent in disk.sums else extent.length
+
+
+def holdings(peers: Iterable[SimPeer]) -> dict[tuple[int, bytes], list[Held]]:
+    """(partition, chunk name) -> all that these machines have rows of."""
+    found = defaultdict(list)
+    for peer in peers:
+        for tables in BOTH:
+            attempts: dict[bytes, dict[bytes, bool]] = {key: {} for key in peer.disk.tables[tables.chunks]}
+            for key, row in peer.disk.tables[tables.refs].items():
+                of_chunk = attempts.setdefault(key[: tables.name_end], {})
+                of_chunk[key[tables.name_end :]] = False
+                with suppress(Corrupt):
+                    decode_reference(key, row)
+                    of_chunk[key[tables.name_end :]] = True
+            good = good_records(peer.disk, tables)
+            for key, of_chunk in attempts.items():
+                name, form = split_key(key)
+                found[chunk_partition(key), name].append(Held(peer, form, key in good, of_chunk))
+    return found
+
+
+def places(epoch: Epoch, partition: int, coded: bool) -> set[tuple[str | None, Form]]:
+    """Who is to hold which form of a chunk of this partition. None stands for a vacant seat."""
+    if coded and epoch.seats is not None:
+        return {(one, (epoch.seats.code.k, at)) for at, one in enumerate(epoch.seats.holders(partition))}
+    return {(owner, COPY) for owner in epoch.table.owners(partition)}
+
+
+def readable(forms: Iterable[Form]) -> bool:
+    """Whether these restore the chunk."""
+    return any(count >= k for k, count in Counter(k for k, _ in set(forms)).items())
+
+
+def survives(held: Collection[tuple[str, Form]], losses: int) -> bool:
+    """Whether a chunk stays readable if any `losses` places are lost. `held` has pairs (place, form)."""
+    where = sorted({place for place, _ in held})
+    return all(
+        readable(form for place, form in held if place not in gone)
+        for gone in combinations(where, min(losses, len(where)))
+    )
