@@ -1,4 +1,4 @@
-# `make run` shows a live three-peer cluster; `make check` runs the quick tests, `make test` all but the large ones.
+# `make run` shows a live three-peer cluster; `make check` runs the quick tests, `make test` a test of every promise.
 # The Pythons that Atoll is tested with. PYTHON is the first of them that works here and can make an environment.
 TESTED := 3.14 3.13 3.12 3.11
 USABLE := import ensurepip, sqlite3, ssl, sys, sysconfig; sys.exit(sysconfig.get_config_var("Py_GIL_DISABLED") or 0)
@@ -12,7 +12,7 @@ CONDA  := micromamba create --yes --quiet --channel conda-forge --prefix
 # Where this is set, every peer and every command of the tests would compile all of Atoll anew, half of a start's work.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run check test compiled test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients containers lint types lock picture screens clean
+.PHONY: run check test compiled test-slow test-outside test-soak test-figures test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients containers lint types lock picture screens clean
 
 run: $(STAMP)
 	$(BIN)/atoll dev
@@ -30,8 +30,24 @@ check: $(DEV)
 compiled: $(DEV)
 	@$(BIN)/python -m pytest --collect-only -q >/dev/null || true
 
+# The tests that `make test` leaves out, by their markers. `ONLY=tests/cluster/backup` runs those of some folders or files.
+test-slow: compiled
+	$(BIN)/python $(TESTS) -m slow $(ONLY)
+
+test-outside: $(DEV) clients containers
+	$(BIN)/python -m pytest -m outside $(ONLY)
+
+# These two run at their full size, or with `SMALL=1` just far enough to show that they work.
+SIZE = TEST_FULL=$(if $(SMALL),,1)
+test-soak: $(DEV)
+	$(SIZE) TEST_SEEDS=$(SEEDS) TEST_MINUTES=$(MINUTES) $(BIN)/python -m pytest -m soak $(ONLY)
+
+test-figures: $(DEV) clients
+	$(SIZE) $(BIN)/python -m pytest -m figures $(ONLY)
+
+# All five kinds, one test at a time, each at its full size.
 test-full: $(DEV) lint types clients containers
-	TEST_FULL=1 $(BIN)/python -m pytest -m ""
+	$(SIZE) $(BIN)/python -m pytest -m ""
 
 # The suite with the newest and the oldest versions that pyproject.toml allows, instead of the locked ones.
 test-newest test-oldest: test-%: .venv-%/.installed
@@ -46,11 +62,11 @@ test-pythons: $(DEV)
 	  [ -x $$python ] || $(CONDA) $$home/conda python=$$one; \
 	  $(MAKE) --silent VENV=$$home/venv PYTHON=$$python $$home/venv/.installed; \
 	  $$home/venv/bin/python -VV; \
-	  TOUR_VENV=$$home/venv $(BIN)/python -m pytest -m full tests/cluster/peers/test_pythons.py; \
+	  TOUR_VENV=$$home/venv $(BIN)/python -m pytest -m slow tests/cluster/peers/test_pythons.py; \
 	done
 
 acceptance: $(DEV)
-	TEST_FULL=1 $(BIN)/python -m pytest -m full tests/cluster/peers
+	$(SIZE) $(BIN)/python -m pytest -m "slow or soak or figures" tests/cluster/peers
 
 # ceph/s3-tests against three peers; SUITE is a checkout of it. `K=versioning` runs the tests whose names have that word;
 # `CODE=2+1` sets an erasure code.
@@ -65,7 +81,7 @@ s3-tests: $(DEV) .venv-s3-tests/bin/pytest
 test-deps:
 	tests/install-deps.sh
 
-# Large clients of S3, and the stores to import from, which only test-full runs.
+# Large clients of S3, and the stores to import from, for test-outside and test-figures.
 # Those that are no Python packages come from conda-forge, by micromamba.
 clients: .venv-clients/.installed
 .venv-clients/.installed: requirements-clients.txt Makefile | $(DEV)
@@ -75,8 +91,8 @@ clients: .venv-clients/.installed
 	  opentofu terraform-provider-aws s3fs-fuse minio-client minio-server garage seaweedfs; fi
 	@touch $@
 
-# What test-full builds the image with, without a registry, and tries unit and Helm chart with. The base image is this machine's
-# Debian with its Python. Elsewhere, or without root, those tests are skipped.
+# What test-outside builds the image with, without a registry, and tries unit, Helm chart and alerts with. The base image is this
+# machine's Debian with its Python. Elsewhere, or without root, those tests are skipped.
 containers: .venv-containers/.installed
 .venv-containers/.installed: requirements.txt Makefile | $(DEV)
 	rm -rf .venv-containers && mkdir .venv-containers
@@ -87,7 +103,7 @@ containers: .venv-containers/.installed
 	  $(BIN)/python -m pip --python /usr/bin/python3 download --quiet --require-hashes --requirement requirements.txt \
 	    --dest .venv-containers/wheels; fi
 	if command -v micromamba >/dev/null; then $(CONDA) .venv-containers/programs \
-	  docker-compose kubernetes-helm kubernetes-server etcd; fi
+	  docker-compose kubernetes-helm kubernetes-server etcd prometheus; fi
 	@touch $@
 
 lint: $(DEV)

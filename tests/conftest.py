@@ -59,7 +59,7 @@ def coded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterWorld]:
 
 @pytest.fixture(params=only(["http", "https"], ["coded"]))
 def world(request: pytest.FixtureRequest) -> ClusterWorld:
-    """The test runs with the cluster over HTTP, with that over HTTPS, and in `make test-full` with the coded one."""
+    """The test runs with the cluster over HTTP, with that over HTTPS, and in `make test-slow` with the coded one."""
     found: ClusterWorld = request.getfixturevalue(
         {"http": "cluster", "https": "secured", "coded": "coded"}[request.param]
     )
@@ -100,6 +100,12 @@ LONG = (
 )  # fmt: skip
 """The files that take longest, the worst first. They begin first, so that no worker still has one when the others are
 done."""
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Give each test one purpose: a fixture's `slow` parameter does not put a test of another purpose among the slow."""
+    if any(map(item.get_closest_marker, ("outside", "soak", "figures"))):
+        item.own_markers = [mark for mark in item.own_markers if mark.name != "slow"]
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the system packages that tests need. Idempotent; as root or with sudo.
-# With the argument `containers`, also those with which test-full builds and runs the image.
+# With the argument `containers`, also those with which test-outside builds and runs the image.
 set -euo pipefail
 need=()
 command -v strace >/dev/null || need+=(strace)

@@ -189,7 +189,7 @@ def further_steps(bucket: str, target: str) -> list[Step]:
     ]
 
 
-@pytest.mark.parametrize("steps", [usual_steps, pytest.param(further_steps, marks=pytest.mark.full)])
+@pytest.mark.parametrize("steps", [usual_steps, pytest.param(further_steps, marks=pytest.mark.slow)])
 def test_every_setting_has_a_row_and_its_command_does_the_same(
     signed_in: tuple[Page, Owner], target: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
     steps: Callable[[str, str], list[Step]],
@@ -292,7 +292,7 @@ def test_the_page_notices_what_another_client_changes(
     assert not (found := violations(page)), found
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_an_operator_sees_the_use_sets_a_quota_and_invites_a_user(
     cluster: ClusterWorld, browser: Browser, signed_in: tuple[Page, Owner], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # fmt: skip
@@ -343,7 +343,7 @@ def test_an_operator_sees_the_use_sets_a_quota_and_invites_a_user(
         until(page, "This invitation was used already")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_bucket_is_made_encrypted_and_deleted_and_shows_its_acls(
     browser: Browser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -389,7 +389,7 @@ def test_a_bucket_is_made_encrypted_and_deleted_and_shows_its_acls(
         assert owner.call("GET", "/v1/buckets/first").status == 404
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_quotas_of_people_and_what_an_earlier_peer_cannot_tell(
     cluster: ClusterWorld, browser: Browser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

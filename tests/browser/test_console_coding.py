@@ -15,7 +15,7 @@ from tests.support.console_steps import PASSWORD, enter
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_an_operator_sets_a_code_and_follows_the_coding(tmp_path: Path) -> None:
     """Goal: a code that does not fit shows its reason and cannot be confirmed; `auto` shows its choice with the plan.
     Then the page shows space and progress, an object's fragments, and what a dead peer means."""

@@ -134,7 +134,7 @@ def test_markdown_is_formatted_runs_nothing_and_loads_nothing_from_elsewhere(des
     until(page, "<script>alert(1)</script>", ".viewer")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_text_that_is_stored_compressed_is_shown_or_says_why_not(desk: Desk) -> None:
     text = "first line\n" + random.Random(1).randbytes(30_000).hex()
     desk.put("a.log", gzip.compress(text.encode()), ContentEncoding="gzip")
@@ -145,7 +145,7 @@ def test_a_text_that_is_stored_compressed_is_shown_or_says_why_not(desk: Desk) -
     desk.open("b.log", "stored as “gzip”, and the browser cannot unpack it")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_panel_tells_of_the_open_folder_and_can_be_closed(desk: Desk) -> None:
     page = desk.page
     desk.put("a.txt", b"a")
@@ -167,7 +167,7 @@ def test_the_panel_tells_of_the_open_folder_and_can_be_closed(desk: Desk) -> Non
     assert page.locator(".to-panel:focus").count()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_large_table_shows_its_beginning_and_grows_while_it_is_scrolled(desk: Desk) -> None:
     page = desk.page
     table = "n,square\n" + "".join(f"{n},{n * n}\n" for n in range(200_000))
@@ -182,7 +182,7 @@ def test_a_large_table_shows_its_beginning_and_grows_while_it_is_scrolled(desk: 
     desk.open("long.md", "Shown as text. It is too large")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_at_a_peer_without_details_and_previews_the_page_says_so_and_shows_text(desk: Desk) -> None:
     page = desk.page
     desk.put("old.md", gzip.compress(b"# Plan"), ContentEncoding="gzip")
@@ -199,7 +199,7 @@ def test_at_a_peer_without_details_and_previews_the_page_says_so_and_shows_text(
         page.unroute_all()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_details_that_cannot_be_read_say_so_and_are_asked_for_again(desk: Desk) -> None:
     page = desk.page
     desk.put("a.bin", b"a")
@@ -213,7 +213,7 @@ def test_details_that_cannot_be_read_say_so_and_are_asked_for_again(desk: Desk) 
     until(page, "Checksums", "aside")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_links_in_markdown_lead_to_its_headings_and_to_other_files(desk: Desk) -> None:
     page = desk.page
     desk.put("sub/a b.csv", b"x,y\n1,2\n")
@@ -229,7 +229,7 @@ def test_links_in_markdown_lead_to_its_headings_and_to_other_files(desk: Desk) -
     until(page, "Formatted")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_file_of_an_encrypted_drive_says_so_and_is_formatted(browser: Browser, tmp_path: Path) -> None:
     (key := tmp_path / "master").write_text("ab" * 32)
     key.chmod(0o600)

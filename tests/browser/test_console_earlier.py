@@ -14,7 +14,7 @@ from tests.support.console_steps import Owner, choose
 from tests.support.earlier import BEFORE_RENAMES, earlier_code, replace_code
 from tests.support.photos import photo
 
-pytestmark = [pytest.mark.skipif(not CHROMIUM, reason=MISSING), pytest.mark.full]
+pytestmark = [pytest.mark.skipif(not CHROMIUM, reason=MISSING), pytest.mark.slow]
 HOME = "/v1/buckets/<drive>"
 
 

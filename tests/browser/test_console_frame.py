@@ -18,7 +18,7 @@ from tests.support.ports import free_base
 from tests.support.screens.__main__ import dev_cluster, kill
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.skipif(not CHROMIUM, reason=MISSING), pytest.mark.full]
+pytestmark = [pytest.mark.skipif(not CHROMIUM, reason=MISSING), pytest.mark.slow]
 PATIENCE_MS = PATIENCE_S * 1000
 LISTING = re.compile(r"/objects\?")
 SPILLS = """selector => [...document.querySelectorAll(selector)]

@@ -84,7 +84,7 @@ def test_a_link_gets_any_last_day_and_another_password_and_guests_walk_through_i
         assert page.inner_text("h1") == "IMG_2.jpg" and not violations(page)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_moves_and_deletions_say_first_what_becomes_of_links(cluster: ClusterWorld, browser: Browser) -> None:
     with page_of(browser, cluster.api_url()) as page:
         owner = Owner(cluster, page, "links-bob")
@@ -120,7 +120,7 @@ def test_moves_and_deletions_say_first_what_becomes_of_links(cluster: ClusterWor
         assert status(f"{party}/b.txt") == 200
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_what_is_shared_or_public_is_marked_wherever_it_is_shown(
     cluster: ClusterWorld, browser: Browser
 ) -> None:
@@ -153,7 +153,7 @@ def test_what_is_shared_or_public_is_marked_wherever_it_is_shown(
             until(page, words, where)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_at_an_older_peer_the_page_says_that_a_link_ends_and_revokes_it(
     cluster: ClusterWorld, browser: Browser
 ) -> None:

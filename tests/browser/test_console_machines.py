@@ -13,7 +13,7 @@ from tests.support.machine_world import MachineWorld
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_page_goes_on_at_another_machine(tmp_path: Path) -> None:
     (letter := tmp_path / "letter.txt").write_text("Dear Ann")
     with (

@@ -88,7 +88,7 @@ def test_a_renamed_folder_keeps_times_versions_and_its_link_in_a_full_drive(
         until(page, "no deleted files", "main")
 
 
-@pytest.mark.parametrize("hours", [0, *(pytest.param(one, marks=pytest.mark.full) for one in (-2, 2))])
+@pytest.mark.parametrize("hours", [0, *(pytest.param(one, marks=pytest.mark.slow) for one in (-2, 2))])
 def test_an_interrupted_move_is_finished_at_the_next_visit_and_leaves_newer_files(
     cluster: ClusterWorld, browser: Browser, hours: int
 ) -> None:
@@ -110,7 +110,7 @@ def test_an_interrupted_move_is_finished_at_the_next_visit_and_leaves_newer_file
         assert not [name for name in page.evaluate("Object.keys(localStorage)") if "mov" in name]
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_move_goes_on_by_itself_after_an_outage_and_can_be_taken_back_if_it_is_refused_half_way(
     cluster: ClusterWorld, browser: Browser
 ) -> None:
@@ -138,7 +138,7 @@ def test_a_move_goes_on_by_itself_after_an_outage_and_can_be_taken_back_if_it_is
         assert list(listed(owner)) == [f"Albums/{name}" for name in PHOTOS]
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_folder_with_a_locked_file_is_not_moved_and_the_tree_is_in_natural_order(
     cluster: ClusterWorld, browser: Browser
 ) -> None:
@@ -161,7 +161,7 @@ def test_a_folder_with_a_locked_file_is_not_moved_and_the_tree_is_in_natural_ord
         assert listed(owner) == before
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_an_old_version_without_an_id_is_not_mistaken_for_the_file_that_has_replaced_it(
     cluster: ClusterWorld, browser: Browser
 ) -> None:
@@ -185,7 +185,7 @@ def test_an_old_version_without_an_id_is_not_mistaken_for_the_file_that_has_repl
         assert owner.call("GET", f"{OBJECTS}/a.txt").body == b"new"
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_folder_is_not_moved_up_over_its_own_files(cluster: ClusterWorld, browser: Browser) -> None:
     with page_of(browser, cluster.api_url()) as page:
         owner = Owner(cluster, page, "moves-fay")
@@ -204,7 +204,7 @@ def test_a_folder_is_not_moved_up_over_its_own_files(cluster: ClusterWorld, brow
         assert listed(owner) == before
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_rename_asks_before_it_ends_what_an_acl_made_public(
     cluster: ClusterWorld, browser: Browser
 ) -> None:

@@ -14,7 +14,7 @@ from tests.support.console_steps import PASSWORD, enter
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_an_outage_has_another_colour_than_one_dead_peer_and_no_removal_is_offered(tmp_path: Path) -> None:
     with ClusterWorld(tmp_path, 3, environment={"ATOLL_CAPACITY": "1GiB"}) as world:
         operator = {"name": "olga", "password": PASSWORD, "role": "operator"}

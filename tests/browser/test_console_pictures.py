@@ -13,6 +13,7 @@ from playwright.sync_api import Browser, Page, Route, expect
 from tests.support.browser import CHROMIUM, MISSING, PATIENCE_S, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import Owner, choose
+from tests.support.effort import few
 from tests.support.photos import CAMERA, photo
 from tests.support.waiting import wait_until
 
@@ -107,7 +108,7 @@ def test_pictures_are_shown_in_a_grid_and_a_viewer_that_has_an_address(
         assert not page.locator(".viewer").count()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_viewer_returns_to_where_it_was_opened(cluster: ClusterWorld, browser: Browser) -> None:
     """Goal: also from Recent and from a search, and if a key follows Escape at once."""
     with page_of(browser, cluster.api_url()) as page:
@@ -138,7 +139,7 @@ def test_the_viewer_returns_to_where_it_was_opened(cluster: ClusterWorld, browse
         expect(page).to_have_url(f"{cluster.api_url()}/#/{owner.drive}/")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize("status", [400, 503])
 def test_thumbnails_come_from_an_older_peer_and_after_an_outage(
     cluster: ClusterWorld, browser: Browser, status: int
@@ -199,9 +200,10 @@ def cpu_s(pid: int) -> float:
     return sum(map(int, fields[11:15])) / 100 + sum(cpu_s(int(one)) for one in children)
 
 
-@pytest.mark.full
+@pytest.mark.figures
 def test_of_2000_photos_only_those_on_the_screen_are_decoded(browser: Browser, tmp_path: Path) -> None:
     """With `-s` it prints the times. The photos are copies of four, but the cache knows a preview by its key."""
+    photos = few(400, 2000)
     with ClusterWorld(tmp_path, 3) as world, page_of(browser, world.api_url()) as page:
         owner = Owner(world, page, "pictures-many")
         originals = [photo(4000, 3000, seed=seed, turned=seed == 1, grain=True) for seed in range(4)]
@@ -212,7 +214,7 @@ def test_of_2000_photos_only_those_on_the_screen_are_decoded(browser: Browser, t
             asked = json.dumps({"key": f"{number % 4}.jpg", "to_key": f"p/IMG_{number}.jpg"}).encode()
             return owner.call("POST", "/v1/buckets/<drive>/copy", asked).status
 
-        assert set(map(copy, range(2000))) == {200}
+        assert set(map(copy, range(photos))) == {200}
         asked = watch_previews(page)
         before_s, began_s = sum(cpu_s(world.pid(one)) for one in range(3)), time.monotonic()
         visit(page, owner, "p/")
@@ -221,7 +223,7 @@ def test_of_2000_photos_only_those_on_the_screen_are_decoded(browser: Browser, t
         expect(page.locator(".tile [aria-busy]")).to_have_count(0)
         used_s, first = sum(cpu_s(world.pid(one)) for one in range(3)) - before_s, len(asked)
         grid = fling(page)
-        until(page, "IMG_1999.jpg", "virtual-list")
+        until(page, f"IMG_{photos - 1}.jpg", "virtual-list")
         expect(page.locator(".tile [aria-busy]")).to_have_count(0)
         assert not violations(page)
         assert first <= 40 and len(asked) - first <= 60 and page.locator(".tile").count() <= 40

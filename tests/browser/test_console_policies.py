@@ -80,7 +80,7 @@ def tour(page: Page, places: dict[str, str]) -> None:
         assert not page.locator(".toast.error").count(), (place, page.inner_text(".toasts"))
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_an_operator_writes_a_policy_and_gives_it_through_a_group(browser: Browser, team: Team) -> None:
     """Goal: the line of a mistake is named and selected, a new policy replaces none, and one in use stays."""
     team.account("olga", "operator")
@@ -146,7 +146,7 @@ def test_an_operator_writes_a_policy_and_gives_it_through_a_group(browser: Brows
     assert not team.call("GET", f"/v1/groups?tenant={team.tenant}").json["groups"]
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_key_gets_a_policy_and_is_checked(browser: Browser, team: Team) -> None:
     with team.page(browser, "ann", "~you") as page:
         press(page, "New key")
@@ -192,7 +192,7 @@ def test_a_user_with_only_a_home_folder_works_in_it(browser: Browser, team: Team
     assert team.keys() == {*FILES, f"home/{team.kim}/plan.txt"}
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_user_who_only_reads_sees_everything_and_is_told_why_nothing_changes(
     browser: Browser, team: Team, note: Path
 ) -> None:
@@ -219,7 +219,7 @@ def test_a_user_who_only_reads_sees_everything_and_is_told_why_nothing_changes(
     assert team.keys() == set(FILES)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_user_whom_nothing_is_allowed_gets_a_page_that_says_so(browser: Browser, team: Team) -> None:
     statement = {"Effect": "Deny", "Action": "s3:*", "Resource": "*"}
     team.admit("nothing", json.dumps({"Statement": [statement]}))
@@ -228,7 +228,7 @@ def test_a_user_whom_nothing_is_allowed_gets_a_page_that_says_so(browser: Browse
         tour(page, {"~recent": "Nothing is stored", "~you": "Access keys"})
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize("upgraded", [False, True], ids=["at an earlier peer", "below format level 6"])
 def test_a_cluster_that_cannot_have_policies_says_so(
     browser: Browser, tmp_path: Path, upgraded: bool

@@ -18,7 +18,7 @@ from tests.support.screens.content import PASSWORD, Content
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
-full = pytest.mark.full
+slow = pytest.mark.slow
 
 
 class Site:
@@ -94,7 +94,7 @@ def test_a_sign_in_begins_at_one_peer_and_ends_at_another(browser: Browser, site
             assert "Password" not in shown and "A code at sign-in" not in shown
 
 
-@full
+@slow
 def test_the_provider_rotates_its_keys(browser: Browser, site: Site, provider: Provider) -> None:
     for algorithm in ("ES256", "RS256", "RS256"):
         provider.rotate(algorithm)
@@ -103,7 +103,7 @@ def test_the_provider_rotates_its_keys(browser: Browser, site: Site, provider: P
             arrived(page, site)
 
 
-@full
+@slow
 def test_while_the_provider_is_down_the_password_works(
     browser: Browser, site: Site, provider: Provider
 ) -> None:
@@ -131,7 +131,7 @@ FAULTS: dict[str, tuple[dict[str, Any], str]] = {
 }
 
 
-@full
+@slow
 def test_each_failure_is_shown_and_the_next_try_ends_where_one_wanted_to_go(
     browser: Browser, site: Site, provider: Provider
 ) -> None:
@@ -156,7 +156,7 @@ DIFFERENCES: dict[str, Callable[[Provider, str], object]] = {
 }
 
 
-@full
+@slow
 @pytest.mark.parametrize(
     ("provider", "kind"),
     [("/application/o/atoll/" if kind == "authentik" else "", kind) for kind in DIFFERENCES],
@@ -169,7 +169,7 @@ def test_providers_differ(browser: Browser, site: Site, provider: Provider, kind
         arrived(page, site)
 
 
-@full
+@slow
 def test_the_table_gives_tenant_and_policy_and_operators_are_told_so(
     browser: Browser, site: Site, provider: Provider
 ) -> None:

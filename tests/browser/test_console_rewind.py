@@ -84,7 +84,7 @@ def test_a_folder_goes_back_after_a_preview_and_that_is_undone(
         wait_until(lambda: files(owner) == today, "all is as before")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_links_to_what_goes_end_and_the_others_stay(cluster: ClusterWorld, browser: Browser) -> None:
     with page_of(browser, cluster.api_url()) as page:
         owner = Owner(cluster, page, "rewind-ben")
@@ -109,7 +109,7 @@ def test_links_to_what_goes_end_and_the_others_stay(cluster: ClusterWorld, brows
         assert opens == [True, True, True, False, False]
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_rename_is_undone_and_what_changes_after_the_preview_is_named_and_stays(
     cluster: ClusterWorld, browser: Browser
 ) -> None:
@@ -134,7 +134,7 @@ def test_a_rename_is_undone_and_what_changes_after_the_preview_is_named_and_stay
         assert files(owner) == {"Photos/a.txt": b"then", "Albums/<b>.txt": b"meanwhile"}
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_stopped_rewind_is_finished_by_repeating_it(cluster: ClusterWorld, browser: Browser) -> None:
     with page_of(browser, cluster.api_url()) as page:
         owner = Owner(cluster, page, "rewind-dan")
@@ -157,7 +157,7 @@ def test_a_stopped_rewind_is_finished_by_repeating_it(cluster: ClusterWorld, bro
         assert list(files(owner)) == ["a.txt"]
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_page_says_why_it_cannot_go_back(cluster: ClusterWorld, browser: Browser) -> None:
     with page_of(browser, cluster.api_url()) as page:
         owner = Owner(cluster, page, "rewind-eve")

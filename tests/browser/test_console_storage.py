@@ -133,7 +133,7 @@ def test_a_deleted_folder_comes_back_whole_and_deleted_files_make_room(
         assert ann.versions() == list(zip(docs, (0, 3, 5), strict=True))
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_emptying_leaves_what_was_restored_stored_or_deleted_meanwhile(
     cluster: ClusterWorld, browser: Browser
 ) -> None:
@@ -164,7 +164,7 @@ def test_emptying_leaves_what_was_restored_stored_or_deleted_meanwhile(
         ]  # fmt: skip
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_locked_files_are_named_and_stay_deleted(cluster: ClusterWorld, browser: Browser) -> None:
     with keeper(cluster, browser, "tidy-cy") as cy:
         cy.put("Books/free", 2)
@@ -180,7 +180,7 @@ def test_locked_files_are_named_and_stay_deleted(cluster: ClusterWorld, browser:
         assert cy.versions() == [("Books/locked", None), ("Books/locked", 3)]
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_file_stored_anew_under_the_null_version_stays(cluster: ClusterWorld, browser: Browser) -> None:
     """Goal: while versioning is suspended, a marker and the file that replaces it have the same id."""
     with keeper(cluster, browser, "tidy-di") as di:
@@ -199,7 +199,7 @@ def test_a_file_stored_anew_under_the_null_version_stays(cluster: ClusterWorld, 
         assert di.versions() == [("a", 2), ("a", 1)]
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_large_folder_and_odd_names_are_restored_found_and_freed(
     cluster: ClusterWorld, browser: Browser
 ) -> None:
@@ -242,7 +242,7 @@ def test_a_large_folder_and_odd_names_are_restored_found_and_freed(
         until(page, "0 uploads")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_phones_reach_storage_from_every_warning_and_look_into_folders(
     cluster: ClusterWorld, browser: Browser, tmp_path: Path
 ) -> None:
@@ -288,7 +288,7 @@ def test_phones_reach_storage_from_every_warning_and_look_into_folders(
         assert flo.versions() == [("A/B/large", 30), ("top", 5)]
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_an_older_peer_deletes_a_folder_and_refuses_to_delete_forever(
     cluster: ClusterWorld, browser: Browser
 ) -> None:
@@ -318,7 +318,7 @@ def test_an_older_peer_deletes_a_folder_and_refuses_to_delete_forever(
         assert gil.keys() == ["Docs/a", "Docs/x/b"]
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_deletion_in_a_full_drive_without_versions_lifts_the_warning(
     cluster: ClusterWorld, browser: Browser
 ) -> None:
@@ -336,7 +336,7 @@ def test_a_deletion_in_a_full_drive_without_versions_lifts_the_warning(
         until(hal.page, "0 B of 10 KB used", ".rail")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_first_screens_of_a_large_drive_wait_for_no_listing(
     cluster: ClusterWorld, browser: Browser
 ) -> None:
@@ -364,7 +364,7 @@ def test_the_first_screens_of_a_large_drive_wait_for_no_listing(
         jo.go("~deleted", "1 file, 3.0 KB")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_sums_of_all_drives_are_what_the_quota_counts(cluster: ClusterWorld, browser: Browser) -> None:
     """Goal: also after both kinds of moves, a completed upload, a part sent twice, and null versions. What a policy
     keeps is named."""

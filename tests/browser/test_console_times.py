@@ -105,7 +105,7 @@ def test_rclone_and_sync_do_not_send_what_the_page_stored(
 
 @pytest.mark.parametrize(
     ("program", "large"),
-    [("rclone", False), *(pytest.param(one, True, marks=pytest.mark.full) for one in ("rclone", "atoll"))],
+    [("rclone", False), *(pytest.param(one, True, marks=pytest.mark.slow) for one in ("rclone", "atoll"))],
 )
 def test_the_page_shows_the_times_of_other_programs_and_sends_only_what_has_changed(
     page: Page, ann: Owner, clients: tuple[Atoll, Program], tmp_path: Path, program: str, large: bool
@@ -137,7 +137,7 @@ def test_the_page_shows_the_times_of_other_programs_and_sends_only_what_has_chan
     assert versions(ann, name) == sorted([*stored, f"{name}/small"])
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_name_is_the_same_however_its_accents_are_encoded(page: Page, ann: Owner, tmp_path: Path) -> None:
     """Goal: the search finds a name with decomposed accents, and the composed name replaces it after a question."""
     key = unicodedata.normalize("NFD", "Été/Café résumé.txt")
@@ -176,7 +176,7 @@ def test_a_missing_folder_does_not_look_empty(page: Page, ann: Owner) -> None:
         show(page, ann, "hollow/", "Drop files here")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_files_wait_while_the_cluster_cannot_answer_and_are_counted_without_folders(
     page: Page, ann: Owner, tmp_path: Path
 ) -> None:
@@ -202,7 +202,7 @@ def test_files_wait_while_the_cluster_cannot_answer_and_are_counted_without_fold
     assert versions(ann, "waits/") == ["waits/hollow/", "waits/new", "waits/taken"]
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_file_that_is_dropped_while_two_of_three_peers_are_dead_is_stored_when_they_return(
     browser: Browser, tmp_path: Path
 ) -> None:

@@ -80,7 +80,7 @@ def test_folders_are_uploaded_and_an_upload_begun_elsewhere_sends_only_missing_p
         assert ann.call("GET", "/v1/buckets/<drive>/objects/film.bin").body == film.read_bytes()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_an_upload_can_be_stopped_while_it_is_prepared(
     cluster: ClusterWorld, browser: Browser, tmp_path: Path
 ) -> None:
@@ -112,7 +112,7 @@ def begin_elsewhere(ann: Owner, file: Path) -> str:
     return upload
 
 
-@pytest.mark.full
+@pytest.mark.soak
 def test_an_upload_of_5_gib_survives_a_reload_and_the_death_of_its_peer(
     large_path: Path, browser: Browser
 ) -> None:

@@ -83,7 +83,7 @@ def test_both_ports_work_past_two_dead_peers_and_know_the_client(lone: Machines,
         assert proxy.call(FILES, "GET", urlsplit(link).path).body == body
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_keys_headers_and_bytes_pass_unchanged(proxy: Proxy) -> None:
     s3, bucket = proxy.boto(signature_version="s3v4"), new_bucket(proxy)
     keys = ["a//b", "/a", "a/../b", "./c", "d/", "a b+ü%2F?#&=;", "[x]|{y}^`'\"*", "ü" * 512]
@@ -110,7 +110,7 @@ def test_keys_headers_and_bytes_pass_unchanged(proxy: Proxy) -> None:
     assert not any(b"Signature" in log.read_bytes() for log in proxy.home.glob("*.log"))
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_large_uploads_pass_in_one_request_and_in_parts(proxy: Proxy) -> None:
     s3, bucket, body = proxy.boto(), new_bucket(proxy), os.urandom(200 * MIB)
     s3.put_object(Bucket=bucket, Key="whole", Body=body)
@@ -131,7 +131,7 @@ def test_large_uploads_pass_in_one_request_and_in_parts(proxy: Proxy) -> None:
         )
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_client_that_asks_before_a_large_upload_learns_why_it_is_refused(proxy: Proxy) -> None:
     """Goal: the client does not merely see its connection end. nginx asks for the body itself, and discards it."""
     with closing(proxy.connection(FILES)) as connection:
@@ -144,7 +144,7 @@ def test_a_client_that_asks_before_a_large_upload_learns_why_it_is_refused(proxy
     assert line.startswith(b"HTTP/1.1 401")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_command_line_clients_copy_a_tree_there_and_back(proxy: Proxy, tree: Path, tmp_path: Path) -> None:
     bucket, cli, clone = new_bucket(proxy), aws(proxy.world, tmp_path), rclone(proxy.world, tmp_path)
     cli.environment |= {"AWS_ENDPOINT_URL": proxy.url(S3), "AWS_CA_BUNDLE": str(proxy.ca_file)}
@@ -162,7 +162,7 @@ def test_command_line_clients_copy_a_tree_there_and_back(proxy: Proxy, tree: Pat
     assert (tmp_path / "own").read_bytes() == large.read_bytes()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_requests_spread_over_the_peers_and_none_fails_while_one_is_dead(proxy: Proxy) -> None:
     s3, bucket, body = proxy.boto(), new_bucket(proxy), os.urandom(3 * MIB)
     wait_for_all(proxy)
@@ -186,7 +186,7 @@ def test_requests_spread_over_the_peers_and_none_fails_while_one_is_dead(proxy: 
     wait_for_all(proxy)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_events_arrive_one_by_one(proxy: Proxy) -> None:
     """Goal: a stream of only a few bytes is not held back in a buffer."""
     with closing(proxy.connection(FILES)) as connection:
@@ -199,7 +199,7 @@ def test_events_arrive_one_by_one(proxy: Proxy) -> None:
         assert next(beats) and next(beats)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 def test_the_page_keeps_its_user_over_a_reload_and_follows_the_death_of_its_peer(
     proxy: Proxy, tmp_path: Path
@@ -252,7 +252,7 @@ def test_the_page_keeps_its_user_over_a_reload_and_follows_the_death_of_its_peer
             assert asked - {""} == {f"{FILES}:{proxy.port}"}
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_env_warns_that_its_address_passes_the_proxy_by(lone: Machines) -> None:
     with proxy_for(lone, "nginx") as proxy:
         ran = lone.atoll("--endpoint", proxy.url(FILES), "--ca-file", str(proxy.ca_file), "env")

@@ -235,7 +235,7 @@ def healthy(world: ClusterWorld) -> bool:
     return all(world.json_of("/v1/cluster", peer=peer)["verdict"] == "healthy" for peer in range(3))
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @needs_tmux
 @pytest.mark.parametrize(
     "commit",
@@ -270,7 +270,7 @@ def test_status_and_top_of_either_version_work_with_peers_of_the_other(tmp_path:
                 top.wait_for("agree: 2 alive, 1 dead (peer-3)")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_page_goes_on_at_a_released_peer_and_calls_nothing_fine_by_itself(tmp_path: Path) -> None:
     with ClusterWorld(tmp_path / "peers", code=earlier_code(tmp_path / "earlier", WITH_ACCOUNTS)) as world:
         replace_code(world, 0, None)
@@ -292,7 +292,7 @@ def test_the_page_goes_on_at_a_released_peer_and_calls_nothing_fine_by_itself(tm
             assert page.locator(".page .fine").count() == 0
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @needs_tmux
 def test_status_and_top_of_either_version_agree_on_real_machines(tmp_path: Path) -> None:
     """Goal: the death and the removal of a machine under `atoll serve` are told truly, also by the clients of 0.8.0."""

@@ -10,7 +10,7 @@ import pytest
 from peer.console.pages import pages
 from tests.support.browser import CHROMIUM, MISSING, browsers, violations
 from tests.support.cluster_world import ClusterWorld
-from tests.support.effort import FULL
+from tests.support.effort import FULL, few
 from tests.support.screens.content import fill
 from tests.support.screens.scenes import SCENES
 from tests.support.screens.taking import Stage
@@ -49,10 +49,10 @@ SEEN = """new MutationObserver(() => {
 LOADED = """performance.getEntriesByType("resource")
   .filter(one => one.startTime < window.seen_ms && one.name.includes("/assets/"))
   .reduce((sum, one) => sum + one.encodedBodySize, 0)"""
-TIMES = 12
+TIMES = few(2, 12)
 
 
-@pytest.mark.full
+@pytest.mark.figures
 def test_load_time_and_size_of_the_first_view_are_recorded(
     cluster: ClusterWorld, record_property: Callable[..., None]
 ) -> None:

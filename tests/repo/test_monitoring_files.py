@@ -22,6 +22,7 @@ from peer.metrics.cluster import FLAGS, PARTITIONS, STATES, VERDICTS
 from peer.metrics.healing import HINTS
 from tests import ROOT
 from tests.support.cluster_world import ClusterWorld
+from tests.support.containers import program
 from tests.support.documents import anchors
 from tests.support.waiting import wait_until
 
@@ -230,11 +231,10 @@ def test_the_example_configuration_matches_the_rules_and_job_name() -> None:
     assert named <= {job["job_name"]}
 
 
+@pytest.mark.outside
 def test_promtool_accepts_the_rules_and_the_example(tmp_path: Path) -> None:
     """Goal: `promtool` accepts the rules and the example."""
-    promtool = shutil.which("promtool")
-    if promtool is None:
-        pytest.skip("promtool is not here; `apt-get install prometheus` brings it")
+    promtool = shutil.which("promtool") or program("promtool")
     for file in (ALERTS, EXAMPLE):
         shutil.copy(file, tmp_path / file.name)
     (tmp_path / "atoll.key").write_text("ACCESS:SECRET\n")
@@ -295,11 +295,10 @@ STORIES: list[tuple[dict[str, str], list[str]]] = [
 """Series with a sample every five minutes, and the alerts that fire after three hours."""
 
 
+@pytest.mark.outside
 def test_recoding_alone_raises_no_alert_and_its_troubles_do(tmp_path: Path) -> None:
     """Goal: Prometheus raises exactly the alerts of each of STORIES."""
-    promtool = shutil.which("promtool")
-    if promtool is None:
-        pytest.skip("promtool is not here; `apt-get install prometheus` brings it")
+    promtool = shutil.which("promtool") or program("promtool")
     tests = [
         {
             "interval": "5m",

@@ -311,7 +311,7 @@ def metric_names(world: ClusterWorld | Machine) -> set[str]:
     return {re.split("[{ ]", line)[0] for line in page.splitlines() if not line.startswith("#")}
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_peer_works_as_the_unit_confines_it(tmp_path: Path, cluster: ClusterWorld) -> None:
     """Goal: with the unit's mounts, rights, limits and system calls, peers find each other, store and read objects, and
     export the same metrics as unconfined ones. So units that run `atoll peer` keep working."""

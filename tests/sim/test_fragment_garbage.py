@@ -29,7 +29,7 @@ def test_deletions_free_space_while_a_holder_is_down_and_there_when_it_returns()
     simulate(scenario, 5, "2+2")
 
 
-@pytest.mark.parametrize("code", ["off", pytest.param("3+1", marks=pytest.mark.full)])
+@pytest.mark.parametrize("code", ["off", pytest.param("3+1", marks=pytest.mark.slow)])
 def test_misplaced_fragments_of_a_deleted_object_go(code: str) -> None:
     async def scenario(cluster: Repairing) -> None:
         names = await cluster.fill(6)
@@ -65,9 +65,9 @@ def test_a_fragment_without_references_stays_until_k_holders_answer() -> None:
     ("code", "unsafe"),
     [
         ("2+1", ""),
-        pytest.param("off", "", marks=pytest.mark.full),
-        pytest.param("2+1", "fragment_orphan_hasty", marks=pytest.mark.full),
-        pytest.param("off", "fragment_held_by_owners", marks=pytest.mark.full),
+        pytest.param("off", "", marks=pytest.mark.slow),
+        pytest.param("2+1", "fragment_orphan_hasty", marks=pytest.mark.slow),
+        pytest.param("off", "fragment_held_by_owners", marks=pytest.mark.slow),
     ],
 )
 def test_an_adopted_fragment_takes_references_that_only_a_former_holder_knows(code: str, unsafe: str) -> None:

@@ -19,7 +19,7 @@ def missing(cluster: Repairing) -> int:
     return sum(cluster.healing(peer).info()["missing"] for peer in cluster.living)
 
 
-@pytest.mark.parametrize("code", ["off", pytest.param("3+1", marks=pytest.mark.full)])
+@pytest.mark.parametrize("code", ["off", pytest.param("3+1", marks=pytest.mark.slow)])
 def test_a_chunk_of_a_former_code_is_missing_while_it_needs_a_dead_member(code: str) -> None:
     """Goal (EVICT-8): no holder of the present seats knows of it. One member is removed, and then a second dies."""
 
@@ -41,7 +41,7 @@ def test_a_chunk_of_a_former_code_is_missing_while_it_needs_a_dead_member(code: 
     simulate(scenario, 5)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_what_is_left_of_a_deleted_object_is_not_missing() -> None:
     async def scenario(cluster: Repairing) -> None:
         names = await cluster.fill(2)
@@ -60,7 +60,7 @@ def test_what_is_left_of_a_deleted_object_is_not_missing() -> None:
     simulate(scenario, 5, "3+2")
 
 
-@pytest.mark.parametrize("code", ["2+1", pytest.param("off", marks=pytest.mark.full)])
+@pytest.mark.parametrize("code", ["2+1", pytest.param("off", marks=pytest.mark.slow)])
 def test_the_log_names_the_object_of_a_lost_chunk_once(code: str, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario(cluster: Repairing) -> None:
         (name,) = await cluster.fill(1)
@@ -88,7 +88,7 @@ def test_the_walk_does_not_prolong_the_grace_time() -> None:
     simulate(scenario)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_leaving_member_does_not_wait_days_for_its_garbage(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal (FRAG-7)."""
     monkeypatch.setattr("peer.replication.garbage.garbage.GRACE_S", 5.0)
@@ -107,7 +107,7 @@ def test_a_leaving_member_does_not_wait_days_for_its_garbage(monkeypatch: pytest
     simulate(scenario, 4)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_coded_manifests_serve_a_completion_a_copy_a_read_and_the_deletion() -> None:
     """Goal: the walk does not run, so only the manifests tell what to delete."""
 

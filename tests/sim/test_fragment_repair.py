@@ -62,7 +62,7 @@ def test_a_holder_that_was_away_gets_its_fragments(works: str, rests: str) -> No
     simulate(scenario, 4, "2+2")
 
 
-@pytest.mark.parametrize("unsafe", ["", pytest.param("copy_refetched", marks=pytest.mark.full)])
+@pytest.mark.parametrize("unsafe", ["", pytest.param("copy_refetched", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("worker", ["hints", "anti-entropy"])
 def test_an_owner_fetches_no_copy_of_what_all_holders_have(worker: str, unsafe: str) -> None:
     """FRAG-5. The put made copies while the owner was away, and one of them is still there."""
@@ -88,7 +88,7 @@ def test_an_owner_fetches_no_copy_of_what_all_holders_have(worker: str, unsafe: 
     simulate(scenario, unsafe=unsafe)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_hint_follows_its_seat() -> None:
     async def scenario(cluster: Repairing) -> None:
         gone = cluster.peers[-1]
@@ -105,7 +105,7 @@ def test_a_hint_follows_its_seat() -> None:
     simulate(scenario, 5, "2+2")
 
 
-@pytest.mark.parametrize("code", ["off", pytest.param("3+1", marks=pytest.mark.full)])
+@pytest.mark.parametrize("code", ["off", pytest.param("3+1", marks=pytest.mark.slow)])
 def test_a_hint_ends_with_its_code(code: str) -> None:
     async def scenario(cluster: Repairing) -> None:
         await cluster.stop(cluster.peers[-1])
@@ -130,7 +130,7 @@ def test_the_seats_of_a_removed_member_count_as_fetching_until_they_are_filled()
     simulate(scenario, 4)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_larger_m_adds_one_fragment_also_through_a_restart() -> None:
     """No owner changes, so only the seats can tell that something is to be fetched."""
 
@@ -151,7 +151,7 @@ def test_a_larger_m_adds_one_fragment_also_through_a_restart() -> None:
     simulate(scenario, 4)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_seat_that_moves_is_copied_and_its_digest_begins_anew() -> None:
     async def scenario(cluster: Repairing) -> None:
         names = await cluster.fill(16)
@@ -183,7 +183,7 @@ def test_a_fragment_that_arrives_during_its_search_is_not_computed() -> None:
     simulate(scenario)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_recovery_after_an_override_fills_the_seats() -> None:
     async def scenario(cluster: Repairing) -> None:
         names, gone = await cluster.fill(12), cluster.peers[-1]
@@ -210,7 +210,7 @@ def test_the_recovery_after_an_override_fills_the_seats() -> None:
     simulate(scenario, 4)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", ["bytes", "row"])
 def test_a_damaged_misplaced_fragment_is_deleted_and_not_rebuilt(damage: str) -> None:
     async def scenario(cluster: Repairing) -> None:
@@ -295,7 +295,7 @@ def test_scrub_finds_rows_that_vanished_and_frees_no_fragment() -> None:
     simulate(scenario)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_lost_chunk_is_reported_and_holds_up_no_other() -> None:
     async def scenario(cluster: Repairing) -> None:
         names, gone = await cluster.fill(12), cluster.peers[-1]

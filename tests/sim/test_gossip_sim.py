@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from gossip.config import Config
 from gossip.messages import ALIVE, DEAD
-from tests.support.effort import only
+from tests.support.effort import few, only
 from tools.lab.sim.gossip_sim import Report, expected_failure, gossip_sim, measure, stalls
 from tools.lab.sim.gossip_world import World
 
@@ -137,19 +137,20 @@ def test_the_command_prints_a_line_for_each_run() -> None:
     assert runner.invoke(gossip_sim, ["--members", "8", "--seconds", "0"]).exit_code == 2
 
 
-@pytest.mark.full
+@pytest.mark.soak
 @pytest.mark.parametrize("loss", [0.0, 0.05, 0.1])
 def test_a_crash_among_a_thousand_members_is_noticed_by_all_without_false_deaths(loss: float) -> None:
     """Goal: among a thousand members a crash is noticed by all, and no healthy member is declared dead."""
-    report = measure(1000, loss, 30.0, 1)
-    _, longest = Config().suspicion_s(1000)
-    assert report.noticed == 999 and report.false_deaths == 0
+    members = few(100, 1000)
+    report = measure(members, loss, 30.0, 1)
+    _, longest = Config().suspicion_s(members)
+    assert report.noticed == members - 1 and report.false_deaths == 0
     assert report.last_death_s is not None and report.last_death_s < longest + 10.0
 
 
-@pytest.mark.full
+@pytest.mark.soak
 @pytest.mark.parametrize("length_s", [0.2, 2.0, 20.0, 60.0])
 def test_stalls_among_two_hundred_members_cause_no_false_deaths(length_s: float) -> None:
     """Goal: repeated stalls among two hundred members, with 5 % loss, cause no false deaths."""
-    report = stalls(200, 60, length_s, 1, loss=0.05)
+    report = stalls(few(40, 200), 60, length_s, 1, loss=0.05)
     assert report.false_deaths == 0

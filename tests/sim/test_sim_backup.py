@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 from click.testing import CliRunner
 
+from tests.support.effort import seeds
 from tests.support.sim_repeats import digests_elsewhere
 from tools.lab.sim.backup_controls import BACKUP_CONTROLS, SCHEDULED, SEEDS, hunt, removal_overtaken
 from tools.lab.sim.backup_world import ENOUGH_BACKUP_SEEDS, BackupOptions, backup_totals, run_backup_seed
@@ -20,14 +21,14 @@ def test_a_short_run_under_faults() -> None:
     assert result.problems == [] and result.safeguards["claims"] and result.safeguards["pruned"]
 
 
-@pytest.mark.full
+@pytest.mark.soak
 def test_many_runs_under_faults() -> None:
     """Goal: as above, and every fault and safeguard occurs."""
     totals = backup_totals()
-    for result in run_seeds(range(ENOUGH_BACKUP_SEEDS), run_backup_seed, BackupOptions()):
+    for result in run_seeds(seeds(2, ENOUGH_BACKUP_SEEDS), run_backup_seed, BackupOptions()):
         totals.add(result)
     assert not totals.bad, f"seed {totals.bad[0].seed}: {totals.bad[0].problems}"
-    assert totals.missing() == []
+    assert totals.missing() == [] or totals.seeds < ENOUGH_BACKUP_SEEDS
 
 
 @pytest.mark.parametrize("name", BACKUP_CONTROLS)
@@ -44,7 +45,7 @@ def test_a_slow_peer_does_not_record_a_removal_after_the_next_version() -> None:
     assert run_backup_seed(1, replace(SCHEDULED, schedule=removal_overtaken)).problems == []
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_run_in_every_process() -> None:
     digest = run_backup_seed(6, story=True).digest
     assert digests_elsewhere("tools.lab.sim.backup_world", "run_backup_seed", 6) == {digest}

@@ -58,7 +58,7 @@ def test_the_limit_holds_for_all_peers_together() -> None:
     run(schedule)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_failing_target_is_asked_ever_more_rarely() -> None:
     async def schedule(world: BackupWorld) -> None:
         world.target.faults.down = True
@@ -77,7 +77,7 @@ def test_a_failing_target_is_asked_ever_more_rarely() -> None:
     run(schedule)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_key_that_cannot_be_read_is_named_and_stalls_only_the_claim() -> None:
     read = BucketArea.read
 
@@ -228,7 +228,7 @@ def test_a_check_finds_the_lost_content_of_an_earlier_state_without_its_sample()
     run(schedule, damages=True, sample=0)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_cluster_stops_when_another_has_taken_the_target_over() -> None:
     async def schedule(world: BackupWorld) -> None:
         await asyncio.sleep(10)
@@ -246,7 +246,7 @@ def test_a_cluster_stops_when_another_has_taken_the_target_over() -> None:
     run(schedule)
 
 
-@pytest.mark.parametrize("backlog", [5, pytest.param(1000, marks=pytest.mark.full)])
+@pytest.mark.parametrize("backlog", [5, pytest.param(1000, marks=pytest.mark.slow)])
 def test_more_changes_than_the_leader_remembers_are_compared(backlog: int) -> None:
     async def schedule(world: BackupWorld) -> None:
         gaps = world.counts["comparisons: gap"]

@@ -23,7 +23,7 @@ from tools.lab.sim.backup_world import CLAIMS, NAME, BackupWorld
 from tools.lab.sim.env import SimEnv
 from tools.lab.sim.target import Change, File, MemoryStore
 
-full = pytest.mark.full
+slow = pytest.mark.slow
 
 
 def leader(world: BackupWorld) -> Any:
@@ -61,9 +61,9 @@ def claims(world: BackupWorld) -> set[str]:
 @pytest.mark.parametrize(
     ("claimed", "then"),
     [
-        (True, "goes on"), (False, "goes on"), (False, "leader dies"), pytest.param(True, "leader dies", marks=full),
-        pytest.param(True, "all restart", marks=full), pytest.param(False, "all restart", marks=full),
-        pytest.param(False, "many keys", marks=full),
+        (True, "goes on"), (False, "goes on"), (False, "leader dies"), pytest.param(True, "leader dies", marks=slow),
+        pytest.param(True, "all restart", marks=slow), pytest.param(False, "all restart", marks=slow),
+        pytest.param(False, "many keys", marks=slow),
     ],
 )  # fmt: skip
 def test_a_target_that_went_back_gets_no_claim_until_it_has_everything(claimed: bool, then: str) -> None:
@@ -131,7 +131,7 @@ def test_a_target_that_goes_back_while_a_claim_is_on_its_way_does_not_keep_it(an
     run(schedule)
 
 
-@full
+@slow
 def test_an_idle_backup_notices_that_its_target_went_back() -> None:
     async def schedule(world: BackupWorld) -> None:
         snapshot = dict(world.target.files)
@@ -166,7 +166,7 @@ def test_lost_answers_to_claims_and_their_thinning_are_not_taken_for_a_loss() ->
     run(schedule)
 
 
-@full
+@slow
 def test_a_witness_is_not_pruned() -> None:
     async def schedule(world: BackupWorld) -> None:
         await waited_for(world)
@@ -218,7 +218,7 @@ def test_a_backup_that_cannot_write_is_failing_until_it_has_written() -> None:
     run(schedule)
 
 
-@full
+@slow
 def test_a_failure_ends_although_nothing_is_left_to_write() -> None:
     """A held backup writes no claim."""
 
@@ -260,7 +260,7 @@ def test_a_check_counts_the_keys_that_cannot_be_copied() -> None:
     run(schedule, retry_most_s=1.0)
 
 
-@full
+@slow
 def test_waiting_ends_the_pause_of_a_key_that_had_no_room_while_others_had() -> None:
     stored = MemoryStore.put
 

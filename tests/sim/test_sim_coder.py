@@ -329,7 +329,7 @@ def test_references_beyond_a_page_go_page_by_page(monkeypatch: pytest.MonkeyPatc
     coding(scenario)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_chunk_with_thousands_of_references_is_coded() -> None:
     async def scenario(c: Coding) -> None:
         (name,) = await c.fill(1)

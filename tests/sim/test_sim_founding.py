@@ -39,7 +39,7 @@ def test_a_missing_rule_of_the_founding_is_caught(rule: str) -> None:
     assert run_machine_seed(caught[0]).problems == []
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_founding_in_every_process() -> None:
     digest = run_machine_seed(7).digest
     assert run_machine_seed(7, story=True).digest == digest

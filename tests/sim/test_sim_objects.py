@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from peer.errors import Corrupt
-from tests.support.effort import few, only
+from tests.support.effort import few, only, seconds, seeds
 from tests.support.sim_repeats import digests_elsewhere
 from tools.lab.sim import linear
 from tools.lab.sim.batch import Totals, run_seeds
@@ -60,13 +60,13 @@ def test_referenced_data_survives_faults_and_all_garbage_is_collected() -> None:
     assert totals.faults["peer removed"] + totals.faults["peer replaced"] > 0
 
 
-@pytest.mark.full
+@pytest.mark.soak
 def test_referenced_data_survives_while_whole_machines_join_leave_and_die() -> None:
     totals = object_totals()
-    for result in run_seeds(range(40), run_object_seed, ObjectOptions(disks=2)):
+    for result in run_seeds(seeds(2, 40), run_object_seed, ObjectOptions(disks=2)):
         totals.add(result)
     assert not totals.bad, explain(totals)
-    assert all(totals.faults[name] for name in MACHINE_FAULTS)
+    assert all(totals.faults[name] for name in MACHINE_FAULTS) or totals.seeds < 40
 
 
 @pytest.mark.parametrize("peers", [1, 2])
@@ -113,12 +113,13 @@ def test_the_same_seed_gives_the_same_run_in_another_process() -> None:
     assert digests_elsewhere("tools.lab.sim.object_world", "run_object_seed", 9) == {told.digest}
 
 
-@pytest.mark.full
+@pytest.mark.soak
 def test_eight_peers_lose_no_object_and_leave_no_garbage_in_half_a_virtual_hour() -> None:
     """Goal: over half an hour with real periods no acknowledged object is lost, and no garbage is left."""
-    result = run_object_seed(0, long_options(0.5, 8))
+    faulty_s = seconds(180, 1800)
+    result = run_object_seed(0, long_options(faulty_s / 3600, 8))
     assert not result.problems, result.problems[:3]
-    assert result.operations > 500 and result.virtual_s > 1800
+    assert result.operations > 500 * faulty_s / 1800 and result.virtual_s > faulty_s
 
 
 def test_the_command_reports_a_batch() -> None:
@@ -129,22 +130,25 @@ def test_the_command_reports_a_batch() -> None:
         assert words in result.output
 
 
-@pytest.mark.full
+@pytest.mark.soak
 def test_hundreds_of_seeds_pass_and_exercise_every_fault_and_safeguard() -> None:
     """Goal: hundreds of seeds pass, and every fault and safeguard occurred."""
     totals = object_totals()
-    for result in run_seeds(range(1000, 1600), run_object_seed, ObjectOptions(), jobs=os.cpu_count() or 1):
+    for result in run_seeds(
+        seeds(3, 600, first=1000), run_object_seed, ObjectOptions(), jobs=os.cpu_count() or 1
+    ):
         totals.add(result)
     assert not totals.bad, explain(totals)
-    assert totals.missing() == []
+    assert totals.missing() == [] or totals.seeds < 600
 
 
-@pytest.mark.full
+@pytest.mark.soak
 def test_twelve_peers_lose_no_object_in_a_virtual_day() -> None:
     """Goal: over a virtual day 12 peers lose no acknowledged object."""
-    result = run_object_seed(1, long_options(24))
+    faulty_s = seconds(180, 86_400)
+    result = run_object_seed(1, long_options(faulty_s / 3600))
     assert not result.problems, result.problems[:3]
-    assert result.virtual_s > 24 * 3600 and result.operations > 20_000
+    assert result.virtual_s > faulty_s and result.operations > 20_000 * faulty_s / 86_400
 
 
 def test_a_cluster_that_does_not_become_clean_is_reported_although_its_rows_cannot_be_read(

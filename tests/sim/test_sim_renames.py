@@ -98,7 +98,7 @@ async def shuffled(world: ObjectWorld) -> None:
 OPTIONS = ObjectOptions(schedule=shuffled, versions=0.0, faulty_s=20.0)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2, 10))
 def test_each_file_has_one_name_in_the_end(seed: int) -> None:
     """Goal (RENAME-1 to RENAME-4): upkeep finishes every rename, and the disks hold no other chunks than the files'."""

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.effort import only
+from tests.support.effort import only, seeds
 from tools.lab.sim.object_world import ObjectOptions, run_object_seed
 
 OPTIONS = ObjectOptions(in_parts=0.5, operations=60, faulty_s=20.0, coding=0.0)
 
 
-@pytest.mark.parametrize("seed", only([4], [6, range(100, 140)]), ids=str)
+@pytest.mark.parametrize(
+    "seed", [*only([4], [6]), pytest.param(seeds(1, 40, first=100), marks=pytest.mark.soak, id="many")]
+)
 def test_an_upload_takes_effect_once_under_all_faults(seed: int | range) -> None:
     """Goal: an upload that is completed through several peers takes effect once. In the end no chunk is left that no head
     names."""

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 from rich.console import Console
 
-from tests.support.effort import few
+from tests.support.effort import few, seeds
 from tests.support.sim_repeats import digests_elsewhere
 from tools.lab.sim import ringschedules
 from tools.lab.sim.batch import Totals, run_seeds
@@ -69,11 +69,11 @@ def test_promises_hold_while_whole_machines_join_drain_and_die() -> None:
     assert sum(totals.faults[name] > 0 for name in MACHINE_FAULTS) >= few(1, len(MACHINE_FAULTS))
 
 
-@pytest.mark.full
+@pytest.mark.soak
 def test_promises_hold_over_thousands_of_seeds() -> None:
     """Goal: P2 to P4 hold over thousands of seeds."""
     totals = Totals()
-    for result in run_seeds(range(10_000, 13_000), run_seed, Options(), jobs=os.cpu_count() or 1):
+    for result in run_seeds(seeds(20, 3_000, first=10_000), run_seed, Options(), jobs=os.cpu_count() or 1):
         totals.add(result)
     assert not totals.bad, explain(totals)
 

@@ -1,4 +1,4 @@
-"""How often tests repeat themselves: a few times in `make test`, and in full in `make test-full`, which sets TEST_FULL."""
+"""How large tests are: small, unless TEST_FULL is set. TEST_SEEDS and TEST_MINUTES set the length of soak tests."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ import pytest
 FULL = bool(os.environ.get("TEST_FULL"))
 
 
-def few(quick: int, full: int) -> int:
+def few(small: int, full: int) -> int:
     """A number of repetitions, or a size."""
-    return full if FULL else quick
+    return full if FULL else small
 
 
 def examples(full: int) -> int:
@@ -21,7 +21,18 @@ def examples(full: int) -> int:
     return few(min(full, max(10, full // 4)), full)
 
 
-def only(quick: Iterable[Any], full: Iterable[Any]) -> list[Any]:
-    """The values of a test's parameter. The cases of `full` repeat those of `quick` with other values."""
-    spread = (one if isinstance(one, tuple) else (one,) for one in full)
-    return [*quick, *(pytest.param(*one, marks=pytest.mark.full) for one in spread)]
+def seeds(small: int, full: int, first: int = 0) -> range:
+    """The seeds of a soak test."""
+    return range(first, first + int(os.environ.get("TEST_SEEDS") or few(small, full)))
+
+
+def seconds(small: int, full: int) -> float:
+    """How long a soak test causes faults; in a simulator, in virtual time."""
+    minutes = os.environ.get("TEST_MINUTES")
+    return 60 * float(minutes) if minutes else float(few(small, full))
+
+
+def only(quick: Iterable[Any], repeats: Iterable[Any]) -> list[Any]:
+    """The values of a test's parameter. Those of `repeats` are marked `slow`."""
+    spread = (one if isinstance(one, tuple) else (one,) for one in repeats)
+    return [*quick, *(pytest.param(*one, marks=pytest.mark.slow) for one in spread)]

@@ -18,6 +18,7 @@ import pytest
 import uvloop
 
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import few
 from tests.support.s3_comparison import Account
 from tools.lab.bench.blocking import Act, LargeClient, LargeLoad
 from tools.lab.bench.bodies import Bodies
@@ -29,7 +30,7 @@ from tools.lab.bench.wire import Endpoint
 from tools.lab.bench.workloads import LARGE, LARGE_CLIENTS, Plan, Runner
 
 BUCKET = "bench"
-ROUNDS = 5
+ROUNDS = few(1, 5)
 LINGER_S = 0.3
 """A put is answered before its last copy is stored. That work counts, too."""
 _NEW_NETWORK = 0x40000000

@@ -23,7 +23,7 @@ TERMINALS = [
     ((80, 24), True),
     ((45, 14), False),
     *(
-        pytest.param(size, unicode, marks=pytest.mark.full)
+        pytest.param(size, unicode, marks=pytest.mark.slow)
         for size, unicode in (((80, 24), False), ((45, 14), True), ((200, 60), True), ((200, 60), False))
     ),
 ]

@@ -292,7 +292,7 @@ def busy_events() -> list[Event]:
     return [*healthy_events(document), Event("repair", repair("busy", left_s=40)), *waves, *logs]
 
 
-@pytest.mark.parametrize("unicode", [True, pytest.param(False, marks=pytest.mark.full)])
+@pytest.mark.parametrize("unicode", [True, pytest.param(False, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("size", SIZES)
 def test_every_size_shows_verdict_reasons_remedy_peers_and_the_newest_event(
     size: tuple[int, int], unicode: bool

@@ -60,7 +60,7 @@ def test_the_removal_dialog_during_a_drain_matches_its_picture() -> None:
 
 
 @pytest.mark.parametrize(
-    "size", [(80, 24), *(pytest.param(size, marks=pytest.mark.full) for size in ((45, 14), (200, 60)))]
+    "size", [(80, 24), *(pytest.param(size, marks=pytest.mark.slow) for size in ((45, 14), (200, 60)))]
 )
 @pytest.mark.parametrize("name", ["healthy", "killed", "drain"])
 def test_a_played_recording_always_shows_the_verdict_and_every_state_of_its_peers(

@@ -148,7 +148,7 @@ def events(told: dict[str, Any]) -> list[Event]:
 
 @pytest.mark.parametrize(
     ("size", "unicode"),
-    [*TERMINALS, ((120, 40), True), pytest.param((120, 40), False, marks=pytest.mark.full)],
+    [*TERMINALS, ((120, 40), True), pytest.param((120, 40), False, marks=pytest.mark.slow)],
 )
 def test_every_size_shows_summary_matrix_and_the_selected_pair(size: tuple[int, int], unicode: bool) -> None:
     """Goal: at every size the page shows summary, matrix and the selected pair, also without Unicode."""

@@ -65,7 +65,7 @@ def test_a_refused_guest_learns_no_bucket_and_spends_no_download(cluster: Cluste
     assert cluster.call("GET", f"{link}/open", authorised=False).body == b"bytes"
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_an_archive_ends_short_if_an_object_is_denied_before_its_turn(
     cluster: ClusterWorld, bucket: str
 ) -> None:

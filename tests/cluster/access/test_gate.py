@@ -356,7 +356,7 @@ RARE = (
 
 
 @pytest.mark.parametrize(
-    ("sender", "name"), [pytest.param(*case, marks=[pytest.mark.full] * (case in RARE)) for case in CASES]
+    ("sender", "name"), [pytest.param(*case, marks=[pytest.mark.slow] * (case in RARE)) for case in CASES]
 )
 def test_every_way_in_answers_as_the_table_says(gated: Gated, sender: str, name: str) -> None:
     at = CASES.index((sender, name))

@@ -16,9 +16,10 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import few
 from tools.lab.bench.target import cpu_of_pid
 
-ROUNDS, REQUESTS, CLIENTS = 32, 320, 16
+ROUNDS, REQUESTS, CLIENTS = few(2, 32), 320, 16
 HOME = "arn:aws:s3:::homes/${aws:username}/*"
 POLICY = json.dumps(
     {
@@ -32,7 +33,7 @@ POLICY = json.dumps(
 )  # fmt: skip
 
 
-@pytest.mark.full
+@pytest.mark.figures
 def test_the_cheapest_request_under_a_policy_beside_one_with_a_plain_key(
     tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:

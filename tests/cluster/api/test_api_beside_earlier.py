@@ -15,7 +15,7 @@ from tests.support.earlier import BEFORE_INVENTORIES, BEFORE_SEEKS, earlier_code
 HOME = "/v1/buckets/box"
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_peers_of_three_versions_complete_and_delete_together(tmp_path: Path) -> None:
     """Goal: all three complete each upload at once, and make one version. Each lists what today's has deleted."""
     keys, content = [f"{number:03}" for number in range(300)], bytes(range(256)) * 100

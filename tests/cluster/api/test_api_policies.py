@@ -186,7 +186,7 @@ def test_a_given_key_keeps_its_policies_unless_they_are_named(root: Client, team
     assert changed.changed == ("policy",) and "no policy any more" in changed.warning
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_an_earlier_peer_makes_no_unlimited_user_or_key(tmp_path: Path) -> None:
     code = earlier_code(tmp_path / "earlier", BEFORE_IDENTITY)
     with ClusterWorld(tmp_path / "peers", 1, replicas=1, code=code) as world, world.client() as client:

@@ -106,7 +106,7 @@ def test_a_command_that_gives_up_with_links_under_way_ends_without_a_traceback(
             client.close()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_peers_of_an_earlier_version_keep_renamed_files_and_refuse_to_rename(tmp_path: Path) -> None:
     """Goal: also with a dead peer. Their copies do not pass for renamed files, and the disks can be audited and exported."""
     body, home = bytes(range(256)) * 1000, "/v1/buckets/box"
@@ -138,7 +138,7 @@ def test_peers_of_an_earlier_version_keep_renamed_files_and_refuse_to_rename(tmp
         assert {file.name: file.read_bytes() for file in out.glob("box/*")} == {"c": body, "copy": body}
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_at_the_first_format_level_a_rename_is_a_move_that_keeps_the_time(tmp_path: Path) -> None:
     with ClusterWorld(tmp_path / "peers", 2, replicas=2, code=earlier_code(tmp_path / "earlier")) as world:
         assert world.call("PUT", "/v1/buckets/box", b'{"shards": 4}').status == 201

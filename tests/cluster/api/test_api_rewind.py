@@ -303,7 +303,7 @@ def test_bad_requests_are_refused(drive: Drive) -> None:
     assert [drive.call("GET", f"/objects?at={at}").status for at in (future, "", "yesterday")] == [400] * 3
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_pages_end_within_keys_and_folders_and_between_the_names_of_a_rename(drive: Drive) -> None:
     keys = ["a/", *(f"a/{number:04}" for number in range(1100)), "b", "c/x"]
     with ThreadPoolExecutor(8) as pool:
@@ -319,7 +319,7 @@ def test_pages_end_within_keys_and_folders_and_between_the_names_of_a_rename(dri
     assert drive.etags() == before
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_versions_from_before_and_after_encryption_come_back(tmp_path: Path) -> None:
     (tmp_path / "master").write_text(bytes(range(32)).hex())
     environment = {"ATOLL_ENCRYPTION_KEY_FILE": str(tmp_path / "master")}

@@ -10,6 +10,7 @@ import pytest
 
 from peer.objects.renames import FORMER_MOST
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import few
 from tests.support.rewinds import Drive, now, told
 
 KEYS = ("a/", "a/1", "a/2", "a/b/1", "a-old", "b//%2F", "b/2", "c")
@@ -107,7 +108,9 @@ def covers(scope: dict[str, Any], key: str) -> bool:
     return key == scope["key"] if "key" in scope else key.startswith(scope["prefix"])
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(one, marks=pytest.mark.full) for one in range(1, 17))])
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(one, marks=pytest.mark.slow) for one in range(1, few(5, 17)))]
+)
 def test_a_rewind_makes_its_range_what_the_model_had(cluster: ClusterWorld, bucket: str, seed: int) -> None:
     """Goal: listings and rewinds agree with the model (PAST-1). A rewind does what its preview has said, removes no
     version, adds nothing when repeated, and can be taken back, also outside its range (REWIND-1 to REWIND-4)."""

@@ -13,15 +13,16 @@ import uvloop
 
 from peer.client import AsyncClient
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import few
 from tests.support.rewinds import Drive, now
 from tests.support.throughput import store_small
 from tools.lab.bench.target import cpu_of_pid
 
-KEYS = 100_000
+KEYS = few(1_500, 100_000)
 CLIENTS = 32
 
 
-@pytest.mark.full
+@pytest.mark.figures
 def test_a_rewind_of_many_keys_beside_copying_them(
     tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:

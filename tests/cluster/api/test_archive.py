@@ -102,7 +102,7 @@ def test_an_archive_can_hold_more_than_65535_files() -> None:
     assert len(made({})) == 22
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_file_sizes_and_offsets_can_exceed_4_gib(tmp_path: Path) -> None:
     """Goal: a file, and its position in the archive, may exceed 4 GiB, the limit of the plain format."""
     size, piece = 2**32 + 5, bytes(2**24)

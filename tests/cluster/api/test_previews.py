@@ -113,7 +113,7 @@ def test_a_child_has_nothing_of_the_peer_and_ends_when_idle(monkeypatch: pytest.
     uvloop.run(scenario())
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["worker", "child", "silence"])
 def test_previews_go_on_after_a_fault(
     run: Callable[..., Any], monkeypatch: pytest.MonkeyPatch, fault: str

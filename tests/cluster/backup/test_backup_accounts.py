@@ -18,7 +18,7 @@ from tests.support.drills import PASSWORD, Target, claimed_at_target, s3_of, sit
 from tests.support.earlier import BEFORE_IDENTITY, earlier_code, replace_code
 from tests.support.s3_comparison import Account
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.slow
 
 
 def sign_in(world: ClusterWorld, user: str, password: str = PASSWORD, code: str = "") -> str:

@@ -134,7 +134,7 @@ def test_changes_are_copied_and_a_check_mends_what_the_target_has_lost(alone: Ba
     assert alone.gaps() == 0
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_one_dead_peer_at_a_time_needs_no_comparison_and_a_restart_of_all_gets_one(three: Backed) -> None:
     world = three.world
     three.settle()
@@ -161,7 +161,7 @@ def test_one_dead_peer_at_a_time_needs_no_comparison_and_a_restart_of_all_gets_o
     assert three.gaps() >= 1
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_changes_are_found_while_a_member_leaves(tmp_path: Path) -> None:
     with (
         ClusterWorld(tmp_path / "data", peers=4) as world,
@@ -180,7 +180,7 @@ def test_changes_are_found_while_a_member_leaves(tmp_path: Path) -> None:
         assert backed.check(everything=True)["found"] == 0
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_journal_that_overflows_is_made_up_for_by_a_comparison(alone: Backed) -> None:
     alone.verify()
     command(alone.world, "backup/pause")
@@ -193,7 +193,7 @@ def test_a_journal_that_overflows_is_made_up_for_by_a_comparison(alone: Backed) 
     assert alone.gaps() == 1
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_an_older_peer_in_the_place_of_the_leader_does_no_harm(tmp_path: Path) -> None:
     earlier = earlier_code(tmp_path / "earlier", BEFORE_RENAMES)
     with ClusterWorld(tmp_path / "data", code=earlier) as world, ExitStack() as stack:
@@ -221,7 +221,7 @@ def test_an_older_peer_in_the_place_of_the_leader_does_no_harm(tmp_path: Path) -
         backed.verify()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_without_its_marker_nothing_is_written_or_claimed(alone: Backed) -> None:
     alone.verify()
     marker, aside = alone.folder / ".atoll/backup.json", alone.folder.parent / "aside"
@@ -236,7 +236,7 @@ def test_without_its_marker_nothing_is_written_or_claimed(alone: Backed) -> None
     alone.verify()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_deselected_bucket_is_left_alone_and_a_deleted_one_is_recorded(alone: Backed) -> None:
     client = alone.client
     for name in ("two", "three"):
@@ -253,7 +253,7 @@ def test_a_deselected_bucket_is_left_alone_and_a_deleted_one_is_recorded(alone: 
     assert [one.parent.name for one in alone.folder.glob(".buckets/*/*_deleted_*")] == ["three@"]
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_large_object_stalls_the_claim_but_no_other_key(three: Backed) -> None:
     three.verify()
     three.client.set_backup("usb", bytes_per_s=100_000)

@@ -188,7 +188,7 @@ def test_a_store_gets_new_keys_only_if_they_work(
     assert not any(secret.encode() in one for one in shown)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_another_clusters_backup_is_not_taken_over_without_a_restore(
     cluster: ClusterWorld, backup: Run, disk: Path
 ) -> None:
@@ -234,7 +234,7 @@ def test_a_check_reports_damage_until_one_finds_none(site: ClusterWorld, backup:
     assert "nothing wrong" in backup("check", "usb", "--all").out and warnings() == []
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_wait_does_not_end_before_a_disk_that_went_back_has_everything(
     atoll: Atoll, backup: Run, disk: Path
 ) -> None:
@@ -250,7 +250,7 @@ def test_a_wait_does_not_end_before_a_disk_that_went_back_has_everything(
     assert len(files(disk / "photos" / "since.txt@")) == 2
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_plain_backup_that_leaves_something_out_is_not_called_complete(
     site: ClusterWorld, backup: Run, disk: Path
 ) -> None:
@@ -262,7 +262,7 @@ def test_a_plain_backup_that_leaves_something_out_is_not_called_complete(
     assert "left out" in out and "complete" not in out
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_an_unplugged_disk_ends_a_wait_and_becomes_a_warning(
     site: ClusterWorld, atoll: Atoll, backup: Run, disk: Path
 ) -> None:
@@ -288,7 +288,7 @@ def test_an_unplugged_disk_ends_a_wait_and_becomes_a_warning(
     assert files(disk / "photos" / "later.txt@")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_members_that_are_too_old_are_named(tmp_path: Path, disk: Path) -> None:
     with ClusterWorld(
         tmp_path / "peers", 2, replicas=2, code=earlier_code(tmp_path / "old", BEFORE_RENAMES)
@@ -306,7 +306,7 @@ def test_members_that_are_too_old_are_named(tmp_path: Path, disk: Path) -> None:
         assert world.atoll(*add).returncode == 0
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_after_recover_epoch_only_confirm_ends_the_hold(tmp_path: Path, disk: Path) -> None:
     """BACKUP-3: neither a change nor adding the backup again does. A machine that is down is named."""
 
@@ -339,7 +339,7 @@ def test_after_recover_epoch_only_confirm_ends_the_hold(tmp_path: Path, disk: Pa
         assert "usb: complete" in run("backup", "status", "--wait") and "backup_" not in run("status")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_cluster_has_at_most_eight_backups(backup: Run, disk: Path) -> None:
     for number in range(9):
         (disk / str(number)).mkdir()
@@ -347,7 +347,7 @@ def test_a_cluster_has_at_most_eight_backups(backup: Run, disk: Path) -> None:
     backup("status", "--wait")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_store_with_its_own_authority_needs_the_ca_file(
     secured: ClusterWorld, backup: Run, tmp_path: Path
 ) -> None:

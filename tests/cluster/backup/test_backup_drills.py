@@ -36,11 +36,12 @@ from tests.support.s3_comparison import Account
 
 
 def targets(usual: str) -> Any:
-    """Run a test with each kind of target; with all but one only among the large tests, and with the usual periods."""
-    kinds = ("folder", "atoll", "minio", "garage", "seaweedfs")
+    """Run a test with each kind of target; in `make test` with `usual` alone, and with short periods."""
+    marks = dict.fromkeys(("folder", "atoll"), pytest.mark.slow)
+    marks |= dict.fromkeys(("minio", "garage", "seaweedfs"), pytest.mark.outside)
     cases = [
-        pytest.param(kind, kind == usual, id=kind, marks=() if kind == usual else pytest.mark.full)
-        for kind in kinds
+        pytest.param(kind, kind == usual, id=kind, marks=() if kind == usual else mark)
+        for kind, mark in marks.items()
     ]
     return pytest.mark.parametrize(("target", "brisk"), cases, indirect=["target"])
 

@@ -128,7 +128,7 @@ def test_a_restore_of_everything_says_what_is_missing(made: Made, atoll: Atoll, 
         assert atoll(*made.target.add, "--confirm").code == 6
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_bucket_without_its_record_is_not_called_restored(made: Made, atoll: Atoll, tmp_path: Path) -> None:
     shutil.rmtree(made.path(".buckets"))
     with site(tmp_path / "new") as new, new.client() as client:
@@ -299,7 +299,7 @@ def test_wrong_lines_and_keys_are_refused(made: Made, atoll: Atoll, tmp_path: Pa
     assert atoll(*line[:-1], str(Target.folder(tmp_path / "other").home / "identity.txt")).code == 4
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_version_0_12_shares_a_target_with_inventories(tmp_path: Path) -> None:
     """Its backup gets an inventory after an upgrade. It then still copies, checks and restores there."""
     target, earlier = Target.folder(tmp_path), earlier_code(tmp_path / "earlier", BEFORE_INVENTORIES)
@@ -340,7 +340,7 @@ def test_version_0_12_shares_a_target_with_inventories(tmp_path: Path) -> None:
         ), ran
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize("peers", [1, 2])
 def test_the_last_file_and_a_restore_give_the_newest_bytes_after_a_clock_was_ahead(
     tmp_path: Path, peers: int
@@ -410,7 +410,7 @@ def archiving(url: str, archived: threading.Event) -> Iterator[str]:
             server.shutdown()
 
 
-@pytest.mark.full
+@pytest.mark.outside
 def test_minio_with_archived_contents_and_then_with_a_lost_key(tmp_path: Path, atoll: Atoll) -> None:
     archived = threading.Event()
     (tmp_path / "minio").mkdir()

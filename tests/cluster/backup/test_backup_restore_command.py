@@ -344,7 +344,7 @@ def test_another_run_is_not_advised_for_a_key_that_becomes_too_long(made: Made, 
     assert ran.code == 7 and "1 version cannot go there" in ran.err and "again" not in ran.err, ran.err
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_bucket_without_versions_is_said_to_get_only_current_objects(
     made: Made, atoll: Atoll, tmp_path: Path
 ) -> None:
@@ -446,7 +446,7 @@ def under_way(made: Made, client: Client, home: Path, into: str) -> Iterator[sub
             process.kill()
 
 
-@pytest.mark.parametrize("how", [signal.SIGKILL, pytest.param(signal.SIGINT, marks=pytest.mark.full)])
+@pytest.mark.parametrize("how", [signal.SIGKILL, pytest.param(signal.SIGINT, marks=pytest.mark.slow)])
 def test_a_second_run_reads_no_content_again(
     made: Made, atoll: Atoll, tmp_path: Path, how: signal.Signals
 ) -> None:
@@ -468,7 +468,7 @@ def test_a_second_run_reads_no_content_again(
     assert ran.code == 0 and made.objects(into) == MANY, ran.err
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_it_goes_on_when_a_peer_dies(made: Made, atoll: Atoll, tmp_path: Path) -> None:
     with ClusterWorld(tmp_path / "peers", 3) as world, world.client(1, 2) as client:
         write_profile("real", [world.api_url(0)], *world.credentials, True)

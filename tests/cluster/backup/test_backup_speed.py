@@ -23,19 +23,20 @@ from peer.backup.target.store import Address, Credentials
 from tests.support import other_stores
 from tests.support.cluster_world import ClusterWorld
 from tests.support.drills import Target, claim_of, succeed
+from tests.support.effort import few
 from tests.support.s3_comparison import Account
 from tests.support.throughput import BUCKET, LINGER_S, Servers, in_turns, proc_sum, store_small
 from tests.support.waiting import wait_until
 from tools.lab.bench.workloads import LARGE, LARGE_CLIENTS
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.figures
 Record = Callable[[str, object], None]
-ROUNDS = 3
-SMALL = 400
+ROUNDS = few(1, 3)
+SMALL = few(100, 400)
 """Objects of 4 KiB in a round."""
 LARGE_MB = LARGE_CLIENTS * LARGE / 1e6
-SIZES = (2_000, 8_000)
-IDLE_S = 40
+SIZES = (few(200, 2_000), few(400, 8_000))
+IDLE_S = few(2, 40)
 POLL_S = 0.5
 """Asking more often would show in the peers' CPU time."""
 
@@ -141,7 +142,7 @@ def test_an_idle_backup_and_puts_beside_a_paused_one(tmp_path: Path, record_prop
 
         without, backed = both.values()
         for name, rates in (
-            ("4 KiB", in_turns(lambda: small(bare, without), lambda: small(world, backed), rounds=7)),
+            ("4 KiB", in_turns(lambda: small(bare, without), lambda: small(world, backed), rounds=few(1, 7))),
             ("MB", in_turns(without.put, backed.put, rounds=ROUNDS)),
         ):
             record_property(

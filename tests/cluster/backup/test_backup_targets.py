@@ -30,7 +30,7 @@ from tests.support.s3_comparison import Account
 from tests.support.waiting import wait_until
 from tests.support.wrong_clock import WrongClock
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.outside
 BUCKET = "atoll-copy"
 LONG_AGO = "2020-01-01T00-00-00.000000Z"
 OBJECTS = {

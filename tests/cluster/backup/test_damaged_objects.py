@@ -176,7 +176,7 @@ def test_one_disk_admits_a_loss_and_the_manual_mends_it(tmp_path: Path) -> None:
         healthy(world)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_every_kind_of_version_is_mended_as_it_was(tmp_path: Path) -> None:
     """Old and locked versions, parts, manifests, inline bytes, encryption, and a chunk that two objects share."""
     until = datetime.now(UTC) + timedelta(days=30)
@@ -271,7 +271,7 @@ def test_an_ordinary_restore_mends_damage_that_no_peer_knew_of(tmp_path: Path) -
         healthy(world)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_three_copies_perhaps_while_a_peer_is_down_and_yes_when_it_is_back(tmp_path: Path) -> None:
     """Also: one good copy is no loss; a get finds a loss without scrub; all advice for what no backup has."""
     bodies = {key: content(number, CHUNK) for number, key in enumerate(("healed", "put", "removed", "saved"))}
@@ -321,7 +321,7 @@ def test_three_copies_perhaps_while_a_peer_is_down_and_yes_when_it_is_back(tmp_p
         healthy(world)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_code_loses_chunks_with_more_than_m_fragments(tmp_path: Path) -> None:
     bodies = {f"film {number}": content(number, MIB) for number in range(4)}
     with cluster(tmp_path / "site", 6, MIB) as world, world.client() as client:
@@ -351,7 +351,7 @@ def fragments(world: ClusterWorld, peer: int) -> int:
         return int(rows.execute("select count(*) from fragments").fetchone()[0])
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_objects_without_bytes_are_listed_after_an_override(tmp_path: Path) -> None:
     """Their chunks went with all references, so only the heads tell."""
     with ClusterWorld(tmp_path / "peers", 2, replicas=1) as world:
@@ -393,7 +393,7 @@ def test_objects_without_bytes_are_listed_after_an_override(tmp_path: Path) -> N
         healthy(world)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_nothing_is_listed_while_objects_and_their_chunks_move(tmp_path: Path) -> None:
     """Walks follow each other while clients overwrite and delete, the code changes, and a peer is drained."""
     with cluster(tmp_path / "site", 4, MIB) as world, world.client() as client:
@@ -412,7 +412,7 @@ def test_nothing_is_listed_while_objects_and_their_chunks_move(tmp_path: Path) -
         assert not any("its bytes are lost" in world.place(peer).log.read_text() for peer in range(4))
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_file_that_is_put_again_does_not_inherit_damage(tmp_path: Path) -> None:
     """The get meets only the first bad chunk. Also: a version without its manifest can be given up."""
     body, long = content(1, 5 * CHUNK), content(2, 66 * CHUNK)
@@ -437,7 +437,7 @@ def test_a_file_that_is_put_again_does_not_inherit_damage(tmp_path: Path) -> Non
         healthy(world)  # the old version of "a" has its chunks again, too
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize(("peers", "code"), [(1, ""), (3, ""), (3, "2+1")])
 def test_a_lost_part_is_dropped_so_that_it_is_sent_again(tmp_path: Path, peers: int, code: str) -> None:
     bodies = {1: content(1, 5 * MIB), 2: content(2, MIB)}
@@ -476,7 +476,7 @@ def worker(world: ClusterWorld) -> Any:
     return next(one for one in world.json_of("/v1/cluster/workers")["workers"] if one["worker"] == "damage")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_what_cannot_be_mended_in_place_is_admitted_and_restored_elsewhere(tmp_path: Path) -> None:
     """The only copy of a head; the key of an encrypted bucket."""
     bodies = {"plain": content(1, CHUNK), "secret": content(2, CHUNK)}
@@ -508,7 +508,7 @@ def test_what_cannot_be_mended_in_place_is_admitted_and_restored_elsewhere(tmp_p
             assert client.get(f"{bucket}-2", f"{bucket} file").read() == body
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_whole_disk_of_objects_is_listed_in_pages_and_mended(tmp_path: Path) -> None:
     count = 2100  # more than one page of rows, and than two of the route
     with cluster(tmp_path / "site", 1) as world, world.client() as client:
@@ -528,7 +528,7 @@ def test_a_whole_disk_of_objects_is_listed_in_pages_and_mended(tmp_path: Path) -
         healthy(world)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_loss_is_listed_and_mended_beside_an_older_peer(tmp_path: Path) -> None:
     body = content(1, CHUNK)
     with ClusterWorld(tmp_path / "peers") as world, world.client(0, pin=True) as client:

@@ -347,7 +347,7 @@ def test_the_commands_work_with_a_session_and_without_s3(peer: ClusterWorld, ato
     )
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_commands_use_s3_with_an_earlier_peer_or_say_why_they_cannot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

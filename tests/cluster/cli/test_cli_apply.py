@@ -395,7 +395,7 @@ def test_a_user_that_a_crash_left_new_is_finished_but_no_unconfirmed_registratio
     assert (refused.code, refused.out) == (6, "") and "has not confirmed" in refused.err
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_cluster_of_0_8_0_takes_given_keys_after_its_upgrade(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

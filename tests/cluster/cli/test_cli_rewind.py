@@ -234,7 +234,7 @@ def test_a_printed_command_survives_the_shell() -> None:
         assert quoted.isprintable() and echoed.stdout.decode() == name
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT], ids=lambda one: one.name)
 def test_a_killed_rewind_is_finished_by_the_next(
     atoll: Atoll, api: Client, bucket: str, number: signal.Signals

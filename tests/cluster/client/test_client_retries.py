@@ -478,7 +478,7 @@ def c(request: pytest.FixtureRequest, kind: Any, own: tuple[ClusterWorld, Relay]
     yield from _stage(request, kind, *own)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @writes("encryption", "encrypt_bucket", "rotate_master", "upgrade_ring")
 def test_what_cannot_be_undone_is_sent_again_and_the_switch_for_encryption_is_not(c: Stage) -> None:
     box = c.bucket()
@@ -495,7 +495,7 @@ def test_what_cannot_be_undone_is_sent_again_and_the_switch_for_encryption_is_no
     assert c.content() == {"k": b"1", "l": b"2"}
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @writes("set_root_key", "switch_root_key_off")
 def test_a_change_of_the_root_key_is_not_sent_again(c: Stage, own: tuple[ClusterWorld, Relay]) -> None:
     world = own[0]
@@ -509,7 +509,7 @@ def test_a_change_of_the_root_key_is_not_sent_again(c: Stage, own: tuple[Cluster
                 operator.set_root_key(*world.credentials)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @writes("command_workers", "change_node", "set_replicas", "set_code", "abort_change")
 def test_changes_of_the_cluster_are_not_made_again(c: Stage) -> None:
     def scrubs() -> set[str]:

@@ -14,7 +14,7 @@ from tests.support.containers import IMAGE, Engine, s3
 from tests.support.kubernetes import CORE, NAMESPACE, Nodes, attempt, call, control_plane, helm
 from tools.container.may_stop import LINGER_S
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.outside
 
 CLUSTER_KEY, ROOT_SECRET, LOKI_SECRET = "5a" * 32, "secret-of-the-root", "secret-of-loki"
 COMMON = {

@@ -13,7 +13,7 @@ import yaml
 from tests.support.documents import every_option, parse
 from tests.support.kubernetes import helm
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.outside
 
 KEYS = {"clusterKey": "5a" * 32, "rootAccessKey": "root", "rootSecretKey": "secret of the root"}
 GOOD = {"image": {"repository": "atoll", "tag": "1"}, "insecure": True, **KEYS}

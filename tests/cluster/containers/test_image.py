@@ -15,7 +15,7 @@ from tests import ROOT
 from tests.support.containers import DEADLINE_S, IMAGE, Engine, checkout, program, s3
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.outside
 
 BEFORE_SERVE = "c7f98ed72b8a34bef96c85701b91dc52b371c351"
 """Version 0.8.0, whose image runs `peer`, and whose compose.yaml has the job `init`."""

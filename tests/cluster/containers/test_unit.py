@@ -8,7 +8,7 @@ from tests import ROOT
 from tests.support.containers import IMAGE, Engine
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.outside
 
 
 def test_systemd_starts_reloads_restarts_and_stops_a_machine(engine: Engine) -> None:

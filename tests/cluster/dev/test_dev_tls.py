@@ -67,7 +67,7 @@ def signs_in(said: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "again", [False, pytest.param(True, marks=pytest.mark.full)], ids=["one-start", "three-starts"]
+    "again", [False, pytest.param(True, marks=pytest.mark.slow)], ids=["one-start", "three-starts"]
 )
 def test_the_profile_is_enough_over_tls_which_stays_on_until_turned_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, again: bool

@@ -22,7 +22,7 @@ from tests.support.waiting import wait_until
 from tools.cli.data import import_command
 from tools.importing import copying
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.outside
 MIB = 1 << 20
 LOCKED = {"x-amz-bucket-object-lock-enabled": "true"}
 SEEDS = range(int(os.environ.get("IMPORT_SEEDS", "3")))

@@ -230,7 +230,7 @@ def _sources(key: str) -> set[str]:
     return {f"key {key}", f"user {user}", *(f"policy {one}" for one in policies)}
 
 
-@pytest.mark.full
+@pytest.mark.outside
 def test_both_stores_answer_alike(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: IMPORT-8 against a real MinIO, whose buckets come in the same command. Atoll allows no request that MinIO
     refuses, and refuses more only for keys that the report explains."""

@@ -85,7 +85,7 @@ def test_a_removed_disk_stays_out_until_the_operator_says_otherwise(tmp_path: Pa
         assert is_replaced(machine, before, "m1-disk1") and machine.call("GET", OBJECT).body == BODY
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize("removed", [False, True])
 def test_an_emptied_directory_replaces_its_peer_after_the_printed_command(
     tmp_path: Path, removed: bool
@@ -112,7 +112,7 @@ def test_an_emptied_directory_replaces_its_peer_after_the_printed_command(
         assert machine.call("GET", OBJECT).body == BODY
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [RELEASED, BEFORE_SERVE])
 def test_directories_of_earlier_peers_are_served_together_and_go_back(tmp_path: Path, version: str) -> None:
     code = earlier_code(tmp_path / "code", version)
@@ -137,7 +137,7 @@ def test_directories_of_earlier_peers_are_served_together_and_go_back(tmp_path: 
         assert peers.json_of("/v1/cluster/ring")["members"] == ring
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_failed_disk_starts_on_a_new_mount_and_a_small_one_replaces_it_on_request(
     tmp_path: Path, shelf: Shelf
 ) -> None:
@@ -181,7 +181,7 @@ def test_a_failed_disk_starts_on_a_new_mount_and_a_small_one_replaces_it_on_requ
         assert machine.call("GET", OBJECT).body == BODY
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_machine_without_any_disk_founds_nothing_and_starts_when_they_come(
     tmp_path: Path, shelf: Shelf
 ) -> None:
@@ -209,7 +209,7 @@ def test_a_machine_without_any_disk_founds_nothing_and_starts_when_they_come(
         assert machine.wait_ready().call("GET", OBJECT).body == BODY
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_first_disk_is_dropped_and_other_machines_still_find_this_one(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, machines=2, disks=2, start=False) as world:
         first, second = world.machines

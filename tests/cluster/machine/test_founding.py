@@ -132,7 +132,7 @@ def test_bare_mount_points_wait_for_their_disks_or_the_operator(tmp_path: Path) 
         assert ids_in(one).isdisjoint(members)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_lowest_machine_that_has_lost_all_disks_waits_and_takes_its_places_again(tmp_path: Path) -> None:
     """Goal: while the others are down it founds nothing. It then finds them although their first disks are dead."""
     with MachineWorld(
@@ -161,7 +161,7 @@ def test_the_lowest_machine_that_has_lost_all_disks_waits_and_takes_its_places_a
         assert one.call("GET", KEPT).body == b"kept"
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", [False, True])
 def test_a_founding_is_completed_after_all_machines_were_killed_in_it(tmp_path: Path, lost: bool) -> None:
     """Goal: the lowest machine has stored its first epoch; mostly the others have only accepted it. It stays the one
@@ -182,7 +182,7 @@ def test_a_founding_is_completed_after_all_machines_were_killed_in_it(tmp_path: 
         assert {cluster_of(machine)["cluster_id"] for machine in world.machines} == {cluster_id}
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_disks_join_one_by_one_through_a_seed_of_the_earlier_release(tmp_path: Path) -> None:
     code = earlier_code(tmp_path / "code", BEFORE_SERVE)
     keys = {"ATOLL_ROOT_ACCESS_KEY": ACCESS, "ATOLL_ROOT_SECRET_KEY_FILE": str(tmp_path / "secret")}
@@ -229,7 +229,7 @@ def load(machine: Machine, bucket: str) -> Iterator[Callable[[Client], None]]:
         small.wait_for(10)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_one_disk_grows_to_four_and_to_three_machines_under_load(tmp_path: Path) -> None:
     """Goal: the first machine begins on 127.0.0.1 without --join, and ends at another address with the line of the
     others. The copies rise by themselves. No request fails, and nothing acknowledged is lost

@@ -10,14 +10,15 @@ from statistics import median
 import pytest
 import uvloop
 
+from tests.support.effort import few
 from tests.support.machine_world import ACCESS, SECRET, MachineWorld
 from tests.support.throughput import proc_sum
 from tools.lab.bench.bodies import Bodies
 from tools.lab.bench.target import Target, cpu_of_pid, find_target
 from tools.lab.bench.workloads import BY_NAME, Plan, Runner, Workload
 
-ROUNDS = 3
-SETTLE_S, IDLE_S = 360, 60
+ROUNDS = few(1, 3)
+SETTLE_S, IDLE_S = few(1, 360), few(2, 60)
 PLAN = Plan(clients=128, rounds=1, seconds=1.5, warm_up_s=0.1)
 WORKLOADS = (BY_NAME["s3-put-4k"], BY_NAME["s3-get-4k"], Workload("s3-get-16m", "get", 16 << 20, 4, s3=True))
 
@@ -47,7 +48,7 @@ async def per_cpu_second(runner: Runner, workload: Workload) -> float:
     return done / sum(one.cpu_s or 0.0 for one in rounds)
 
 
-@pytest.mark.full
+@pytest.mark.figures
 def test_throughput_of_three_machines_with_one_and_with_four_disks(
     tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:
@@ -67,7 +68,7 @@ def test_throughput_of_three_machines_with_one_and_with_four_disks(
         uvloop.run(measure(one, four))
 
 
-@pytest.mark.full
+@pytest.mark.figures
 def test_start_and_rest_of_three_machines_with_four_disks(
     tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:

@@ -209,7 +209,7 @@ def test_metrics_cover_the_machine_and_a_frozen_peer_blocks_nothing(world: Machi
         pass
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_with_tls_all_peers_show_one_certificate_and_sighup_stops_none(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, disks=2, start=False) as world, ExitStack() as held:
         machine = world.machines[0].start("--tls", "auto")
@@ -230,7 +230,7 @@ def test_with_tls_all_peers_show_one_certificate_and_sighup_stops_none(tmp_path:
         assert len(set(shown.values())) == 1 and [machine.peer_pid(disk) for disk in range(2)] == pids
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_client_of_one_machine_gets_past_its_connections_to_a_frozen_peer(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -249,7 +249,7 @@ def test_a_client_of_one_machine_gets_past_its_connections_to_a_frozen_peer(
                 assert client.get("frozen", "one").read() == bytes(100_000)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_clients_and_their_events_go_on_at_another_machine(tmp_path: Path) -> None:
     async def follow(world: MachineWorld) -> None:
         first = world.machines[0]

@@ -21,7 +21,7 @@ from tests.support.machine_world import Machine, MachineWorld
 from tests.support.waiting import wait_until
 from tools.lab.chaos.network import Network, NoNetwork
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.slow
 
 BUCKET = "load"
 HEALS_S = 300.0

@@ -168,7 +168,7 @@ def test_the_exit_code_is_70_when_the_only_disk_has_failed(tmp_path: Path) -> No
         assert machine.start().exit_code() == 70
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_peer_whose_loop_stands_still_is_killed_and_started_again(tmp_path: Path) -> None:
     with MachineWorld(tmp_path) as world:
         machine = world.machines[0]

@@ -48,7 +48,7 @@ def accepts(machine: Machine, secret: str) -> bool:
         return False
 
 
-@pytest.mark.parametrize("machines", [1, pytest.param(3, marks=pytest.mark.full)])
+@pytest.mark.parametrize("machines", [1, pytest.param(3, marks=pytest.mark.slow)])
 def test_machines_are_ready_with_the_file_applied_and_later_starts_undo_nothing(
     tmp_path: Path, machines: int
 ) -> None:

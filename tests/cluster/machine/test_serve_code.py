@@ -49,7 +49,7 @@ def test_a_machine_founds_with_a_code_which_only_the_command_changes_later(tmp_p
         assert code_of(world) == "2+1"
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_machines_found_with_a_code_once_they_agree_on_one_that_fits(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, machines=3, start=False) as world:
         one, two, three = world.machines
@@ -71,7 +71,7 @@ def test_machines_found_with_a_code_once_they_agree_on_one_that_fits(tmp_path: P
         assert code_of(world) == "2+2" and one.json_of("/v1/cluster")["epoch"]["number"] == 1
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_an_older_peer_is_named_as_the_cause(tmp_path: Path) -> None:
     with (
         ClusterWorld(tmp_path, 1, replicas=1, code=earlier_code(tmp_path / "old")) as world,

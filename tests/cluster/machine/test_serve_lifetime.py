@@ -20,7 +20,7 @@ from tests.support.kill_loads import Reader
 from tests.support.machine_world import ACCESS, SECRET, Machine, MachineWorld
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.slow
 
 BUCKETS = ("plain", "secret")
 STEADY = [900, 30_000, 262_144, 262_145, MIB, 2 * MIB + 7, 3 * MIB - 1, 20 * MIB + 300_000]

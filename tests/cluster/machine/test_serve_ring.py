@@ -80,7 +80,7 @@ def test_one_disk_of_two_goes_on_by_the_command_of_status_and_the_next_disk_is_a
         check(machine)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_machine_is_drained_and_removed_by_name_and_the_third_one_stays_when_dead(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, machines=4, disks=2, options=[*FEW, "--evict-after", "20s"]) as world:
         first, _, third, fourth = world.machines
@@ -111,7 +111,7 @@ def test_a_machine_is_drained_and_removed_by_name_and_the_third_one_stays_when_d
         check(first, 20)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_peers_of_an_earlier_version_complete_a_join_of_several_disks(tmp_path: Path) -> None:
     """Goal: one upgraded seed admits them in one change. It is then replaced by the earlier version again, which
     reads that ring."""
@@ -145,7 +145,7 @@ def test_peers_of_an_earlier_version_complete_a_join_of_several_disks(tmp_path: 
             check_old(old, peer, 20)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_dead_machine_of_four_is_removed_in_one_change(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, machines=4, disks=2, options=[*FEW, "--evict-after", "10s"]) as world:
         fill(world, 20)

@@ -19,7 +19,7 @@ from tests.support.s3_comparison import Account
 from tests.support.s3_programs import found
 
 
-@pytest.mark.full
+@pytest.mark.outside
 @pytest.mark.parametrize("server", [other_stores.minio, other_stores.garage])
 def test_rclone_carries_a_target_to_a_folder_and_back(
     server: Callable[[Path], AbstractContextManager[Account]], tmp_path: Path

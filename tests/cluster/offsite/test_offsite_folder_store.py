@@ -227,7 +227,7 @@ def test_a_deletion_that_empties_a_folder_does_not_fail_a_write_into_it(
     assert (root / "a/b/file").read_bytes() == b"x"
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_huge_folder_is_listed_in_flat_memory(store: FolderStore, root: Path) -> None:
     (first := root.with_name("first")).touch()
     for number in range(8000):

@@ -207,7 +207,7 @@ def test_no_progress_is_slow(act: Act, step: Step, monkeypatch: pytest.MonkeyPat
     assert outcome(act, step)[0].cause == "slow"
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_an_upload_that_moves_may_take_longer_than_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(s3_requests, "STALL_S", 3)
 

@@ -26,12 +26,12 @@ from tests.support import other_stores
 from tests.support.s3_comparison import Account
 from tests.support.scripted_store import blocks_of
 
-FULL = pytest.mark.full
+OUTSIDE = pytest.mark.outside
 S3 = [
     "atoll",
-    pytest.param("minio", marks=FULL),
-    pytest.param("garage", marks=FULL),
-    pytest.param("seaweedfs", marks=FULL),
+    pytest.param("minio", marks=OUTSIDE),
+    pytest.param("garage", marks=OUTSIDE),
+    pytest.param("seaweedfs", marks=OUTSIDE),
 ]
 KEYS = [
     *("a", "a/b", "a-", "a b+c", "a//b", "..", "a/", "%2F", "\x01\n", "\u00e4", "a\u0308", "A", "\U0001f3dd", "xl.meta"),
@@ -147,10 +147,10 @@ def test_a_folder_conforms(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     ("kind", "locked"),
     [
         ("atoll", False),
+        pytest.param("atoll", True, marks=pytest.mark.slow),
         *(
-            pytest.param(*one, marks=FULL)
+            pytest.param(*one, marks=OUTSIDE)
             for one in [
-                ("atoll", True),
                 ("minio", False),
                 ("minio", True),
                 ("garage", False),
@@ -200,7 +200,7 @@ def test_real_refusals_are_understood(
         assert "differ by 4,320 minutes" in str(error)
 
 
-@FULL
+@OUTSIDE
 def test_a_key_that_may_not_delete_does_all_else(minio: Account, tmp_path: Path) -> None:
     bucket = new_bucket(minio, locked=True)
     user = other_stores.minio_user(minio, tmp_path, "adder", "s3:PutObject", "s3:GetObject", "s3:ListBucket")

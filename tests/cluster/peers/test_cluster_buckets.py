@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.cluster_tools import PACE_S, content
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import few
 from tests.support.waiting import wait_until
 
 Figure = Callable[[str, object], None]
@@ -171,9 +172,9 @@ def test_deleting_a_bucket_under_load_loses_no_acknowledged_object(
     deleted_under_load(world, 4, record_property)
 
 
-@pytest.mark.full
+@pytest.mark.soak
 def test_fifty_bucket_deletions_under_load_lose_no_acknowledged_object(
     world: ClusterWorld, record_property: Figure
 ) -> None:
     """Goal: of fifty deletions of a bucket under load, each happens only while it holds no acknowledged object."""
-    deleted_under_load(world, 50, record_property)
+    deleted_under_load(world, few(10, 50), record_property)

@@ -72,7 +72,7 @@ def is_now(moment: datetime) -> bool:
     return abs(moment - datetime.now(UTC)) < timedelta(hours=1)
 
 
-@pytest.mark.parametrize("days", [400, pytest.param(-400, marks=pytest.mark.full)])
+@pytest.mark.parametrize("days", [400, pytest.param(-400, marks=pytest.mark.slow)])
 def test_one_machine_of_three_goes_by_the_clocks_of_the_others(tmp_path, days):
     clock = WrongClock(tmp_path)
     with machines(tmp_path, clock, 3, tls="auto") as world:
@@ -98,7 +98,7 @@ def test_one_machine_of_three_goes_by_the_clocks_of_the_others(tmp_path, days):
         wait_until(lambda: world.json_of("/v1/cluster")["summary"]["title"] == "All is well")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_signatures_links_and_keys_work_through_the_machine_with_the_wrong_clock(tmp_path):
     clock = WrongClock(tmp_path)
     clock.set(days=400)
@@ -123,7 +123,7 @@ def test_signatures_links_and_keys_work_through_the_machine_with_the_wrong_clock
         ]
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_of_two_machines_the_earlier_clock_decides_what_is_destroyed(tmp_path):
     clock = WrongClock(tmp_path)
     with machines(tmp_path, clock, 2) as world:
@@ -170,7 +170,7 @@ def test_a_lone_machine_doubts_a_leap_and_says_so(tmp_path):
             client.delete("locked", "deed", version=version)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_peer_goes_by_the_clocks_of_peers_that_are_not_upgraded_yet(tmp_path):
     clock = WrongClock(tmp_path)
     with machines(tmp_path, clock, 3, code=earlier_code(tmp_path / "earlier", BEFORE_INVENTORIES)) as world:

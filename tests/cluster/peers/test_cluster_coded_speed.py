@@ -19,7 +19,7 @@ from tests.support.throughput import BUCKET, Servers, in_turns, own_network, pro
 from tests.support.waiting import wait_until
 from tools.lab.bench.workloads import LARGE
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.figures
 
 Figure = Callable[[str, object], None]
 

@@ -20,7 +20,7 @@ from tests.support.large_disk import enlarge
 from tests.support.loop_disks import Shelf
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.slow
 
 OBJECTS = "/v1/buckets/data/objects"
 LONG_S = 150.0

@@ -26,6 +26,7 @@ from peer.replication.value import decode_row, encode_row, payload_of, wrap
 from peer.storage.rows import Write
 from peer.storage.sqlite import SqliteRows
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import few
 from tests.support.storage_tools import commit_wait
 from tests.support.waiting import wait_until
 from tools.lab.bench.target import cpu_of_pid
@@ -186,8 +187,8 @@ def test_a_listing_skips_tombstones_and_old_versions_in_few_reads(
     lists_what_is_left(tmp_path, 1, 24_000, 3_000, record_property)
 
 
-@pytest.mark.full
+@pytest.mark.figures
 def test_a_listing_skips_a_million_tombstones_in_few_reads(large_path: Path, record_property: Figure) -> None:
     """Goal: a million tombstones and 100,000 old versions add no reads to listings of other prefixes. A listing of all
     keys skips the tombstones in few reads."""
-    lists_what_is_left(large_path, 3, 1_000_000, 100_000, record_property)
+    lists_what_is_left(large_path, 3, few(24_000, 1_000_000), few(3_000, 100_000), record_property)

@@ -73,7 +73,7 @@ def test_a_join_blocked_by_a_dead_peer_completes_without_an_operator(tmp_path: P
         audit(world, [0, 2, 3])
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_peer_removed_while_frozen_rejoins_without_a_restart(tmp_path: Path) -> None:
     """Goal: a peer that is frozen until it is removed joins again under a new id when it goes on, without a restart."""
     with filled(tmp_path, 4, environment=SOON, first=4) as world:

@@ -18,7 +18,7 @@ from tests.support.cluster_tools import MIB, content
 from tests.support.cluster_world import ClusterWorld
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.slow
 
 SIZE = MIB + 300_000
 CHUNKS = 2  # of an object

@@ -65,7 +65,7 @@ def coded(directory: Path, peers: int, code: str) -> Iterator[ClusterWorld]:
         yield world
 
 
-@pytest.fixture(params=[(3, "2+1"), pytest.param((6, "4+2"), marks=pytest.mark.full)], ids=lambda one: one[1])
+@pytest.fixture(params=[(3, "2+1"), pytest.param((6, "4+2"), marks=pytest.mark.slow)], ids=lambda one: one[1])
 def world(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[ClusterWorld]:
     yield from coded(tmp_path, *request.param)
 
@@ -123,7 +123,7 @@ def test_old_features_work_on_fragments_and_with_a_holder_down(world: ClusterWor
     assert events(world)["decoded"] > 0
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_range_reads_one_fragment_and_equal_chunks_and_copies_send_nothing(world: ClusterWorld) -> None:
     def stored() -> int:
         peers = range(world.layout.peers)
@@ -151,7 +151,7 @@ def test_a_range_reads_one_fragment_and_equal_chunks_and_copies_send_nothing(wor
     assert body_of(boto(world, 1), "box", "equal") == data
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_clients_get_no_error_while_a_holder_freezes_and_the_code_changes(world: ClusterWorld) -> None:
     assert world.call("PUT", "/v1/buckets/box").status < 300
     done = 0
@@ -189,7 +189,7 @@ def test_clients_get_no_error_while_a_holder_freezes_and_the_code_changes(world:
         one.result()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_siblings_lend_their_fragments(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, disks=4, options=["--partition-power", "8", "--code", "2+2"]) as world:
         machine, data = world.machines[0], content(1, 9_000_001)

@@ -12,6 +12,7 @@ import pytest
 
 from tests.support.cluster_tools import MIB, Writer, content
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import few
 from tests.support.kill_loads import SIZES, Reader, rows_and_chunks
 from tests.support.waiting import wait_until
 from tests.support.webhook_world import Hook
@@ -67,13 +68,13 @@ def test_killing_each_peer_under_load_loses_no_write_and_fails_no_read(
     kill_in_turn(world, "killed", 1, record_property)
 
 
-@pytest.mark.full
+@pytest.mark.soak
 def test_thirty_kills_under_load_lose_no_write_and_fail_no_read(
     world: ClusterWorld, record_property: Figure
 ) -> None:
     """Goal: while peers are killed and restarted thirty times, the Python client reads no wrong byte and loses no
     acknowledged write."""
-    kill_in_turn(world, "killed-often", 10, record_property)
+    kill_in_turn(world, "killed-often", few(2, 10), record_property)
 
 
 def test_a_frozen_peer_does_not_block_requests_to_the_others(world: ClusterWorld) -> None:

@@ -12,12 +12,13 @@ from blake3 import blake3
 from tests.support.cluster_steps import write
 from tests.support.cluster_tools import MIB
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import few
 
 
-@pytest.mark.full
+@pytest.mark.soak
 def test_a_put_of_5_gib_succeeds_while_two_peers_are_killed_in_turn(large_path: Path) -> None:
     """Goal: one `put` stores 5 GiB, although two peers are killed during it, one after the other."""
-    size = 5 * 1024 * MIB
+    size = few(640, 5 * 1024) * MIB
     sent = write(large_path / "file", size)
     moved = [0]
     with ClusterWorld(large_path / "cluster", 3) as world, world.client() as client:

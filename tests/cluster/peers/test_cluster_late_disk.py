@@ -108,7 +108,7 @@ def test_a_peer_whose_segment_disk_is_mounted_late_loses_nothing(
         record_property("bytes fetched", fetched)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_starting_all_peers_without_their_segments_deletes_no_row(tmp_path: Path) -> None:
     """Schedule 10, the worst case: all peers start without their segments, twice, so that no copy exists. No row or
     reference is deleted. When the disks are mounted, everything can be read again."""
@@ -133,7 +133,7 @@ def test_starting_all_peers_without_their_segments_deletes_no_row(tmp_path: Path
         assert [rows(world, peer) for peer in range(3)] == before
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_segment_missing_at_one_start_is_used_again_at_the_next(tmp_path: Path) -> None:
     """Schedule 10, part of a disk: one of several segments is missing at a start of all peers, and is back at the next."""
     with ClusterWorld(tmp_path, options=["--chunk-size", "1MiB"], environment=KEEN) as world:

@@ -38,11 +38,11 @@ def database_format(world: ClusterWorld, peer: int) -> int:
     ("commit", "level"),
     [
         (RELEASED, 1),
-        pytest.param(BEFORE_SERVE, 3, marks=pytest.mark.full),
-        pytest.param(BEFORE_CODES, 4, marks=pytest.mark.full),
-        pytest.param(BEFORE_IDENTITY, 5, marks=pytest.mark.full),
-        pytest.param(BEFORE_INVENTORIES, 6, marks=pytest.mark.full),
-        pytest.param(BEFORE_SEEKS, 6, marks=pytest.mark.full),
+        pytest.param(BEFORE_SERVE, 3, marks=pytest.mark.slow),
+        pytest.param(BEFORE_CODES, 4, marks=pytest.mark.slow),
+        pytest.param(BEFORE_IDENTITY, 5, marks=pytest.mark.slow),
+        pytest.param(BEFORE_INVENTORIES, 6, marks=pytest.mark.slow),
+        pytest.param(BEFORE_SEEKS, 6, marks=pytest.mark.slow),
     ],
     ids=["0.2.0", "0.8.0", "0.9.0", "0.11.0", "0.12.0", "0.13.0"],
 )

@@ -154,14 +154,14 @@ def test_memory_stays_bounded_under_thirty_streams(tmp_path: Path, record_proper
     assert max(found["puts"], found["gets"]) < BUSY_MIB
 
 
-@pytest.mark.full
+@pytest.mark.soak
 def test_memory_stays_bounded_under_a_hundred_streams_and_one_of_4_gib(
     large_path: Path, record_property: Figure
 ) -> None:
     """Goal: memory stays within the bounds with a hundred streams of 256 MiB at once and with one of 4 GiB, and falls to the
     idle bound afterwards."""
     with ClusterWorld(large_path, executed=True) as world:
-        found = measured(world, 100, 256, 4096, record_property)
+        found = measured(world, 100, few(4, 256), few(256, 4096), record_property)
     assert max(found["puts"], found["gets"]) < BUSY_MIB
     assert found["growth"] < 50
     assert max(found["idle"], found["after"]) < IDLE_MIB

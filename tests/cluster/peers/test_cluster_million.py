@@ -17,6 +17,7 @@ from peer.storage.rows import Write
 from peer.storage.sqlite import SqliteRows
 from tests.support.cluster_tools import content
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import FULL, few
 from tests.support.storage_tools import commit_wait
 
 Figure = Callable[[str, object], None]
@@ -97,17 +98,11 @@ def starts_with(directory: Path, objects: int, figure: Figure) -> float:
         return min(took)
 
 
-@pytest.mark.full
-def test_a_restarted_peer_serves_rows_written_directly_into_its_database(
-    tmp_path: Path, record_property: Figure
-) -> None:
-    """Goal: objects whose rows were written directly into the database are served after a start."""
-    starts_with(tmp_path, 20_000, record_property)
-
-
-@pytest.mark.full
+@pytest.mark.figures
 def test_a_peer_with_a_million_objects_starts_within_three_seconds(
     large_path: Path, record_property: Figure
 ) -> None:
-    """Goal: with a million objects a peer gives its first right answer in less than three seconds."""
-    assert starts_with(large_path, 1_000_000, record_property) < START_S
+    """Goal: with a million objects a peer gives its first right answer in less than three seconds. The time is judged at
+    the full size only, which needs an idle machine."""
+    took_s = starts_with(large_path, few(20_000, 1_000_000), record_property)
+    assert took_s < START_S or not FULL

@@ -111,7 +111,7 @@ def test_a_range_of_a_copy_costs_its_bytes_from_the_own_disk_and_from_another(tm
         assert_cheap(disks_of(world), by_api(world, 1))
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_only_the_first_range_of_a_large_object_reads_its_list_of_chunks(tmp_path: Path) -> None:
     with ClusterWorld(tmp_path, 1, replicas=1, options=["--chunk-size", "64KiB"]) as world:
         store(world, DATA, -(-len(DATA) // (64 * KIB)) + 1)
@@ -119,7 +119,7 @@ def test_only_the_first_range_of_a_large_object_reads_its_list_of_chunks(tmp_pat
         assert 0 < second < first <= 128 * KIB
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_range_of_fragments_costs_its_bytes_and_a_damaged_one_is_rebuilt(tmp_path: Path) -> None:
     with ClusterWorld(tmp_path, 3) as world:
         world.set_code("2+1")
@@ -138,7 +138,7 @@ def test_a_range_of_fragments_costs_its_bytes_and_a_damaged_one_is_rebuilt(tmp_p
         assert fragments_stored(world) == 15
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [("--replicas", "1"), ("--code", "2+1")], ids=["copies", "fragments"])
 def test_a_range_costs_its_bytes_from_another_disk_of_the_machine(
     tmp_path: Path, options: tuple[str, str]
@@ -153,7 +153,7 @@ def test_a_range_costs_its_bytes_from_another_disk_of_the_machine(
             assert_cheap(world.machines[0].disks, by_api(world, 0))
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_damaged_block_of_a_copy_is_healed_by_the_range_that_meets_it(tmp_path: Path) -> None:
     with ClusterWorld(tmp_path, 3) as world:
         store(world, DATA[: 4 * MIB], 3)
@@ -180,7 +180,7 @@ def test_scrub_renews_damaged_sums_of_the_only_copy(tmp_path: Path) -> None:
         assert cost(disks, read, 0, 1) <= 128 * KIB
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_sums_begin_with_the_upgrade_and_both_kinds_are_exported_and_adopted(tmp_path: Path) -> None:
     old, new = DATA[: 4 * MIB], DATA[4 * MIB : 8 * MIB]
     with ClusterWorld(tmp_path / "peers", 3, code=earlier_code(tmp_path / "earlier", BEFORE_SEEKS)) as world:

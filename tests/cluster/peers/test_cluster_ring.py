@@ -120,7 +120,7 @@ def uptime_s(world: ClusterWorld, peer: int) -> float:
     return float(world.json_of("/v1/cluster", peer=peer)["peer"]["uptime_s"])
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_dead_peer_removed_by_an_operator_rejoins_under_a_new_id(tmp_path: Path) -> None:
     """Goal: a dead peer is removed, and its data are copied to the others. When it returns, it joins under a new id."""
     with filled(tmp_path, 4, first=4) as world:
@@ -141,7 +141,7 @@ def test_a_dead_peer_removed_by_an_operator_rejoins_under_a_new_id(tmp_path: Pat
         audit(world, [0, 1, 2, 3])
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_join_completes_once_an_operator_removes_a_dead_peer(tmp_path: Path) -> None:
     """Goal: the join of a new peer waits for a dead one until an operator removes that one. Then all data are on their
     owners."""
@@ -182,7 +182,7 @@ def test_a_join_completes_although_each_peer_is_killed_in_the_joint_epoch(tmp_pa
         audit(world, [0, 1, 2, 3])
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_removed_holder_stays_until_it_has_handed_over_its_fragments(tmp_path: Path) -> None:
     """Goal (FRAG-7, SEAT-5): afterwards the three others have every fragment, and any two of them serve all objects."""
     large = {f"large/{number}": content(number, 600_000) for number in range(24)}

@@ -110,13 +110,13 @@ def test_a_stored_tree_survives_the_kill_of_one_peer_and_then_of_all(
         outlives(world, tree, tmp_path, record_property)
 
 
-@pytest.mark.full
+@pytest.mark.soak
 def test_the_standard_library_and_a_4_gib_file_survive_the_kill_of_all_peers(
     large_path: Path, record_property: Figure
 ) -> None:
     """Goal: Python's whole standard library and a file of 4 GiB can be read after one peer is killed, and after all are."""
     tree = large_path / "tree"
     assert standard_library(tree) > 1000
-    make_file(tree / "four-gibibytes", 4096 * MIB)
+    make_file(tree / "four-gibibytes", few(64, 4096) * MIB)
     with ClusterWorld(large_path / "cluster") as world:
         outlives(world, tree, large_path, record_property)

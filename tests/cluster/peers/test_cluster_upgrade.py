@@ -80,7 +80,7 @@ def check_watch(watch: subprocess.Popen[bytes], out: Path) -> None:
     assert watch.stderr is not None and watch.stderr.read().strip() == b"atoll: interrupted"
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_rolling_upgrade_under_load_loses_no_acknowledged_write(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, record_property: Callable[[str, object], None]
 ) -> None:

@@ -23,7 +23,7 @@ from tests.support.kill_loads import Reader
 from tests.support.s3_comparison import Account
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.slow
 
 PEERS = range(6)
 STEADY = [900, 300_000, 2 * MIB + 7]

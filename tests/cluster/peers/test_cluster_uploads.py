@@ -14,6 +14,7 @@ from blake3 import blake3
 
 from tests.support.cluster_tools import MIB
 from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.effort import few
 from tests.support.waiting import wait_until
 
 AT_ONCE = 4
@@ -49,7 +50,7 @@ class Sender:
 
 @pytest.mark.parametrize(
     ("parts", "size"),
-    [(12, MIB + 5), pytest.param(640, 8 * MIB, marks=pytest.mark.full)],
+    [(12, MIB + 5), pytest.param(few(16, 640), 8 * MIB, marks=pytest.mark.soak)],
     ids=["12 MiB", "5 GiB"],
 )
 def test_an_upload_in_parts_succeeds_although_its_coordinator_is_killed_twice(

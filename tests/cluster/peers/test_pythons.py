@@ -26,7 +26,7 @@ from tests.support.tmux_screen import Terminal, needs_tmux
 from tests.support.waiting import wait_until
 from tools.dev.layout import peer_environment
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.slow
 BIN = Path(os.environ.get("TOUR_VENV", sys.prefix)).absolute() / "bin"
 KIB, MIB = 1 << 10, 1 << 20
 SIZES = (0, 1, 24 * KIB, 24 * KIB + 1, 30_000, 128 * KIB, 256 * KIB + 1, 4 * MIB, 4 * MIB + 1, 17 * MIB)

@@ -36,7 +36,7 @@ LARGE_BYTES = (17 << 20) + 1  # more than one part
 PART_BYTES = 5 << 20
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_the_aws_cli_syncs_lists_and_removes_a_tree(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
     """Goal: `aws s3` makes a bucket, copies, synchronises both ways, lists and removes, each through another peer."""
     first, second, third = (aws(world, tmp_path, peer) for peer in range(3))
@@ -67,7 +67,7 @@ def test_rclone_syncs_a_tree_with_its_times_and_copies_it_back(
     first.run("purge", "atoll:with-rclone")
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_restic_backs_up_checks_and_restores_a_tree(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
     """Goal: restic makes a repository, backs up, checks it, and restores through another peer."""
     first, second = (restic(world, tmp_path, peer) for peer in range(2))
@@ -78,7 +78,7 @@ def test_restic_backs_up_checks_and_restores_a_tree(world: ClusterWorld, tree: P
     assert same(tree, tmp_path / "back" / tree.relative_to("/"))
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_s3cmd_syncs_changes_headers_and_signs_a_link(
     world: ClusterWorld, tree: Path, tmp_path: Path
 ) -> None:
@@ -276,7 +276,7 @@ def _obstore_trip(there: ClusterWorld, tree: Path, home: Path) -> Path:
 TRIPS = (_aws_trip, _rclone_trip, _restic_trip, _boto_trip, _s3cmd_trip, _minio_trip, _obstore_trip)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize("code", ["off", "2+1"])
 @pytest.mark.parametrize("trip", TRIPS)
 def test_each_client_copies_a_tree_and_back_while_other_peers_are_killed(

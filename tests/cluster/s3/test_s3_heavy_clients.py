@@ -28,6 +28,7 @@ from botocore.exceptions import ClientError
 
 from tests import FIXTURES, ROOT
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import few
 from tests.support.s3_programs import (
     CLIENTS,
     PROGRAMS,
@@ -44,8 +45,8 @@ from tests.support.s3_tables import ROWS
 from tests.support.s3_world import boto
 from tests.support.webhook_world import Hook
 
-pytestmark = pytest.mark.full
-LARGE_BYTES = 5 << 30
+pytestmark = pytest.mark.outside
+LARGE_BYTES = few(256, 5 * 1024) << 20
 SCRIPT = ROOT / "tests" / "support" / "s3_tables.py"
 LIBCLOUD = ROOT / "tests" / "support" / "s3_libcloud.py"
 BUCKETS = FIXTURES / "buckets.tf"

@@ -357,7 +357,7 @@ def without_keys(program: Program, world: ClusterWorld, **variables: str) -> Pro
     return program
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["profile", "web identity"])
 def test_the_aws_cli_and_boto3_find_a_role_by_themselves(
     cluster: ClusterWorld, owner: Owner, trusted: Provider, tmp_path: Path, way: str
@@ -387,7 +387,7 @@ def test_the_aws_cli_and_boto3_find_a_role_by_themselves(
     assert done.stdout.decode() == f"ATMP {way}\n", done.stderr
 
 
-@pytest.mark.full
+@pytest.mark.outside
 def test_mc_signs_chunks_with_a_temporary_key(cluster: ClusterWorld, owner: Owner, tmp_path: Path) -> None:
     keys, program = assumed(cluster, owner.keys), mc(cluster, tmp_path)
     program.environment["MC_HOST_brief"] = cluster.place(1).s3_url.replace("//", f"//{':'.join(keys)}@")
@@ -396,7 +396,7 @@ def test_mc_signs_chunks_with_a_temporary_key(cluster: ClusterWorld, owner: Owne
     assert client(cluster, "s3", owner.keys).get_object(Bucket=owner.name, Key="mc")["Body"].read() == data
 
 
-@pytest.mark.full
+@pytest.mark.outside
 def test_pyiceberg_keeps_a_table_with_the_key_that_a_catalog_would_vend(
     cluster: ClusterWorld, owner: Owner, tmp_path: Path
 ) -> None:

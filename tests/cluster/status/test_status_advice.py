@@ -41,7 +41,7 @@ ELSEWHERE = {
 
 def drill(*codes: str, quick: bool = False) -> Callable[[Callable[[Operator], None]], None]:
     """Add a drill that follows the advice for these codes."""
-    marks = () if quick else pytest.mark.full
+    marks = () if quick else pytest.mark.slow
     return lambda play: DRILLS.append(pytest.param(play, set(codes), id=play.__name__, marks=marks))
 
 

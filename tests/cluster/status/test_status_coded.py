@@ -23,7 +23,7 @@ def whole(told: Any) -> bool:
     return bool(told and told["verdict"] == "healthy" and told.get("coding", {"done": True})["done"])
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_status_follows_copies_into_fragments_and_back(tmp_path: Path) -> None:
     """Goal: progress, space, lookup, metrics and journal agree with what three peers store, with and without a code."""
     with ClusterWorld(tmp_path) as world, world.client() as client:
@@ -80,7 +80,7 @@ def test_status_follows_copies_into_fragments_and_back(tmp_path: Path) -> None:
         assert [one.get("code") for one in client.epochs()["epochs"]][-3:] == ["2+1", None, None]
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_status_tells_what_a_dead_disk_and_a_dead_machine_cost(tmp_path: Path) -> None:
     """Goal: at 4+2 on three machines, the sentences are true of what clients can read and how their puts are stored."""
     with (
@@ -131,7 +131,7 @@ def test_status_tells_what_a_dead_disk_and_a_dead_machine_cost(tmp_path: Path) -
         assert "(fragments_unreadable)" in world.atoll("status").stdout
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_peer_is_drained_only_when_its_fragments_have_moved(tmp_path: Path) -> None:
     """Goal: while a peer without seats still holds fragments, it is not shown as drained and may not be stopped."""
     with ClusterWorld(tmp_path, 4) as world, world.client(0, pin=True) as client:

@@ -15,6 +15,7 @@ import pytest
 from tests.support.cluster_steps import command, metric, storage
 from tests.support.cluster_tools import content
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import few
 from tests.support.large_disk import enlarge
 from tests.support.slow_disk import SlowDisk, SlowDisks
 from tests.support.waiting import wait_until
@@ -124,7 +125,7 @@ def test_a_cached_large_object_is_read_while_others_wait_for_the_disk(tmp_path: 
         assert disk.counted.on_loop == 0
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize("code", ["", "2+1"])
 def test_once_the_rows_are_known_to_be_cold_no_request_and_no_worker_reads_them_on_the_loop(
     tmp_path: Path, code: str
@@ -178,12 +179,12 @@ def test_once_the_rows_are_known_to_be_cold_no_request_and_no_worker_reads_them_
         assert max(disk.counted.on_loop for disk in disks) <= FINDS_OUT
 
 
-@pytest.mark.full
+@pytest.mark.figures
 @pytest.mark.parametrize("workers", [False, True])
 def test_three_peers_stay_healthy_while_a_client_lists_a_cold_bucket(tmp_path: Path, workers: bool) -> None:
     """With `workers`, scrub and the counts of digests and usage read the same cold disks. Prints how long the others
     waited."""
-    objects = 60_000
+    objects = few(8_000, 60_000)
     with filled(tmp_path, 3, objects) as (world, disks), ThreadPoolExecutor(1) as clients:
         for disk in disks:
             disk.limit(120, syncs=True)
@@ -215,7 +216,7 @@ def test_three_peers_stay_healthy_while_a_client_lists_a_cold_bucket(tmp_path: P
         assert all(disk.counted.on_loop <= 2 * FINDS_OUT for disk in disks)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_disk_whose_commits_queue_behind_reads_is_not_slow(tmp_path: Path) -> None:
     objects = 200_000
     with filled(tmp_path, 1, objects) as (world, (disk,)), ThreadPoolExecutor(64) as clients:
@@ -230,7 +231,7 @@ def test_a_disk_whose_commits_queue_behind_reads_is_not_slow(tmp_path: Path) -> 
         assert metric(world, 0, seconds % "+Inf") - metric(world, 0, seconds % "0.5") >= 3, "no commit waited"
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_scrub_gives_way_to_a_single_client_that_waits_for_the_same_disk(tmp_path: Path) -> None:
     objects, numbers = 200_000, count()
     with filled(tmp_path, 1, objects) as (world, (disk,)):

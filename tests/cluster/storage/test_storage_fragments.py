@@ -19,7 +19,7 @@ from tests.support.cluster_world import ClusterWorld
 from tests.support.large_disk import CHUNKS_A_SEGMENT, enlarge
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.slow
 
 OBJECT, SIZE, PAYLOAD_BYTES = "/v1/buckets/bucket/objects/", 640_000, 320_038
 

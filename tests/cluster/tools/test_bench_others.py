@@ -15,6 +15,7 @@ import uvloop
 
 from tests.support.cluster_world import ClusterWorld
 from tests.support.earlier import BEFORE_INVENTORIES, earlier_code, runs
+from tests.support.effort import few
 from tests.support.other_stores import minio_alone, minio_cluster, seaweedfs_cluster
 from tests.support.throughput import BUCKET, LINGER_S, Servers, own_network, proc_sum
 from tools.lab.bench.bodies import Bodies
@@ -24,7 +25,7 @@ from tools.lab.bench.stats import Result, Round, summarise
 from tools.lab.bench.target import BenchError
 from tools.lab.bench.workloads import BY_NAME, RANGED, Plan, Runner
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.figures
 
 Figure = Callable[[str, object], None]
 
@@ -40,11 +41,11 @@ ROWS = {
     "s3-put-parts": "put 32 MiB in four parts",
     "s3-delete-1000": "delete 1,000 keys with one request",
 }
-TURNS = 5
-QUIET_CORES, QUIET_S = 0.05, 10
-PAIRS = {"s3-get-4k": 36, "s3-head": 36, "s3-put-4k": 72}
+TURNS = few(1, 5)
+QUIET_CORES, QUIET_S = 0.05, few(1, 10)
+PAIRS = {"s3-get-4k": few(4, 36), "s3-head": few(4, 36), "s3-put-4k": few(4, 72)}
 """Reads come first, while both clusters hold the same. Puts vary most, by their checkpoints."""
-WARM_PAIRS = 8
+WARM_PAIRS = few(2, 8)
 
 
 def turn(runner: Runner, name: str) -> Round:

@@ -20,6 +20,7 @@ from peer.recovery.audit import audit
 from tests.support.cluster_steps import command
 from tests.support.cluster_tools import content
 from tests.support.cluster_world import FEW, ClusterWorld
+from tests.support.effort import seconds
 from tests.support.ports import free_base
 from tests.support.waiting import wait_until
 from tools.lab.chaos.faults import FAULTS, Fault
@@ -313,7 +314,7 @@ def chaos(directory: Path, plan: Plan) -> None:
     assert (outcome.code or "", outcome.coded > 0) == (plan.code, bool(plan.code))
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_a_short_run_with_a_killed_peer_and_damaged_bytes_loses_no_data(tmp_path: Path) -> None:
     """Goal: no data is lost when one peer is killed and one has damaged bytes under load."""
     chaos(
@@ -324,10 +325,10 @@ def test_a_short_run_with_a_killed_peer_and_damaged_bytes_loses_no_data(tmp_path
     )
 
 
-@pytest.mark.full
+@pytest.mark.soak
 def test_a_run_with_every_fault_loses_no_data(large_path: Path) -> None:
-    """Goal: no data is lost in a run of three minutes with every fault that this machine allows."""
-    chaos(large_path / "run", Plan(seconds=180.0, port=7790))
+    """Goal: no data is lost in a run with every fault that this machine allows."""
+    chaos(large_path / "run", Plan(seconds=seconds(0, 180), port=7790))
 
 
 def short(code: str, peers: int, *faults: str) -> Plan:
@@ -344,7 +345,7 @@ def short(code: str, peers: int, *faults: str) -> Plan:
     )
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize(("code", "peers"), [("2+1", 3), ("4+2", 6)])
 def test_a_short_run_with_a_code_loses_no_data(large_path: Path, code: str, peers: int) -> None:
     chaos(large_path / "run", short(code, peers, "kill", "freeze", "corrupt", "lose"))
@@ -371,7 +372,7 @@ def leave_copies(machines: Machines, peer: int, chance: Random) -> None:
         client.put(BUCKET, "copies", content(1, 300_000))
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("begin", "says_done", "problem"),
     [

@@ -87,7 +87,7 @@ def test_everything_works_as_before_also_after_a_second_loss() -> None:
     in_cluster(THIRD, third)
 
 
-@pytest.mark.parametrize("every", [9, pytest.param(1, marks=pytest.mark.full)])
+@pytest.mark.parametrize("every", [9, pytest.param(1, marks=pytest.mark.slow)])
 def test_a_restore_that_dies_at_any_write_is_finished_by_the_next(every: int) -> None:
     old = lost()
 

@@ -326,7 +326,7 @@ def peak_bytes(count: int) -> int:
             tracemalloc.stop()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_memory_does_not_grow_with_the_keys() -> None:
     with patch.multiple(inventory_check, HASHES_MOST=3001, LINES_KEPT=100):
         assert peak_bytes(12_000) - peak_bytes(3000) < 9000 * 20

@@ -21,9 +21,10 @@ from peer.backup.target.ciphers import PLAIN
 from peer.backup.target.names import Content, Record, Sent, folder_of
 from peer.backup.target.records import Described, digest_of
 from peer.backup.target.store import Entry
+from tests.support.effort import few
 from tests.support.throughput import proc_sum
 
-SIZES = (10_000, 1_000_000)
+SIZES = (few(2_000, 10_000), few(20_000, 1_000_000))
 SALT, TIME_US = bytes(32), 1_800_000_000_000_000
 STATE = {"modified_us": TIME_US, "bucket_created_us": TIME_US, "etag": "e" * 32, "content_type": "image/jpeg"}
 ITEM = Item("0" * 32, True, TIME_US, TIME_US, STATE, 4096, None)
@@ -73,7 +74,7 @@ def compare(sides: Sides) -> None:
     asyncio.run(comparison.run())
 
 
-@pytest.mark.full
+@pytest.mark.figures
 def test_equal_keys_are_listed_once_in_flat_memory(
     record_property: Callable[[str, object], None],
 ) -> None:

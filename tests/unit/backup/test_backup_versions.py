@@ -36,7 +36,7 @@ from peer.objects.versions.locks import COMPLIANCE, GOVERNANCE, UNLOCKED, Lock
 from peer.replication.chunks.rows import split_names
 from peer.replication.messages import ACCEPT, DROP, NO_GATE
 from tests.support.copier_world import SALT, restored
-from tests.support.effort import only
+from tests.support.effort import few, only
 from tests.support.objects_encrypted import SECRET, Encrypted
 from tests.support.objects_told import ALL
 from tests.support.objects_world import Body, configure, whole
@@ -534,7 +534,7 @@ def test_a_row_that_the_removal_of_the_current_version_missed_becomes_current(
     simulate(scenario)
 
 
-@pytest.mark.parametrize("seed", only(range(2), range(2, 60)))
+@pytest.mark.parametrize("seed", only(range(2), range(2, few(12, 60))))
 def test_restores_race_with_clients_on_a_bad_network(seed: int) -> None:
     """Goal: no acknowledged version is lost, the newest is current, each is readable, and no reference is left over."""
     rng = random.Random(seed)

@@ -167,7 +167,7 @@ def _is_repetition(name: str, options: list[click.Option]) -> bool:
 
 def _cases(names: Iterable[str]) -> list[Any]:
     """`init` and `doctor` repeat the options of `peer`."""
-    return [pytest.param(name, marks=[pytest.mark.full] * (name in ("init", "doctor"))) for name in names]
+    return [pytest.param(name, marks=[pytest.mark.slow] * (name in ("init", "doctor"))) for name in names]
 
 
 @pytest.mark.parametrize("name", _cases(filter(_options, COMMANDS)))
@@ -181,7 +181,7 @@ def test_each_option_has_an_effect_or_is_refused(world: OptionWorld, name: str) 
     assert not {line: found for line, flags in ignored.items() if (found := flags - ALWAYS_HOLD | nowhere)}
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in COMMANDS if name not in ("peer", "init", "doctor")])
 def test_no_option_hides_another(world: OptionWorld, name: str) -> None:
     """Goal: the same for each pair of a command's own options. Those of a peer are checked by `PeerConfig`."""

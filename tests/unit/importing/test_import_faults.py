@@ -141,7 +141,7 @@ def test_an_object_deleted_at_the_target_returns_only_if_the_source_changes_it(
     assert new.keys("box") == {"anew": 11}
 
 
-@pytest.mark.parametrize("failing", [1, pytest.param(30, marks=pytest.mark.full)])
+@pytest.mark.parametrize("failing", [1, pytest.param(30, marks=pytest.mark.slow)])
 def test_an_object_deleted_at_the_target_right_after_its_copy_stays_deleted(
     old: Store, new: Store, failing: int
 ) -> None:
@@ -206,13 +206,13 @@ def _history(store: Store) -> list[Version]:
     ("first", "kept", "added", "of_client", "follow", "expected"),
     [
         ("12", 1, "", "", True, "121"),
-        pytest.param("12", 0, "1", "", True, "121", marks=pytest.mark.full),
+        pytest.param("12", 0, "1", "", True, "121", marks=pytest.mark.slow),
         ("1-2", 0, "-", "", True, "1-2-"),
-        pytest.param("1-", 1, "", "", True, "1-1", marks=pytest.mark.full),
+        pytest.param("1-", 1, "", "", True, "1-1", marks=pytest.mark.slow),
         ("12", 1, "", "3", True, "123"),
-        pytest.param("12", 1, "", "-", True, "12-", marks=pytest.mark.full),
-        pytest.param("12", 2, "", "2", True, "122", marks=pytest.mark.full),
-        pytest.param("12", 0, "1", "", False, "121", marks=pytest.mark.full),
+        pytest.param("12", 1, "", "-", True, "12-", marks=pytest.mark.slow),
+        pytest.param("12", 2, "", "2", True, "122", marks=pytest.mark.slow),
+        pytest.param("12", 0, "1", "", False, "121", marks=pytest.mark.slow),
         ("12", 1, "", "", False, "12"),
     ],
 )

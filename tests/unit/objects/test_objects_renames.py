@@ -148,7 +148,7 @@ def simulate(scenario: Callable[[Renaming], Awaitable[None]], versioning: int = 
 @every_kind
 @pytest.mark.parametrize("operation", [b"the same", b""], ids=["same id", "other id"])
 @pytest.mark.parametrize(
-    "end", [Died(), pytest.param(UnknownOutcome("lost"), marks=pytest.mark.full)], ids=repr
+    "end", [Died(), pytest.param(UnknownOutcome("lost"), marks=pytest.mark.slow)], ids=repr
 )
 def test_the_same_request_finishes_a_rename_at_once(
     versioning: int, operation: bytes, end: BaseException

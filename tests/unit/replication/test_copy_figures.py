@@ -29,7 +29,7 @@ from peer.replication.throttle import Throttle
 from peer.replication.value import encode_row, wrap
 from peer.runtime.realenv import LoopEnv
 from peer.storage.sqlite import SqliteRows
-from tests.support.effort import only
+from tests.support.effort import few, only
 from tests.support.replication_world import ballot_at
 
 Figure = Callable[[str, object], None]
@@ -151,11 +151,11 @@ def test_ten_differences_among_40000_rows_cost_few_bytes(
     compare(tmp_path, 40_000, buckets, record_property)
 
 
-@pytest.mark.full
+@pytest.mark.figures
 @pytest.mark.parametrize("buckets", [1, 500])
 def test_ten_differences_among_a_million_rows_cost_few_bytes(
     large_path: Path, buckets: int, record_property: Figure
 ) -> None:
     """Goal: with ten differences among a million rows, few bytes are exchanged, in one bucket (whose rows are in 64
     partitions) and in 500."""
-    compare(large_path, 1_000_000, buckets, record_property)
+    compare(large_path, few(20_000, 1_000_000), buckets, record_property)

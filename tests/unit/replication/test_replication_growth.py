@@ -157,7 +157,7 @@ def costs(keys: int) -> dict[str, int]:
     return found
 
 
-@pytest.mark.parametrize("keys", [120, pytest.param(1200, marks=pytest.mark.full)])
+@pytest.mark.parametrize("keys", [120, pytest.param(1200, marks=pytest.mark.slow)])
 def test_one_change_costs_the_same_in_a_small_and_in_a_large_store(keys: int) -> None:
     """Goal (GARBAGE-3, GARBAGE-4, UPKEEP-4, PURGE-2): the request's own reads are included."""
     small, large = costs(30), costs(keys)
@@ -170,7 +170,7 @@ def test_one_change_costs_the_same_in_a_small_and_in_a_large_store(keys: int) ->
 MANY_CHUNKS = b"".join(bytes([number]) * CHUNK_BYTES for number in range(4))
 
 
-@pytest.mark.parametrize("level", [pytest.param(SEEKS_LEVEL - 1, marks=pytest.mark.full), SEEKS_LEVEL])
+@pytest.mark.parametrize("level", [pytest.param(SEEKS_LEVEL - 1, marks=pytest.mark.slow), SEEKS_LEVEL])
 def test_garbage_that_nobody_reports_goes_from_all_peers(level: int) -> None:
     """Goal (LAPSE-2): also from those that own neither the head nor the witness. Older rings are never sent AUDIT."""
 

@@ -131,8 +131,8 @@ def test_the_chunks_of_a_put_that_dies_after_a_pass_still_go() -> None:
     ("rule", "table"),
     [
         ({"expire": {"days": 1}}, OBJECT),
-        pytest.param({"expire_old": {"days": 1}}, HISTORY, marks=pytest.mark.full),
-        pytest.param({"abort_uploads": {"days": 1}}, UPLOAD, marks=pytest.mark.full),
+        pytest.param({"expire_old": {"days": 1}}, HISTORY, marks=pytest.mark.slow),
+        pytest.param({"abort_uploads": {"days": 1}}, UPLOAD, marks=pytest.mark.slow),
     ],
     ids=["object", "old version", "upload"],
 )

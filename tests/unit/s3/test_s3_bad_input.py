@@ -23,7 +23,7 @@ from hypothesis import strategies as st
 from peer.base import failures
 from peer.s3.errors import CODES
 from peer.s3.routes import BUCKET, OBJECT, SERVICE, Operation
-from tests.support.effort import examples
+from tests.support.effort import examples, few
 from tests.support.s3_inside import ACCESS_KEY, HOST, Answer, Inside, presigned, request_of, signing_key
 
 NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
@@ -612,8 +612,8 @@ def test_spoiled_requests_get_s3_answers_and_refused_ones_change_nothing(
     check(places, sent)
 
 
-@pytest.mark.full
-@settings(max_examples=examples(5000), database=None, suppress_health_check=list(HealthCheck))
+@pytest.mark.soak
+@settings(max_examples=few(200, 5000), database=None, suppress_health_check=list(HealthCheck))
 @given(spoiled())
 def test_thousands_of_random_spoiled_requests_get_s3_answers(places: Places, sent: Spoiled) -> None:
     """Goal: each of 5,000 spoiled requests gets an answer that S3 defines, and a refused one changes nothing. They are

@@ -129,7 +129,7 @@ def test_a_thousand_keys_are_deleted_in_twenty_round_trips(port: Distant) -> Non
     assert port.heads() == 0
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "keys", "most"),
     [
@@ -158,7 +158,7 @@ def test_a_thousand_deletions(port: Distant, settings: dict[str, bytes], keys: l
     )
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("keys", "most"), [(KEYS, 45), (KEYS[:1] * 1000, 350)], ids=["current", "of one key"]
 )
@@ -187,7 +187,7 @@ def test_a_policy_about_tags_costs_no_round_trip_for_each_key(port: Distant) -> 
     assert port.waited <= 10 and port.heads() == 1
 
 
-@pytest.mark.full
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_a_wide_deletion_survives_a_crash_and_lost_answers(port: Distant, seed: int) -> None:
     """Goal: a client repeats its request until it succeeds. Then each key has its version and exactly one marker."""

@@ -65,7 +65,7 @@ def test_bodies_of_the_mixed_load_differ() -> None:
     assert {len(one) for one in bodies} == set(mixed.SIZES)
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_small_outage_and_rebuild_runs_end_without_problems(
     large_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
