@@ -17,6 +17,7 @@ Layers, upper ones import lower ones only (tests/repo/test_layers.py keeps it so
     objects                      buckets, objects, listings
     replication                  registers, chunks, epochs, identity, copying, healing: a room each
     storage  rpc  membership  tls     one machine's disk | one connection | gossip on real sockets | certificates
+    jobs                         background work: workers and supervised loops
     base  errors  reports        for all rooms; `reports` has the records of the cluster's state
 
 Beside the layers:

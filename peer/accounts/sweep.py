@@ -28,13 +28,13 @@ from peer.accounts.tenants import MADE_FOR
 from peer.accounts.users import KIND
 from peer.base.times import SECOND_US
 from peer.errors import Corrupt
+from peer.jobs.workers import Job, PassWorker
 from peer.objects.buckets import Buckets
 from peer.objects.callers import OPERATORS
 from peer.replication.env import RowStore, warm_rows
 from peer.replication.keys import PREFIX_BYTES
 from peer.replication.ownrows import ROWS_A_PAGE, OwnRows
 from peer.replication.replica import Replica
-from peer.replication.workers import Job, PassWorker
 
 PASS_EVERY_S: Final = 3600.0
 PASSES: Final = 24

@@ -20,11 +20,11 @@ from peer.backup.options import Options
 from peer.backup.target.names import folder_of
 from peer.backup.target.records import close
 from peer.errors import AtollError
+from peer.jobs.workers import Worker
 from peer.replication import messages
 from peer.replication.env import Cancellable, Reply
 from peer.replication.messages import OK
 from peer.replication.replica import Replica
-from peer.replication.workers import Worker
 
 UNKNOWN, RUNS, DONE, LARGER, FAILED = range(5)
 """The outcome of an order begins with one of these. DONE: whether anything was written, whether the key has settled,

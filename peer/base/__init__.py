@@ -14,7 +14,7 @@ etag, times, textfile    formats: ETags, times, the files that people write
 sigv4                the arithmetic of AWS's signatures
 filetimes            a file's own time, in the metadata of its object
 shapes               types that the API's requests and answers share
-pace                 how long work still takes
+pace, backoff        how long work still takes; pauses that grow
 remedies             what an operator can do about each health code
 rootkey              a new root key, and what root.json says while there is none
 moved                the released names of modules that have moved

@@ -13,7 +13,6 @@ import asyncio
 import logging
 import threading
 import time
-from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -25,7 +24,6 @@ AGAIN_S = 60.0
 REPORTED_S = 300.0
 """A place is reported until there was no fault for this long."""
 REPORTED_MOST = 8
-RESTART_S = 1.0
 PACKAGES = ("peer", "ring", "gossip")
 _OUTSIDE = (AtollError, OSError)
 
@@ -123,17 +121,6 @@ class Failures:
         task = context.get("future") or context.get("task")
         name = f" ({task.get_name()})" if isinstance(task, asyncio.Task) else ""
         return self.caught(f"{context['message']}{name}", error)
-
-
-async def supervised(run: Callable[[], Awaitable[object]], name: str) -> None:
-    """Run a loop until it returns or is cancelled. Any exception is a fault, and the loop begins anew after RESTART_S."""
-    while True:
-        try:
-            await run()
-            return
-        except Exception as error:  # noqa: BLE001 - the loop must go on
-            caught(f"the loop {name!r} failed, and begins anew", error, fault=True)
-        await asyncio.sleep(RESTART_S)
 
 
 def in_short(error: BaseException) -> str:

@@ -29,8 +29,9 @@ from gossip.record import Record
 from gossip.roster import Rng
 from gossip.swim import Swim
 from peer.base.addresses import address_text
-from peer.base.failures import RESTART_S, caught, supervised
+from peer.base.failures import caught
 from peer.errors import AtollError, ProtocolError, Refused
+from peer.jobs.loops import RESTART_S, supervised
 from peer.membership.addressbook import Address, AddressBook
 from peer.membership.datagrams import Datagrams
 from peer.rpc.resolver import resolve

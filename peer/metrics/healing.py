@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from peer.jobs.workers import Status
 from peer.metrics import coding
 from peer.metrics.families import Families, counter, counters, each, gauge, gauges
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.healing.service import Healing
 from peer.replication.hints import Hints
 from peer.replication.replica import Replica
-from peer.replication.workers import Status
 from peer.reports.report import HealingReport
 
 HINTS = ("kept", "delivered", "dropped")

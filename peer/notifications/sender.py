@@ -25,6 +25,7 @@ from math import inf
 from typing import Final, NamedTuple
 
 from peer.errors import AtollError, Corrupt
+from peer.jobs.workers import Worker
 from peer.notifications.settling import happened
 from peer.notifications.targets import Target, Targets
 from peer.notifications.webhook import body_of, id_of
@@ -39,7 +40,6 @@ from peer.replication.ownrows import OwnRows
 from peer.replication.registers import judges
 from peer.replication.replica import Replica
 from peer.replication.value import KIND_SLICE, TOMBSTONES
-from peer.replication.workers import Worker
 from peer.reports.report import Backlog
 
 SETTLE_S: Final = 15.0

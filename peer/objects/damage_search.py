@@ -22,10 +22,9 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-import msgpack
-
 from peer.base.lanes import Lane
 from peer.errors import Abstained, AtollError, Corrupt
+from peer.jobs.workers import Job, Worker
 from peer.objects.damage import AT_ONCE, Damage, Entry, Unsure, damaged_space
 from peer.objects.heads import INLINE, NAME_BYTES
 from peer.objects.keyrows import HeadRow, HistoryRow, read_row
@@ -40,7 +39,6 @@ from peer.replication.keys import HISTORY, OBJECT, SYSTEM, prefix_end
 from peer.replication.messages import WORKERS
 from peer.replication.ownrows import OwnRows, intact_payload
 from peer.replication.replica import Replica
-from peer.replication.workers import Job, Worker
 from peer.reports.report import LossReport
 
 JOBS_A_STEP: Final = 64
@@ -181,8 +179,8 @@ class DamageSearch(Worker):
         self._suspects: dict[tuple[bytes, bytes, bytes], None] = {}
         self._unread: set[bytes] = set()
         """Damaged heads that the other owners cannot supply either. Without them no version can be named."""
-        stored = meta.load(rows, _WALKED)
-        self._walked: int = msgpack.unpackb(stored) if stored else 0
+        self._notes = meta.Notes(self.env, rows)
+        self._walked: int = self._notes.load(_WALKED, 0)
         """The generation of the ring in which the last complete walk began."""
         self._walk_wanted = False
         self._listed = 0
@@ -326,7 +324,7 @@ class DamageSearch(Worker):
         self.detail["walks"] += 1
         if self._walked < (generation := self._replica.epoch.generation):
             self._walked = generation
-            await self.keep_position(self._rows, _WALKED, generation)
+            await self._notes.keep_position(_WALKED, generation)
 
     # --- reading
 

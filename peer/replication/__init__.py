@@ -4,13 +4,11 @@ Start at `registers.coordinator`, which shows how a key changes, then `replica`,
 
 Each line may import only the lines above it:
 
-    clocks                          the time, and the cautious time for whatever destroys
     env, ballot, keys, value        clock, randomness, network and disk as interfaces; what a register holds
     fields, messages                the messages between replicas, checked when they arrive
     meta                            what a peer stores about itself, with checksums
     quorum                          owners and their majorities; rounds of messages to owners
     selection                       the choice of replicas: which to ask first, when to give up
-    throttle, workers               the framework for background work, and how it leaves priority to clients
     hints                           durable notes that an owner missed a write; `healing.handoff` delivers them
     agreement/                      epochs and identity: the ring in force, and which peers may vote
     registers/                      metadata: owner, coordinator, listings
@@ -22,7 +20,7 @@ Each line may import only the lines above it:
     ownrows                         this peer's copies of rows, for workers that look for something to do
     healing/                        the workers that restore missing copies and carry out changes of the ring
 
-Besides, all may import `ring`, the base modules of `peer` and `peer.storage.records`. Time, randomness, sockets and
-files are used only through `env`, so that the simulator runs the same code. `peer.runtime.assembly` and
+Besides, all may import `ring`, the base modules of `peer`, `peer.jobs` and `peer.storage.records`. Time, randomness,
+sockets and files are used only through `env`, so that the simulator runs the same code. `peer.runtime.assembly` and
 `peer.replication.healing.service` build all of it.
 """

@@ -13,9 +13,14 @@ META-2  At the start a peer reads all these rows (`check`), and does not start i
 from __future__ import annotations
 
 import zlib
+from contextlib import suppress
+from functools import partial
+from typing import Any
 
-from peer.errors import Corrupt
-from peer.replication.env import RowStore, Write
+import msgpack
+
+from peer.errors import AtollError, Corrupt
+from peer.replication.env import Env, RowStore, Write, durable
 
 TABLE = "meta"
 CRC_BYTES = 4
@@ -95,6 +100,33 @@ def check(rows: RowStore) -> None:
         for key, stored in page:
             value_of(key, stored)
         start = page[-1][0] + b"\0"
+
+
+class Notes:
+    """Rows of `meta` whose values are msgpack."""
+
+    def __init__(self, env: Env, rows: RowStore) -> None:
+        self._env = env
+        self._rows = rows
+        self._position: tuple[bytes, bytes] | None = None  # as last stored
+
+    def load(self, key: bytes, default: Any) -> Any:
+        """Raises Corrupt."""
+        stored = load(self._rows, key)
+        return msgpack.unpackb(stored) if stored else default
+
+    async def keep(self, key: bytes, value: Any) -> None:
+        """Return once the value is durable. Raises Full or another AtollError."""
+        await durable(self._env, partial(self._rows.commit, [write(key, bytes(msgpack.packb(value)))]))
+
+    async def keep_position(self, key: bytes, position: Any) -> None:
+        """Store the position of a pass, unless it is stored already. If the commit fails, no error is raised: a
+        restarted peer repeats a part of the pass."""
+        packed = key, bytes(msgpack.packb(position))
+        with suppress(AtollError):
+            if packed != self._position:
+                await self.keep(key, position)
+                self._position = packed
 
 
 def _crc(key: bytes, value: bytes) -> bytes:

@@ -26,6 +26,7 @@ from typing import Any, TypeVar
 
 from peer.base.lanes import Cold, Lane
 from peer.errors import AtollError, Unavailable
+from peer.jobs.throttle import Activity, Throttle
 from peer.replication import messages, meta
 from peer.replication.agreement.epochs import Epochs
 from peer.replication.agreement.identity import Amnesia, Identity
@@ -45,7 +46,6 @@ from peer.replication.registers.coordinator import Registers
 from peer.replication.registers.scan import Scans, answer_scan, read_shards, shards_admit
 from peer.replication.registers.seek import answer_seek
 from peer.replication.selection import Preference
-from peer.replication.throttle import Activity, Throttle
 from ring.changes import ChangeRefused
 from ring.circle import Circle
 from ring.epoch import Epoch
@@ -98,6 +98,7 @@ class Replica:
         """Names of safeguards that a simulation switches off, to test that it notices the damage."""
         self._net = net
         self.rows = rows
+        self.notes = meta.Notes(env, rows)
         self.preference = Preference(env, me, net.may_be_alive)
         self.prefer = self.preference.order
         self._old_only = "joint_old_only" in unsafe

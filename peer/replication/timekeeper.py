@@ -19,8 +19,8 @@ from typing import Any, Final, NamedTuple
 import msgpack
 
 from peer.errors import AtollError
+from peer.jobs.clocks import AGREE_S, Trusted
 from peer.replication import messages, meta
-from peer.replication.clocks import AGREE_S, Trusted
 from peer.replication.env import Done, Reply, RowStore, Signal, durable
 from peer.replication.messages import CLOCK, FAILED, INFO, OK
 from peer.replication.quorum import Poll

@@ -19,11 +19,11 @@ from functools import partial
 import msgpack
 
 from peer.errors import AtollError, Corrupt
+from peer.jobs.throttle import Throttle
 from peer.replication import meta
 from peer.replication.chunks.rows import KEYS_END, LIVE, decode_chunk_row
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Env, RowStore, Write, durable, read_rows
-from peer.replication.throttle import Throttle
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.records import Extent, described
 

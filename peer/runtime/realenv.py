@@ -14,9 +14,10 @@ from itertools import islice
 from typing import Any, TypeVar
 
 from peer.base.buffers import Buffer
-from peer.base.failures import caught, in_short, supervised
+from peer.base.failures import caught, in_short
 from peer.errors import AtollError, Unavailable
-from peer.replication.clocks import Clocks
+from peer.jobs.clocks import Clocks
+from peer.jobs.loops import supervised
 from peer.replication.env import Awaited
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.records import Extent, payload_name

@@ -11,12 +11,12 @@ from functools import partial
 from typing import cast
 
 from peer.errors import AtollError, NotFound
+from peer.jobs.workers import Workers
 from peer.replication import messages
 from peer.replication.env import Reply, answer_later
 from peer.replication.messages import FAILED, OK, WORKERS
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
-from peer.replication.workers import Workers
 from peer.reports import records
 from peer.reports.report import Report, WorkerReport
 from peer.status.cluster import ClusterView

@@ -22,11 +22,10 @@ JUDGES = tuple(f"peer.status.{module}" for module in ("answers", "standing", "op
 """Pure judgements of the cluster's state, which clients also apply to the answers of older peers."""
 FOR_CLIENTS = ("peer.reports", "peer.base.rootkey", *JUDGES)
 
-BELOW_REPLICATION = ("ring", *BASE, "peer.storage.records")
+BELOW_REPLICATION = ("ring", *BASE, "peer.jobs", "peer.storage.records")
 REPLICATION_BASE = tuple(
     f"peer.replication.{module}"
     for module in (
-        "clocks",
         "env",
         "fields",
         "messages",
@@ -36,8 +35,6 @@ REPLICATION_BASE = tuple(
         "meta",
         "quorum",
         "selection",
-        "throttle",
-        "workers",
         "hints",
     )
 )
@@ -49,8 +46,8 @@ def replication(*rooms: str) -> tuple[str, ...]:
 
 
 def peer_rooms(*rooms: str) -> tuple[str, ...]:
-    """What a room of `peer/` may import: the base and these rooms."""
-    return (*BASE, *(f"peer.{room}" for room in rooms))
+    """What a room of `peer/` may import: the base, `jobs` and these rooms."""
+    return (*BASE, "peer.jobs", *(f"peer.{room}" for room in rooms))
 
 
 # The project's modules that each room may import. The longest matching prefix counts.
@@ -59,6 +56,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "gossip": ("gossip",),
     **dict.fromkeys(BASE, BASE),
     "peer.client": ("peer.client", "peer.errors", "peer.base.etag", "peer.base.textfile"),
+    "peer.jobs": peer_rooms(),
     "peer.storage": peer_rooms("storage"),
     "peer.rpc": peer_rooms("rpc"),
     "peer.tls": peer_rooms("tls"),
@@ -218,7 +216,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
 }
 
 # Rooms that get clock, random numbers, network and disk from their callers.
-PURE = ("ring", "gossip", "peer/replication")
+PURE = ("ring", "gossip", "peer/jobs", "peer/replication")
 IMPURE_MODULES = {"time", "random", "socket", "threading", "os", "select", "subprocess", "secrets", "uuid"}
 LOOPLESS = ("ring", "gossip")
 """These packages have only functions and state machines, without even an event loop."""

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from unittest.mock import patch
 
 from peer.backup.target.store import TargetError
-from peer.replication.clocks import Clocks
+from peer.jobs.clocks import Clocks
 from peer.reports.backups import CheckReport
 from tests.support.backup_schedules import ask, contents, put, report, run
 from tools.lab.sim.backup_world import NAME, BackupWorld

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from peer.jobs.workers import Workers
 from peer.replication import messages
 from peer.replication.garbage.attempt_state import AttemptStates, Naming
 from peer.replication.garbage.garbage import Garbage
 from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.messages import CHUNKS
 from peer.replication.registers.coordinator import Assign
-from peer.replication.workers import Workers
 from tests.support.replication_chunks import Store, name_of
 from tests.support.replication_world import KEY
 
@@ -40,7 +40,7 @@ class Collected:
             peer.env, store.chunks, self.attempts, self.garbage.check_reference, replica.throttle
         )
         replica.copies.add(CHUNKS, self.dataset)
-        self.workers = Workers(peer.env, peer.rows, peer.replica.throttle)
+        self.workers = Workers(peer.env, peer.replica.notes, peer.replica.throttle)
         self.workers.add(self.garbage)
 
     async def put(self, data: bytes, attempt: bytes, back: bytes = KEY) -> bytes:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.jobs.workers import Workers
 from peer.replication.garbage.attempt_state import Pair
 from peer.replication.healing.antientropy import AntiEntropy
 from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.messages import CHUNKS
-from peer.replication.workers import Workers
 from tests.support.replication_chunks import (
     Store,
 )
@@ -35,7 +35,7 @@ def dataset_of(store: Store) -> ChunkDataset:
 
 def watch(peer: Peer, alive: set[str]) -> tuple[Workers, AntiEntropy]:
     """Start anti-entropy on a peer. It considers the members in `alive` alive."""
-    workers = Workers(peer.env, peer.rows, peer.replica.throttle)
+    workers = Workers(peer.env, peer.replica.notes, peer.replica.throttle)
     worker = AntiEntropy(
         peer.env, peer.id, peer.replica.copies, lambda: peer.replica.epochs.current, alive.__contains__
     )

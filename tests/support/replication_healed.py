@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
+from peer.jobs.workers import Workers
 from peer.replication.healing.eviction import Eviction
 from peer.replication.healing.transition import Holding, Transition
-from peer.replication.workers import Workers
 from tests.support.replication_world import Peer, World
 
 AFTER_S = 20.0
@@ -28,7 +28,7 @@ class Healed:
 
     def heal(self, peer: Peer) -> Eviction:
         """Start the workers of a peer that complete changes of the ring and remove dead members."""
-        workers = self.all[peer.id] = Workers(peer.env, peer.rows, peer.replica.throttle)
+        workers = self.all[peer.id] = Workers(peer.env, peer.replica.notes, peer.replica.throttle)
         peer.replica.may_be_alive = self.seen
         transition = Transition(
             peer.replica,

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from peer.jobs.workers import Workers
 from peer.replication import messages
 from peer.replication.healing.handoff import Handoff
-from peer.replication.workers import Workers
 from tests.support.replication_chunks import (
     Store,
 )
@@ -20,7 +20,7 @@ def handing_off(store: Store) -> Handoff:
     peer.replica.serve(messages.Hints, hints.on_hints)
     peer.replica.serve(messages.Hinted, hints.on_hinted)
     peer.replica.serve(messages.HintKeep, hints.on_keep)
-    Workers(peer.env, peer.rows, peer.replica.throttle).add(worker)
+    Workers(peer.env, peer.replica.notes, peer.replica.throttle).add(worker)
     return worker
 
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from peer.jobs.workers import Workers
 from peer.replication import messages
 from peer.replication.garbage.purge import Purge
 from peer.replication.healing.antientropy import AntiEntropy
-from peer.replication.workers import Workers
 from tests.support.replication_world import Peer, World
 
 AGE_S = 2.0
@@ -35,7 +35,7 @@ def purging(
         )
         replica.serve(messages.PurgePromise, purge.on_promise)
         replica.serve(messages.Purge, purge.on_purge)
-        running = Workers(peer.env, peer.rows, peer.replica.throttle)
+        running = Workers(peer.env, peer.replica.notes, peer.replica.throttle)
         running.add(purge)
         epoch = lambda r=replica: r.epochs.current  # noqa: E731
         running.add(AntiEntropy(peer.env, peer.id, replica.copies, epoch, replica.may_be_alive))

@@ -17,11 +17,11 @@ from typing import Any
 from unittest.mock import patch
 
 from peer.errors import AtollError, Conflict, Corrupt, Unavailable
+from peer.jobs.clocks import Trusted
 from peer.objects.callers import as_system
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.agreement.levels import READS
 from peer.replication.agreement.proposals import renumbered
-from peer.replication.clocks import Trusted
 from peer.replication.hints import Hints
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.messages import ACCEPT, BALLOT, NO_GATE, PREPARE, READ, SCAN

@@ -10,11 +10,11 @@ from functools import partial
 from typing import Final
 
 from peer.accounts.tables import LEVEL
+from peer.jobs.workers import Worker
 from peer.objects.weights import weigh
 from peer.replication.env import read_rows
 from peer.replication.registers.sums import Sums
 from peer.replication.replica import Replica
-from peer.replication.workers import Worker
 
 ROWS_A_STEP: Final = 1000
 PARTITIONS_A_STEP: Final = 64

@@ -31,6 +31,7 @@ import msgpack
 from blake3 import blake3
 
 from peer.errors import AtollError, Corrupt, Unavailable
+from peer.jobs.workers import Job, PassWorker
 from peer.objects.buckets import is_changing
 from peer.objects.conditions import Conditions
 from peer.objects.encryption.backfill import is_plain
@@ -86,7 +87,6 @@ from peer.replication.registers import judges
 from peer.replication.registers.acceptor import Stored
 from peer.replication.registers.gates import gate_passed
 from peer.replication.replica import Replica
-from peer.replication.workers import Job, PassWorker
 
 PASS_EVERY_S: Final = 3600.0
 KEEP_EVERY_S: Final = 5.0
@@ -165,8 +165,8 @@ class Upkeep(PassWorker):
         self._own = OwnRows(replica, rows)
         self._objects = objects
         self._day_s = day_s
-        stored = meta.load(rows, _WALK)
-        self._at = PassPosition(*msgpack.unpackb(stored)) if stored else PassPosition()
+        self._notes = meta.Notes(self.env, rows)
+        self._at = PassPosition(*self._notes.load(_WALK, ()))
         self._buckets: deque[Bucket] = deque()
         self._list_after: str | None = self._at.done
         """The name after which the next page of buckets begins; None once all are listed."""
@@ -296,7 +296,7 @@ class Upkeep(PassWorker):
     async def _keep(self) -> None:
         """Store the position of the pass durably. A failed commit raises no error."""
         self._kept_s, self._kept_rows = self.env.now(), self.detail["rows"]
-        await self.keep_position(self._rows, _WALK, self._at)
+        await self._notes.keep_position(_WALK, self._at)
 
     # --- the buckets
 

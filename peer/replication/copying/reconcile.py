@@ -21,13 +21,13 @@ from functools import partial
 from typing import Any, Protocol
 
 from peer.errors import ProtocolError, Unavailable
+from peer.jobs.throttle import Throttle
 from peer.replication import messages
 from peer.replication.copying.digests import LEAVES, Digests, leaf_of
 from peer.replication.env import Env, Reply, Ring, RowStore, answer_later, read_rows
 from peer.replication.keys import scan_ranges
 from peer.replication.messages import COPY_DIGESTS, COPY_FETCH, COPY_LEAVES, COPY_LIST, OK, STALE
 from peer.replication.quorum import Send, ask
-from peer.replication.throttle import Throttle
 
 ASK_S = 5.0  # deadline of one request
 PARTITIONS_MOST = 512  # in one COPY_DIGESTS message

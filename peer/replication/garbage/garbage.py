@@ -51,9 +51,8 @@ from functools import partial
 from itertools import islice, takewhile
 from typing import Any
 
-import msgpack
-
 from peer.errors import AtollError
+from peer.jobs.workers import Worker
 from peer.replication import messages, meta
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import BOTH, KEYS_END, NAME_END, chunk_key, copy_key, split_names
@@ -64,7 +63,6 @@ from peer.replication.garbage.audit import Audit
 from peer.replication.garbage.orphans import FragmentOrphans, Orphans, told_of
 from peer.replication.messages import DROP, OK
 from peer.replication.quorum import Round
-from peer.replication.workers import Worker
 from peer.storage.records import NAME_BYTES
 from ring.members import LEAVING
 
@@ -141,8 +139,8 @@ class Garbage(Worker):
         self.fragment_orphans = FragmentOrphans(
             env, rows, cluster, chunks.store.fragments, states, self._drop, self.check_reference
         )
-        stored = meta.load(rows, _WALK)
-        position: tuple[int, bytes] = msgpack.unpackb(stored) if stored else (0, b"")
+        self._notes = meta.Notes(self.env, rows)
+        position: tuple[int, bytes] = self._notes.load(_WALK, (0, b""))
         self._table, self._cursor = position
         self._page_at_s = env.now()
         self._unsure = False
@@ -517,7 +515,7 @@ class Garbage(Worker):
                 self._unsure = False
         if self._cursor or self._stored:  # a pass of one page a table is not worth a write
             self._stored = (self._table, self._cursor) != (0, b"")
-            await self.keep_position(self._rows, _WALK, [self._table, self._cursor])
+            await self._notes.keep_position(_WALK, [self._table, self._cursor])
         return False
 
     @property

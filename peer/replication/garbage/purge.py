@@ -24,6 +24,7 @@ from functools import partial
 from typing import Any
 
 from peer.errors import AtollError, Corrupt
+from peer.jobs.workers import Worker
 from peer.replication import messages
 from peer.replication.ballot import NONE, ceiling
 from peer.replication.copying.digests import Digests
@@ -33,7 +34,6 @@ from peer.replication.messages import COPY_DIGESTS, FAILED, OK, PURGE, PURGE_PRO
 from peer.replication.quorum import Poll
 from peer.replication.registers.acceptor import Acceptor, Stored
 from peer.replication.value import KIND_SLICE, TOMBSTONES, decode_row, is_tombstone
-from peer.replication.workers import Worker
 from ring.epoch import Epoch
 
 AGE_S = 3600.0

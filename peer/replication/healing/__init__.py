@@ -1,4 +1,4 @@
-"""Background workers that restore every missing copy. Each works in small steps (`peer.replication.workers`).
+"""Background workers that restore every missing copy. Each works in small steps (`peer.jobs.workers`).
 
 Start at `antientropy`. It is enough to make all owners hold the same in the end. The other workers get there sooner, or
 handle what a comparison of owners does not show.

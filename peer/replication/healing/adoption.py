@@ -18,12 +18,12 @@ from functools import partial
 
 from peer.base.buffers import Lease
 from peer.errors import AtollError
+from peer.jobs.workers import Worker
 from peer.replication import meta
 from peer.replication.chunks.rows import BOTH
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Env, RowStore, durable, warm_rows
 from peer.replication.healing.storage import Records, Storage
-from peer.replication.workers import Worker
 from peer.storage.records import Extent
 
 RECORDS_A_STEP = 64

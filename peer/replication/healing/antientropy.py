@@ -24,11 +24,11 @@ from itertools import chain
 from math import ceil
 
 from peer.errors import AtollError
+from peer.jobs.workers import Worker
 from peer.replication.copying.reconcile import Copies, Pulled
 from peer.replication.env import Env
 from peer.replication.healing.fragmentsync import fellow_holders, seat_in
 from peer.replication.messages import CHUNKS, FRAGMENTS, REGISTERS
-from peer.replication.workers import Worker
 from ring.changes import differing
 from ring.epoch import Epoch
 

@@ -16,6 +16,7 @@ from typing import Any
 
 from peer.base.lanes import Lane
 from peer.errors import AtollError, Corrupt, Full, ReadOnly, Unavailable
+from peer.jobs.throttle import Throttle
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import KEYS_END, NAME_END, chunk_partition, copy_key
 from peer.replication.chunks.store import ChunkStore
@@ -23,7 +24,6 @@ from peer.replication.copying.digests import Digests
 from peer.replication.copying.reconcile import Pulled
 from peer.replication.env import Env, durable
 from peer.replication.garbage.attempt_state import AttemptStates
-from peer.replication.throttle import Throttle
 from peer.storage.records import NAME_BYTES
 
 AT_ONCE = 4

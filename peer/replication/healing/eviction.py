@@ -17,12 +17,12 @@ from collections.abc import Callable
 from typing import Any
 
 from peer.errors import AtollError
+from peer.jobs.workers import Worker
 from peer.replication.agreement.removal import remove_dead
 from peer.replication.agreement.sizes import Sizes, sizes
 from peer.replication.messages import EPOCH_GET
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
-from peer.replication.workers import Worker
 from ring.epoch import Epoch
 from ring.eviction import (
     EVICT_AFTER_S,

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any
 
 from peer.errors import AtollError, Corrupt, Full, Unavailable
+from peer.jobs.workers import Worker
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import FRAGMENTS, NAME_END, chunk_partition, copy_key
 from peer.replication.copying.reconcile import Pulled
@@ -26,7 +27,6 @@ from peer.replication.keys import partition_in
 from peer.replication.messages import HINT_KEEP, HINTED, HINTS, REGISTERS
 from peer.replication.quorum import ask
 from peer.replication.replica import Replica
-from peer.replication.workers import Worker
 from ring.epoch import Epoch
 
 ASK_SOON_S, ASK_EVERY_S, ASK_SELDOM_S = 0.25, 5.0, 20.0

@@ -12,6 +12,7 @@ from functools import partial
 
 from peer.base.lanes import EVERY_KEY
 from peer.errors import Corrupt
+from peer.jobs.workers import Worker
 from peer.replication.env import RowStore, Write, durable, read_rows
 from peer.replication.keys import OBJECT, PREFIX_BYTES, UPLOAD, prefix_end, shard_prefix
 from peer.replication.registers.index import (
@@ -28,7 +29,6 @@ from peer.replication.registers.index import (
 )
 from peer.replication.replica import Replica
 from peer.replication.value import decode_row
-from peer.replication.workers import Worker
 
 ROWS_A_STEP = 2_048
 SHARDS_A_STEP = 256

@@ -15,10 +15,10 @@ OVERRIDE-4  A survivor deletes rows that it no longer owns only when all other m
 from __future__ import annotations
 
 from peer.errors import AtollError
+from peer.jobs.workers import Worker
 from peer.replication.healing.fragmentsync import fellow_holders
 from peer.replication.messages import FRAGMENTS, REGISTERS
 from peer.replication.replica import Replica
-from peer.replication.workers import Worker
 
 BATCH = 128  # partitions pulled in one step
 

@@ -27,10 +27,9 @@ from functools import partial
 from itertools import islice
 from typing import Any
 
-import msgpack
-
 from peer.base.buffers import Buffer, Lease
 from peer.errors import AtollError, Corrupt, NotFound
+from peer.jobs.workers import Worker
 from peer.replication import meta
 from peer.replication.chunks.rows import (
     COPIES,
@@ -52,7 +51,6 @@ from peer.replication.messages import REFERENCES
 from peer.replication.quorum import ask
 from peer.replication.replica import Replica
 from peer.replication.value import decode_row, decode_side
-from peer.replication.workers import Worker
 from peer.storage.records import NAME_BYTES, Extent, described, sums_fit
 
 log = logging.getLogger(__name__)
@@ -108,8 +106,8 @@ class Scrub(Worker):
         """Called at the end of each pass."""
         self.on_unrepaired: Callable[[bytes], None] = lambda key: None
         """Called with the key of a damaged register each time that its repair fails."""
-        ended = meta.load(rows, _ENDED)
-        self.ended_us: int = msgpack.unpackb(ended) if ended else 0
+        self._notes = meta.Notes(self.env, rows)
+        self.ended_us: int = self._notes.load(_ENDED, 0)
         """When the last pass ended; 0 if none has."""
         self._held_bytes, self._counted = storage.held_bytes, storage.counted
         self._rebuilt = 0  # partitions whose digests this pass has built anew
@@ -121,13 +119,13 @@ class Scrub(Worker):
         """By register that stayed damaged: when it is tried again, and after how long."""
         self._bad_others: dict[tuple[str, bytes], None] = {}
         """(table, key) of damaged chunk rows and references."""
-        stored = meta.load(rows, _KEY)
+        stored = self._notes.load(_KEY, None)
         try:
             fresh = not (rows.last("rows") or store.holds_any or store.fragments.holds_any)
         except Corrupt:
             fresh = False
         nothing = (0, b"", env.wall_us() if fresh else 0)
-        position: tuple[int, bytes, int] = msgpack.unpackb(stored) if stored else nothing
+        position: tuple[int, bytes, int] = stored or nothing
         self._phase, self._cursor, self._began_us = position
         self._new = fresh and not stored
         self._requested = False  # by `start`: the next pass does not wait for its time
@@ -207,7 +205,7 @@ class Scrub(Worker):
             self._rebuilt = 0
             self.on_pass()
             self.ended_us = self.env.wall_us()
-            await self.keep_position(self._rows, _ENDED, self.ended_us)
+            await self._notes.keep_position(_ENDED, self.ended_us)
             page: list[tuple[Any, bytes]] = []
         else:
             read = partial(self._rows.scan, phase, self._cursor, KEYS_END, self._page_rows(phase))
@@ -234,7 +232,7 @@ class Scrub(Worker):
         return self._store.fragments if table in (FRAGMENTS.chunks, FRAGMENTS.refs) else self._store
 
     async def _keep(self) -> None:
-        await self.keep_position(self._rows, _KEY, [self._phase, self._cursor, self._began_us])
+        await self._notes.keep_position(_KEY, [self._phase, self._cursor, self._began_us])
 
     async def _begin(self) -> None:
         """On a new disk, store from when the first pass is timed. Otherwise erase what the last process had deleted in its

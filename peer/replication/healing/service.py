@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from peer.base.lanes import Lane
 from peer.base.pace import Pace
+from peer.jobs.workers import Workers
 from peer.replication import messages
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.garbage.attempt_state import AttemptStates, Naming
@@ -28,7 +29,6 @@ from peer.replication.healing.storage import Storage
 from peer.replication.healing.transition import Holding, Transition
 from peer.replication.messages import CHUNKS, FRAGMENTS
 from peer.replication.replica import Replica
-from peer.replication.workers import Workers
 from peer.reports.report import HealingReport
 from ring.epoch import Epoch
 from ring.eviction import EVICT_AFTER_S
@@ -71,7 +71,7 @@ class Healing:
         self._chunks = chunks
         self._storage = storage
         self._reached: dict[str, int] = {}  # living members -> their boot when they were last reached
-        self.workers = Workers(env, rows, replica.throttle)
+        self.workers = Workers(env, replica.notes, replica.throttle)
         self.departure = Departure(replica, on_removed)
 
         self.attempts = AttemptStates(

@@ -26,6 +26,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from peer.errors import AtollError, Unavailable
+from peer.jobs.workers import Worker
 from peer.replication import messages
 from peer.replication.agreement.epochs import tag_of
 from peer.replication.agreement.progress import CLEAN
@@ -37,7 +38,6 @@ from peer.replication.keys import partition_in, ranges_of
 from peer.replication.messages import MERGED, OK
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
-from peer.replication.workers import Worker
 from ring.changes import ChangeRefused, completed, differing, rebalanced, removed, settled
 from ring.epoch import Epoch
 from ring.members import LEAVING

@@ -8,11 +8,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.jobs.workers import Job
 from peer.objects.damage import Unsure
 from peer.objects.damage_search import _Pass
 from peer.objects.heads import Bucket, Head
 from peer.objects.store import Objects
-from peer.replication.workers import Job
 from tests.support.objects_world import objects_of, put
 from tests.support.replication_chunks import Store, simulate_stores
 from tests.support.replication_world import World

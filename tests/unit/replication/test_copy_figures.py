@@ -18,6 +18,7 @@ from typing import Any
 import msgpack
 import pytest
 
+from peer.jobs.throttle import Throttle
 from peer.replication.copying.digests import LEAVES
 from peer.replication.copying.reconcile import Copies, Pulled
 from peer.replication.copying.registersync import RegisterDataset
@@ -25,7 +26,6 @@ from peer.replication.env import Done
 from peer.replication.keys import OBJECT, Space, partition_in
 from peer.replication.messages import COPY_DIGESTS, COPY_FETCH, COPY_LEAVES, COPY_LIST, REGISTERS, decode
 from peer.replication.registers.acceptor import Acceptor
-from peer.replication.throttle import Throttle
 from peer.replication.value import encode_row, wrap
 from peer.runtime.realenv import LoopEnv
 from peer.storage.sqlite import SqliteRows

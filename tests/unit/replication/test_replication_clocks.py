@@ -9,8 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.replication import clocks, messages
-from peer.replication.clocks import AGREE_S, DOUBT_S, Clocks
+from peer.jobs import clocks
+from peer.jobs.clocks import AGREE_S, DOUBT_S, Clocks
+from peer.replication import messages
 from peer.replication.messages import FAILED, OK
 from peer.replication.timekeeper import EVERY_S, FORGET_S, KEEP_EVERY_S, PATIENCE_S, Timekeeper
 from tests.support.replication_world import Peer, World, simulate

@@ -10,6 +10,8 @@ from itertools import pairwise
 import pytest
 
 from peer.base.buffers import Lease
+from peer.jobs.throttle import Throttle
+from peer.jobs.workers import Status, Worker, Workers
 from peer.replication import messages
 from peer.replication.chunks.rows import chunk_key
 from peer.replication.copying.reconcile import Pulled
@@ -19,8 +21,6 @@ from peer.replication.healing.merging import Merging
 from peer.replication.keys import partition_in
 from peer.replication.messages import ADD_REF, CHUNKS, STORE_CHUNK
 from peer.replication.registers.coordinator import Assign
-from peer.replication.throttle import Throttle
-from peer.replication.workers import Status, Worker, Workers
 from ring.placement import place
 from tests.support.replication_chunks import (
     BULK,
@@ -484,13 +484,13 @@ def test_concurrent_pauses_resumptions_and_limits_of_workers_are_all_stored() ->
     """Goal (WORK-3): of pauses, resumptions and limits that wait for the disk together, none undoes another."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
-        workers = Workers(a.env, a.rows, a.replica.throttle)
+        workers = Workers(a.env, a.replica.notes, a.replica.throttle)
         await workers.pause(["one"])
         await asyncio.gather(
             workers.resume(["one"]), workers.pause(["two"]), workers.pause(["three"]),
             workers.limit(["one"], 1), workers.limit(["two"], 2),
         )  # fmt: skip
-        again = Workers(a.env, a.rows, a.replica.throttle)
+        again = Workers(a.env, a.replica.notes, a.replica.throttle)
         for name in ("one", "two", "three"):
             worker = Limited(a.env)
             worker.name, worker.per_second = name, None
@@ -528,7 +528,7 @@ def test_a_worker_reports_an_unexpected_error_and_tries_again() -> None:
     """Goal (WORK-2): after an unexpected error a worker reports it and tries again."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
-        workers = Workers(a.env, a.rows, a.replica.throttle)
+        workers = Workers(a.env, a.replica.notes, a.replica.throttle)
         worker = Broken(a.env)
         workers.add(worker)
         await until(lambda: worker.done == 1)
@@ -560,7 +560,7 @@ def test_a_worker_reports_whether_its_limit_or_clients_slow_it() -> None:
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
         busy = False
-        workers = Workers(a.env, a.rows, Throttle(a.env, busy=lambda: busy))
+        workers = Workers(a.env, a.replica.notes, Throttle(a.env, busy=lambda: busy))
         worker = Limited(a.env)
         workers.add(worker)
         await until(lambda: worker.done > 20, 60)

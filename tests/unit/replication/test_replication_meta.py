@@ -10,10 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.errors import Corrupt
+from peer.jobs.workers import Workers
 from peer.replication import meta
 from peer.replication.agreement.proposals import renumbered
 from peer.replication.messages import NO_GATE, PREPARE
-from peer.replication.workers import Workers
 from tests.support.replication_world import KEY, Peer, World, ballot_at, simulate
 from tools.lab.sim.disk import SimDisk, SimRows
 from tools.lab.sim.env import SimEnv
@@ -54,8 +54,8 @@ def used() -> SimDisk:
         await a.ask(PREPARE, KEY, ballot_at(1 << 60), NO_GATE, False)
         await a.replica.proposals.propose(lambda base: renumbered(base) if base.number == 1 else base)
         await a.ask(PREPARE, KEY, ballot_at(1 << 61), NO_GATE, False)
-        await Workers(a.env, a.rows, a.replica.throttle).pause(["anti-entropy"])
-        await Workers(a.env, a.rows, a.replica.throttle).limit(["anti-entropy"], 5.0)
+        await Workers(a.env, a.replica.notes, a.replica.throttle).pause(["anti-entropy"])
+        await Workers(a.env, a.replica.notes, a.replica.throttle).limit(["anti-entropy"], 5.0)
         await a.replica.recovered(0)
         disks.append(a.disk.copy())
 

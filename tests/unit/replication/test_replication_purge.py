@@ -9,6 +9,7 @@ from functools import partial
 import pytest
 
 from peer.errors import UnknownOutcome
+from peer.jobs.workers import Workers
 from peer.replication.agreement.proposals import RingRefused
 from peer.replication.env import durable
 from peer.replication.garbage import purge as module
@@ -16,7 +17,6 @@ from peer.replication.healing.transition import Transition
 from peer.replication.keys import Space, partition_in
 from peer.replication.messages import ACCEPT, CONFLICT, NO_GATE, OK, PREPARE, PURGE
 from peer.replication.registers.coordinator import Keep, _Change
-from peer.replication.workers import Workers
 from ring.changes import drained
 from ring.epoch import Epoch
 from tests.support.replication_owner import Owner
@@ -121,7 +121,7 @@ def test_new_owners_take_the_floors_over(forgetful: bool) -> None:
 
 def changing(world: World, peer: Peer, unsafe: frozenset[str]) -> None:
     """Run the worker that completes changes of the ring on this peer."""
-    workers = Workers(peer.env, peer.rows, peer.replica.throttle)
+    workers = Workers(peer.env, peer.replica.notes, peer.replica.throttle)
     transition = Transition(peer.replica, peer.rows, lambda gone: 0, unsafe)
     peer.on_epoch = lambda epoch: transition.wake()
     workers.add(transition)

@@ -6,11 +6,11 @@ import asyncio
 from dataclasses import replace
 
 from peer.errors import Unavailable
+from peer.jobs.workers import Workers
 from peer.replication.healing.recovery import Recovery
 from peer.replication.healing.transition import Transition
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.messages import BALLOT, NO_GATE, NOT_OWNER
-from peer.replication.workers import Workers
 from ring.epoch import Epoch
 from ring.placement import place
 from tests.support.replication_chunks import LARGE, Store, name_of, owners_first, simulate_stores
@@ -29,7 +29,7 @@ def override(epoch: Epoch, *survivors: Peer) -> Epoch:
 def recovering(peer: Peer) -> Recovery:
     """Start the worker that merges the survivors' data."""
     worker = Recovery(peer.replica)
-    Workers(peer.env, peer.rows, peer.replica.throttle).add(worker)
+    Workers(peer.env, peer.replica.notes, peer.replica.throttle).add(worker)
     return worker
 
 
@@ -84,7 +84,7 @@ def test_a_survivor_keeps_rows_that_it_no_longer_owns_until_the_others_have_merg
         epoch = replace(epoch, table=override(holder.replica.epoch, *others).table)
         for peer in (holder, *others):
             transition = Transition(peer.replica, peer.rows, lambda gone, peer=peer: peer.replica.recovering)
-            Workers(peer.env, peer.rows, peer.replica.throttle).add(transition)
+            Workers(peer.env, peer.replica.notes, peer.replica.throttle).add(transition)
             await peer.replica.epochs.install(epoch)
         recovering(holder)
         await asyncio.sleep(60)

@@ -8,12 +8,12 @@ from contextlib import nullcontext
 import pytest
 
 from peer.errors import Unavailable
+from peer.jobs.workers import Workers
 from peer.replication.chunks.rows import chunk_key, chunk_partition
 from peer.replication.healing.scrub import Scrub
 from peer.replication.healing.storage import Storage
 from peer.replication.keys import partition_in
 from peer.replication.messages import ABSTAIN, CHUNKS, NO_GATE, READ, REFERENCES
-from peer.replication.workers import Workers
 from tests.support.replication_chunks import LARGE, SMALL, Store, name_of, simulate_stores
 from tests.support.replication_collected import Collected
 from tests.support.replication_world import KEY, POWER, SPACE, World, rot
@@ -27,7 +27,7 @@ def scrubbing(one: Collected, every_s: float = EVERY_S) -> Scrub:
     peer, store = one.peer, one.store
     storage = Storage(store.rows, store.files, store.pool)
     scrub = Scrub(peer.replica, storage, store.chunks.store, one.dataset, one.garbage.check, every_s=every_s)
-    Workers(peer.env, peer.rows, peer.replica.throttle).add(scrub)
+    Workers(peer.env, peer.replica.notes, peer.replica.throttle).add(scrub)
     return scrub
 
 

@@ -6,8 +6,8 @@ from __future__ import annotations
 import pytest
 
 from peer.errors import Unavailable
+from peer.jobs.throttle import BUSY_PER_S, REST_MOST_S, SAMPLE_S, SHARE, Activity, Throttle
 from peer.replication.selection import LATE_MOST_S, TRIAL_S, Lateness
-from peer.replication.throttle import BUSY_PER_S, REST_MOST_S, SAMPLE_S, SHARE, Activity, Throttle
 from tests.support.replication_world import Peer, World, error_of, simulate
 
 

@@ -15,8 +15,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.base.erasure import PLAIN
+from peer.jobs.workers import Worker
 from peer.replication.healing.coder.worker import Coder
-from peer.replication.workers import Worker
 from peer.reports import records
 from peer.status import answers
 from peer.status.health_journal import HealthJournal

@@ -14,6 +14,7 @@ from gossip.messages import ALIVE, SUSPECT, Address
 from gossip.record import Record
 from gossip.swim import Swim
 from peer.errors import AtollError
+from peer.jobs.workers import Workers
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.agreement.levels import READS
 from peer.replication.healing.departure import Departure, Removed
@@ -21,7 +22,6 @@ from peer.replication.healing.eviction import Eviction
 from peer.replication.healing.transition import Transition
 from peer.replication.messages import EPOCH_GET, Join
 from peer.replication.replica import Listeners, Replica
-from peer.replication.workers import Workers
 from peer.rpc.peers import Peers
 from peer.runtime.cluster_file import joined_at
 from peer.runtime.dispatch import answer
@@ -170,7 +170,7 @@ class Process:
         )
         self.replica = Replica(env, self, self.rows, self.me, listeners)
         self.replica.serve(Join, self._on_join, votes=False)
-        self.workers = Workers(env, self.rows, self.replica.throttle)
+        self.workers = Workers(env, self.replica.notes, self.replica.throttle)
         self.transition = Transition(self.replica, self.rows, lambda gone: 0)
         self.departure = Departure(self.replica, self._removed)
         fleet.story.event(machine.name, f"starts as {self.me[:6]}, boot {self.replica.identity.boot}")

@@ -18,6 +18,7 @@ from typing import Any
 import msgpack
 
 from peer.errors import AtollError, Conflict, Full, Unavailable
+from peer.jobs.workers import Workers
 from peer.replication import meta
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.agreement.levels import READS
@@ -30,7 +31,6 @@ from peer.replication.hints import Hints
 from peer.replication.messages import EPOCH_GET
 from peer.replication.quorum import Round
 from peer.replication.replica import Listeners, Replica
-from peer.replication.workers import Workers
 from peer.runtime import dispatch
 from ring.changes import joined
 from ring.epoch import Epoch
@@ -181,7 +181,7 @@ class SimPeer:
         `evict_after_s`. Replaces `on_epoch` with a listener that wakes the first two and watches for this peer's
         removal."""
         assert self.rows is not None
-        workers = Workers(env, self.rows, replica.throttle)
+        workers = Workers(env, replica.notes, replica.throttle)
         transition = Transition(replica, self.rows, lambda gone: 0, self.cluster.unsafe)
         sweep = AntiEntropy(
             env, replica.me, replica.copies, lambda: replica.epochs.current, replica.may_be_alive

@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from peer.errors import AtollError
-from peer.replication.clocks import Clocks
+from peer.jobs.clocks import Clocks
 from peer.replication.env import Awaited
 from tools.lab.sim import loop
 from tools.lab.sim.loop import VirtualLoop

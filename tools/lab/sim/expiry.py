@@ -10,12 +10,12 @@ import random
 from collections.abc import Callable
 
 from peer.errors import AtollError, Conflict, NotFound, UnknownOutcome
+from peer.jobs.clocks import AGREE_S
 from peer.objects.conditions import Conditions
 from peer.objects.heads import Bucket, Head
 from peer.objects.lifecycle.rules import Lifecycle
 from peer.objects.lifecycle.upkeep import Upkeep
 from peer.objects.store import Objects
-from peer.replication.clocks import AGREE_S
 from peer.replication.env import RowStore
 from peer.replication.replica import Replica
 from tools.lab.sim import linear, versioned

@@ -15,6 +15,7 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from itertools import islice
 
+from peer.jobs.workers import Worker
 from peer.replication import messages
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.env import Reply, RowStore
@@ -27,7 +28,6 @@ from peer.replication.healing.coder.supply import IsMissed, Parcel, Supply
 from peer.replication.healing.coder.turns import Turn, Turns
 from peer.replication.messages import CODED, OK, REFERENCES
 from peer.replication.replica import Replica
-from peer.replication.workers import Worker
 from peer.reports.report import CodingReport
 from ring.hashing import partition_of
 

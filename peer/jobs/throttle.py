@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import TypeVar
 
 from peer.errors import AtollError
-from peer.replication.env import Env
+from peer.jobs.env import Env
 
 T = TypeVar("T")
 

@@ -1,8 +1,7 @@
 """The framework for background work: a `Worker` does one kind of work in small steps, and `Workers` runs all workers of
 a peer.
 
-The workers are in `healing/` and `garbage/`. Each runs in a task of its own, so a step that waits does not delay other
-workers.
+Each worker runs in a task of its own, so a step that waits does not delay the others.
 
 WORK-1  A step is short: some 50 ms of work, and a few seconds of waiting. The next step may come at any later time.
 WORK-2  If a step fails, `last_error` says why, and the step is retried after pauses that grow to a minute. Other
@@ -22,25 +21,21 @@ import logging
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from dataclasses import dataclass, field, fields
 from functools import partial
-from typing import Any, cast
+from typing import Any, Protocol, cast
 
-import msgpack
-
+from peer.base.backoff import Backoff
 from peer.base.failures import caught
 from peer.base.pace import Pace, is_telling
 from peer.errors import AtollError, Conflict, NotFound
-from peer.replication import meta
-from peer.replication.env import Env, RowStore, durable
-from peer.replication.throttle import Throttle
+from peer.jobs.env import Env
+from peer.jobs.throttle import Throttle
 from peer.reports.report import WorkerReport
 
 log = logging.getLogger(__name__)
 
-BACKOFF_S = 1.0
-BACKOFF_MOST_S = 60.0
+RETRY = Backoff(1.0, 60.0)
 PACE_MOST_S = 60.0
 PASS_AGAIN_S = 300.0
 """The pause of a `PassWorker` after a pass in which something failed."""
@@ -116,7 +111,6 @@ class Worker(ABC):
         self.pace = Pace()
         self._wake: asyncio.Future[Any] | None = None
         self._woken = False
-        self._position = b""  # as last stored
         self._rate = 0.0
         self._rated_s = self._did_s = env.now()
         self._busy_since_s = env.now()  # when `_rate` began to build up
@@ -195,15 +189,6 @@ class Worker(ABC):
         self._rate *= math.exp((self._rated_s - now) / RATE_OVER_S)
         self._rated_s = now
 
-    async def keep_position(self, rows: RowStore, key: bytes, position: Any) -> None:
-        """Store the position of a pass durably, under `key` in the table `meta`, unless it is stored already. If the
-        commit fails, no error is raised: a restarted peer repeats a part of the pass."""
-        value = bytes(msgpack.packb(position))
-        with suppress(AtollError):
-            if value != self._position:
-                await durable(self.env, partial(rows.commit, [meta.write(key, value)]))
-                self._position = value
-
     async def rest(self, for_s: float) -> None:
         """Wait until `wake` is called, at most `for_s` seconds. Returns at once if `wake` was called since the last
         rest."""
@@ -266,21 +251,29 @@ class PassWorker(Worker):
         self._failures = 0
 
 
+class Notes(Protocol):
+    """Where a peer keeps small values over a restart (`peer.replication.meta.Notes`)."""
+
+    def load(self, key: bytes, default: Any) -> Any: ...
+
+    async def keep(self, key: bytes, value: Any) -> None:
+        """Return once the value is durable. Raises Full or another AtollError."""
+
+
 class Workers:
     """Runs a peer's workers, which share `throttle`."""
 
-    def __init__(self, env: Env, rows: RowStore, throttle: Throttle) -> None:
+    def __init__(self, env: Env, notes: Notes, throttle: Throttle) -> None:
         """Load the stored pauses and limits. No worker runs before `add`."""
         self._env = env
-        self._rows = rows
+        self._notes = notes
         self._all: dict[str, Worker] = {}
         self._states: dict[str, str] = {}
         self._paced: dict[str, int] = {}
         self._throttle = throttle
         self._setting = asyncio.Lock()  # each change of the settings builds on the durable one before it
-        stored, rates = meta.load(rows, _PAUSED), meta.load(rows, _RATES)
-        self._paused: set[str] = set(msgpack.unpackb(stored)) if stored else set()
-        self._rates: dict[str, float] = msgpack.unpackb(rates) if rates else {}
+        self._paused: set[str] = set(notes.load(_PAUSED, ()))
+        self._rates: dict[str, float] = notes.load(_RATES, {})
 
     def add(self, worker: Worker) -> None:
         """Run this worker from now on. A pause or limit that is stored for its name applies (WORK-3)."""
@@ -331,7 +324,7 @@ class Workers:
         Unavailable; then nothing changed."""
         async with self._setting:
             rates = self._rates | dict.fromkeys(names, per_second)
-            await self._keep(_RATES, rates)
+            await self._notes.keep(_RATES, rates)
             self._rates = rates
         for name in names:
             if name in self._all:
@@ -349,22 +342,17 @@ class Workers:
             worker.wake()
 
     async def _keep_paused(self, paused: set[str]) -> None:
-        """Make these the paused workers, once that is durable. Raises as `_keep`."""
-        await self._keep(_PAUSED, sorted(paused))
+        """Make these the paused workers, once that is durable. Raises as `Notes.keep`."""
+        await self._notes.keep(_PAUSED, sorted(paused))
         self._paused = paused
         for name, worker in self._all.items():
             worker.paused = name in paused
-
-    async def _keep(self, key: bytes, what: Any) -> None:
-        """Store a setting durably. Raises Full or another AtollError if that fails."""
-        write = meta.write(key, bytes(msgpack.packb(what)))
-        await durable(self._env, partial(self._rows.commit, [write]))
 
     async def _run(self, worker: Worker) -> None:
         """The task of one worker: take steps for ever, except while it is paused. Between steps, wait as the throttle
         and its limit require, and rest if it has nothing to do. A step's exception is logged and shown in `last_error`;
         the step is retried after a back-off (WORK-2)."""
-        backoff_s = BACKOFF_S
+        pause_s = 0.0
         while True:
             if worker.name in self._paused:
                 await worker.rest(worker.every_s)
@@ -381,10 +369,10 @@ class Workers:
                     log.info("worker %s: %s", worker.name, error)
                 else:
                     caught(f"a step of the worker {worker.name} failed", error)
-                await worker.rest(backoff_s)
-                backoff_s = min(BACKOFF_MOST_S, backoff_s * 2)
+                pause_s = RETRY.after(pause_s)
+                await worker.rest(pause_s)
                 continue
-            backoff_s = BACKOFF_S
+            pause_s = 0.0
             await self._throttle.give_way(self._env.now() - began_s)
             await self._pace(worker)
             if not more:

@@ -1,0 +1,11 @@
+"""Background work: the workers that operators see, and the loops that they do not. Start at `workers`.
+
+    workers     `Worker` and `PassWorker`, and `Workers`, which runs them
+    throttle    how workers leave priority to clients
+    loops       `every` and `supervised`
+    env         clock, randomness and tasks as an interface
+    clocks      the time, and the cautious time for whatever destroys
+
+It imports only the base, and gets time and randomness through `env`, so the simulators run the same code. Growing pauses
+are `peer.base.backoff`, because the public client needs them, too.
+"""

@@ -1,0 +1,50 @@
+"""Loops that live as long as a peer, or one of its parts, and are no workers."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from typing import NoReturn
+
+from peer.base.failures import caught
+from peer.errors import AtollError
+from peer.jobs.env import Env
+
+log = logging.getLogger(__name__)
+
+RESTART_S = 1.0
+
+
+async def supervised(run: Callable[[], Awaitable[object]], name: str) -> None:
+    """Run a loop until it returns or is cancelled. Any exception is a fault, and the loop begins anew after RESTART_S.
+
+    For real event loops only. Code that has an `Env` calls `Env.spawn_loop`, so that a fault fails a simulation."""
+    while True:
+        try:
+            await run()
+            return
+        except Exception as error:  # noqa: BLE001 - the loop must go on
+            caught(f"the loop {name!r} failed, and begins anew", error, fault=True)
+        await asyncio.sleep(RESTART_S)
+
+
+async def every(
+    env: Env, pause_s: float | Callable[[], float], act: Callable[[], Awaitable[object] | None], what: str,
+    *, at_once: bool = True,
+) -> NoReturn:  # fmt: skip
+    """Call `act` until cancelled, with a pause after each call; unless `at_once`, also before the first.
+
+    An AtollError, as while the cluster is out of reach, is left to the next call. So is any other exception, after
+    `Env.failed` has logged and counted it. `what` names one call in the log."""
+    while True:
+        if at_once:
+            try:
+                if (acting := act()) is not None:
+                    await acting
+            except AtollError as error:
+                log.debug("%s is tried again later: %s", what, error)
+            except Exception as error:  # noqa: BLE001 - the loop must go on
+                env.failed(what, error)
+        at_once = True
+        await env.sleep(pause_s() if callable(pause_s) else pause_s)
