@@ -53,7 +53,6 @@ admin         handlers for changes of the ring and commands to workers
 events        /v1/events
 health        /health, /ready, /metrics, /ca.pem
 rootkey       /v1/root-key
-ringadmin     plans and makes the changes of the ring
 
 May import `peer.http`, `peer.status` and everything below them.
 """

@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
-from peer.api.ringadmin import RingAdmin
 from peer.backup.service import Backups
 from peer.backup.setup import Setup
 from peer.console.lab import Lab
@@ -24,6 +23,7 @@ from peer.status.events import Events
 from peer.status.history import History
 from peer.status.journal import ClusterJournal, Journal
 from peer.status.lookup import Lookup
+from peer.status.ringadmin import RingAdmin
 from peer.status.workers import WorkersView
 
 OPERATIONS: dict[str, str] = {

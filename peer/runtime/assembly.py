@@ -15,7 +15,6 @@ from peer.accounts.service import AccountOptions, Accounts
 from peer.accounts.signin.passwords import Argon2
 from peer.accounts.sweep import Sweep, rules
 from peer.api.context import OPERATIONS, ApiContext
-from peer.api.ringadmin import RingAdmin
 from peer.api.server import ApiServer
 from peer.backup.reaching import guarded_store
 from peer.backup.service import Backups
@@ -77,6 +76,7 @@ from peer.status.history import History
 from peer.status.journal import WARNING, ClusterJournal, Journal
 from peer.status.lookup import Lookup
 from peer.status.reporter import Reporter
+from peer.status.ringadmin import RingAdmin
 from peer.status.sources import Running, Sources
 from peer.status.vitals import SLOW, Vitals
 from peer.status.workers import WorkersView

@@ -27,6 +27,7 @@ endpoints        where clients reach the members
 ringview         the owners of every partition
 lookup           the owners of one key, and the copies they hold
 workers          background workers of all peers, and commands to them
+ringadmin        plans and makes the changes of the ring that operators ask for
 
 events           changes as they happen, for clients that follow
 rates            requests a second
