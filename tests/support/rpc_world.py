@@ -108,7 +108,7 @@ class Peer:
                 return ("here",), self.sending
             case "hang":
                 self.hanging += 1
-                self.gate.wait(10)
+                self.gate.wait(120)
                 return ("late",), None
             case "full":
                 raise Full("no room")

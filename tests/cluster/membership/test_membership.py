@@ -169,16 +169,16 @@ def test_an_ack_that_arrives_while_the_event_loop_is_blocked_causes_no_suspicion
         record = Record("e" * 16, "thread", "127.0.0.1", port, 0, 0, 1, 0, "0", 1)
         responder = Responder(record, bound)
         responder.start()
-        member = await town.add(1, config=replace(FAST, probe_interval_s=0.4, probe_timeout_s=0.2))
+        member = await town.add(1, config=replace(FAST, probe_interval_s=1.5, probe_timeout_s=0.75))
         member._swim.learn(time.monotonic(), [encode_record(record)])
         try:
-            for _ in range(3):
+            for _ in range(2):
                 probes = member.stats()["probes"]
                 responder.answered.clear()
                 await until(lambda probes=probes: member.stats()["probes"] > probes)  # type: ignore[misc]
                 # Stuck: the ping is answered, then its deadlines pass, all within one turn of the loop.
                 assert responder.answered.wait(DEADLINE_S)
-                threading.Event().wait(0.9)
+                threading.Event().wait(3.1)
             await until(lambda: member.stats()["probes"] > probes + 1)
             assert member.stats()["probes_failed"] == 0
             assert town.changes[f"{1:016x}"] == []

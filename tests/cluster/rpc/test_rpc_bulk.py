@@ -141,14 +141,31 @@ def test_errors_of_the_handler_keep_the_connection(run: Run, caplog: pytest.LogC
     assert "a bug in the bulk handler" in caplog.text
 
 
+class Ahead:
+    """The running loop, with a clock that is `by_s` ahead."""
+
+    def __init__(self, by_s: float) -> None:
+        self._loop, self._by_s = asyncio.get_running_loop(), by_s
+
+    def time(self) -> float:
+        return self._loop.time() + self._by_s
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._loop, name)
+
+
 def test_the_deadline_ends_a_transfer(run: Run) -> None:
     """Goal: transfers to a peer that does not answer fail at their deadline, and transfers to other peers go on."""
 
     async def main() -> None:
         a, b, c = Peer(1), Peer(2), Peer(3)
         async with peers(a, b, c):
-            hung = [asyncio.create_task(a.transfer(b.id, "hang", silence_s=0.3)) for _ in range(6)]
+            hung = [asyncio.create_task(a.transfer(b.id, "hang", silence_s=100)) for _ in range(6)]
+            await until(lambda: b.hanging == bulk_module.PER_MEMBER)
             assert await a.transfer(c.id, "put", payload=b"x") == ([a.id, 1], 0)
+            await looked(a, 2)  # the bytes of the requests have put the deadlines off for the last time
+            assert not any(one.done() for one in hung)
+            a.bulk._loop = Ahead(101)
             results = await asyncio.gather(*hung, return_exceptions=True)
             assert all(type(r) is Unavailable for r in results)
             assert a.stats.bulk_timed_out == 6
@@ -341,11 +358,12 @@ def test_a_wrong_key_a_full_server_and_a_full_queue_fail_a_transfer(
             with pytest.raises(Refused) as refused:
                 await thief.transfer(b.id, "put", payload=b"x")
             assert refused.value.code == "WrongKey"
-            results = await asyncio.gather(
-                *(a.transfer(b.id, "hang", silence_s=0.5) for _ in range(8)), return_exceptions=True
-            )
+            sent = [asyncio.create_task(a.transfer(b.id, "hang", silence_s=100)) for _ in range(8)]
+            await until(lambda: sum(one.done() for one in sent) == 7)
+            b.gate.set()
+            results = await asyncio.gather(*sent, return_exceptions=True)
             codes = [r.code for r in results if isinstance(r, AtollError)]
-            assert len(codes) == 8
+            assert len(codes) == 7
             assert codes.count("Busy") >= 3
             assert any("too many transfers waiting" in str(r) for r in results)
 

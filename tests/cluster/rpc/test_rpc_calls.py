@@ -112,8 +112,10 @@ def test_a_call_fails_at_its_deadline_and_a_late_reply_is_ignored(run: Run) -> N
     async def main() -> None:
         a, b = Peer(1), Peer(2)
         async with peers(a, b):
+            await a.call(b.id, "echo", 0)  # so that the short deadline need not cover the handshake
             with pytest.raises(Unavailable, match="did not answer in time"):
                 await a.call(b.id, "hold", deadline_s=0.1)
+            await until(lambda: bool(b.held))
             b.held[0](("late",))
             b.held[0](("twice",))  # LINK-3
             assert await a.call(b.id, "echo", 1) == [1]
