@@ -5,17 +5,20 @@ from __future__ import annotations
 import base64
 import hashlib
 import os
+import re
 from pathlib import Path
 
 import pytest
 from blake3 import blake3
-from playwright.sync_api import Browser, Route, expect
+from playwright.sync_api import Browser, Page, Route, expect
 
 from tests.support.browser import CHROMIUM, MISSING, drop, page_of, until
 from tests.support.cluster_steps import write
 from tests.support.cluster_tools import MIB
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import Owner, upload
+from tests.support.effort import few
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 PART = 16 * MIB  # the size of the page's parts
@@ -112,12 +115,18 @@ def begin_elsewhere(ann: Owner, file: Path) -> str:
     return upload
 
 
+def sent_bytes(page: Page) -> float:
+    """What the tray shows of the one upload."""
+    shown = re.search(r"([\d.]+)\s([MG])B of", page.inner_text(".tray"))
+    return float(shown[1]) * {"M": 1e6, "G": 1e9}[shown[2]] if shown else 0
+
+
 @pytest.mark.soak
 def test_an_upload_of_5_gib_survives_a_reload_and_the_death_of_its_peer(
     large_path: Path, browser: Browser
 ) -> None:
     """Goal: an upload of 5 GiB succeeds although the page is reloaded and its peer is killed later."""
-    size = 5 * 1024 * MIB
+    size = few(512, 5 * 1024) * MIB
     sent = write(large_path / "film.bin", size)
     with ClusterWorld(large_path / "cluster") as world, page_of(browser, world.api_url()) as page:
         page.on(
@@ -125,13 +134,13 @@ def test_an_upload_of_5_gib_survives_a_reload_and_the_death_of_its_peer(
         )  # the question whether to leave the page during an upload
         ann = Owner(world, page, "ann")
         upload(page, large_path / "film.bin")
-        until(page, " GB of 5.4 GB", ".tray", LONG_S)
+        wait_until(lambda: sent_bytes(page) > 0.2 * size, "a fifth is sent", LONG_S)
         page.reload()
         until(page, "Choose it again", ".tray")
         with page.expect_file_chooser() as chooser:
             page.get_by_role("button", name="Choose it again").click()
         chooser.value.set_files(large_path / "film.bin")
-        until(page, "\n3.", ".upload", LONG_S)
+        wait_until(lambda: sent_bytes(page) > 0.55 * size, "more than half is sent", LONG_S)
         world.kill(0)
         until(page, "stopped answering", ".tray")
         until(page, "1 file stored", ".tray", LONG_S)
