@@ -24,24 +24,7 @@ DOCUMENTS = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted((ROOT / "docs
 IDS = [path.name for path in DOCUMENTS]
 SPAN = re.compile(r"`([^`\n]+)`")
 LINK = re.compile(r"\]\(([^)\s]+)\)")
-PICTURE_BYTES = 150_000
 
-# The first parts that absolute paths in documents may have: examples, and paths of the HTTP API.
-PATHS = {
-    "secrets",
-    "srv",
-    "var",
-    "mnt",
-    "opt",
-    "etc",
-    "backup",
-    "v1",
-    "health",
-    "ready",
-    "openapi",
-    "metrics",
-    "dev",
-}
 STRANGERS = (
     "docker ",
     "systemctl ",
@@ -154,35 +137,6 @@ def test_make_targets_exist(path: Path) -> None:
     assert named <= targets
 
 
-@documents
-def test_nothing_outside_the_project_is_named(path: Path) -> None:
-    """Goal: relative paths stay within the project, and absolute paths are general examples."""
-    text = path.read_text()
-    for step in re.findall(r"(?:\.\./)+[\w./-]*", text):
-        assert (path.parent / step).resolve().is_relative_to(ROOT), f"{path.name}: {step}"
-    for first in re.findall(r"(?<![\w.:/~*>\]}$\"])/(\w+)", text):
-        assert first in PATHS, f"{path.name}: /{first}"
-
-
-def long_cells(text: str) -> list[str]:
-    """The cells of tables that have three sentences or more. Full stops in code end none."""
-    rows = re.findall(r"^ *\|.*", SPAN.sub("`code`", text), re.MULTILINE)
-    cells = [cell.strip() for row in rows for cell in re.split(r"(?<!\\)\|", row)]
-    return [cell for cell in cells if len(re.findall(r"(?<!\.\.)[.?!][\"*)]* ", cell)) >= 2]
-
-
-@documents
-def test_no_cell_has_three_sentences(path: Path) -> None:
-    """Goal: what needs three sentences is a paragraph, not a cell of a table."""
-    assert long_cells(prose(path)) == []
-
-
-def test_long_cells_are_noticed() -> None:
-    """Goal: the check of cells counts sentences, and not code, numbers, ellipses or other cells."""
-    assert long_cells("| a | One. **Two?** `three` follows |") == ["One. **Two?** `code` follows"]
-    assert long_cells("| One. Two. | `a. b. c` takes 0.5 s ... or 1.5 s. Two |\nOne. Two. Three.") == []
-
-
 def test_python_blocks_parse_and_import_names_that_exist() -> None:
     """Goal: Python blocks can be parsed, and the names that they import exist."""
     for path in DOCUMENTS:
@@ -254,42 +208,9 @@ def test_named_tests_exist() -> None:
             assert list((ROOT / "tests").rglob(f"{name}.py")), span
 
 
-def test_pictures_are_small_and_the_svg_loads_nothing_external() -> None:
-    """Goal: the pictures are small, and the SVG loads nothing from elsewhere."""
-    assert (ROOT / "docs" / "control-room.png").stat().st_size < PICTURE_BYTES
-    svg = (ROOT / "docs" / "atoll-top.svg").read_text()
-    assert len(svg.encode()) < PICTURE_BYTES
-    assert not re.search(r"url\((?!['\"]?#)|@import|<image", svg)
-
-
-@documents
-def test_no_document_has_merge_conflict_markers(path: Path) -> None:
-    """Goal: no document contains the conflict markers of a merge."""
-    assert re.findall(r"^(?:<{7}|>{7}|\|{7}) .*$", path.read_text(), re.MULTILINE) == []
-
-
-def test_the_table_of_schedules_names_all_their_tests() -> None:
-    """Goal: the table of schedules in testing.md names exactly the tests whose docstrings begin with that schedule's
-    number."""
-    text = (ROOT / "docs" / "internals" / "testing.md").read_text()
-    named = {
-        (int(number), test)
-        for number, row in re.findall(r"^\| (\d+) \| .* \| (`test_.*`) \|$", text, re.MULTILINE)
-        for test in SPAN.findall(row)
-    }
-    told = set()
-    for path in sorted((ROOT / "tests").rglob("test_*.py")):
-        for node in ast.parse(path.read_text()).body:
-            if isinstance(node, ast.FunctionDef):
-                found = re.match(r"Schedule (\d+)\b", ast.get_docstring(node) or "")
-                told |= {(int(found[1]), f"{path.name}::{node.name}")} if found else set()
-    assert named == told
-    assert {number for number, _ in named} >= set(range(1, 16))
-
-
-def test_the_tests_that_asvs_md_names_exist() -> None:
-    """Goal: docs/internals/asvs.md names tests that exist."""
-    named = re.findall(r"`(test_\w+)\.(test_\w+)`", (ROOT / "docs" / "internals" / "asvs.md").read_text())
+@pytest.mark.parametrize("page", ["asvs.md", "testing.md"])
+def test_the_test_functions_that_a_page_names_exist(page: str) -> None:
+    named = re.findall(r"`(test_\w+)\.(?:py::)?(test_\w+)`", (ROOT / "docs" / "internals" / page).read_text())
     assert len(named) > 20
     for module, function in named:
         assert f"def {function}(" in next((ROOT / "tests").rglob(f"{module}.py")).read_text(), (

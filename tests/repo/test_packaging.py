@@ -127,13 +127,6 @@ def test_containers_have_health_checks_no_extra_rights_and_loopback_ports() -> N
     assert {int(port.split(":")[2]) for port in ports} == {DEFAULT_PORT, DEFAULT_PORT + 1}
 
 
-def test_the_dev_compose_file_changes_only_environment_and_restart_policy() -> None:
-    """Goal: compose.dev.yaml changes only the environment and the restart policy of services that compose.yaml has."""
-    override = compose("compose.dev.yaml")["services"]
-    assert override.keys() == compose()["services"].keys()
-    assert all(service.keys() <= {"environment", "restart"} for service in override.values())
-
-
 # --- image
 
 

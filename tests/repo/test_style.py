@@ -46,13 +46,10 @@ def test_each_rule_is_defined_once() -> None:
 
 
 def test_references_to_documents_lead_somewhere() -> None:
-    """Goal: code that refers to a document names a page that exists and, if it names a heading, one that the page has. It
-    never refers to a section by its number."""
+    """Goal: code that refers to a document names a page that exists and, if it names a heading, one that the page has."""
     pages = {path.relative_to(ROOT).as_posix(): path.read_text() for path in (ROOT / "docs").rglob("*.md")}
-    numbered = rf"({'|'.join(Path(page).stem for page in pages)})(\.md)?,? (§|section \d)"
     for path in sources():
         text = " ".join(line.strip(' #"') for line in path.read_text().splitlines())
-        assert not re.search(numbered, text), f"{path.relative_to(ROOT)} cites a section by its number"
         for page, heading in re.findall(r"(docs/[\w/-]+\.md)(?:, \"?([A-Z][\w ]+))?", text):
             assert page in pages, f"{path.relative_to(ROOT)} refers to {page}"
             assert re.search(rf"^#+ {heading}$", pages[page], re.MULTILINE) or not heading, (

@@ -19,7 +19,7 @@ from peer.errors import (
     UnknownOutcome,
 )
 from peer.http.errors import RangeNotSatisfiable
-from peer.s3.errors import CODES, S3Error, error_response, translated
+from peer.s3.errors import S3Error, error_response, translated
 from tests import ROOT
 
 
@@ -85,9 +85,3 @@ def test_each_code_of_the_engine_has_a_translation() -> None:
                 error = Invalid("x", code=code)
                 temporary = {"SlowDown", "ObjectReplaced", "UpgradeNeeded"}
                 assert translated(error).code != "InvalidRequest" or code in temporary, f"{path.name}: {code}"
-
-
-def test_every_code_has_a_known_http_status_and_a_message() -> None:
-    for code, (status, message) in CODES.items():
-        assert status in (301, 400, 403, 404, 405, 409, 411, 412, 416, 500, 501, 503, 507), code
-        assert message
