@@ -7,13 +7,7 @@
     service       this peer's part in all backups; who leads
     options       periods and bounds
     journal       the rows that this peer has committed lately
-    continuity    whether the journals have missed a change
-    leader        rounds and claims
-    witnesses     whether the target has gone back to an earlier state
-    backlog       the keys that wait, and who gets them
-    comparison    compares both sides; prunes; checks
-    stocktaking   writes the target's inventory
-    unlisted      whether the target lists what was copied
+    leader        has the changes copied, and says when the backup is complete
     worker        syncs keys for leaders
     instance      one backup on one peer: what it covers, its limit, its right to write
     copier        syncs, prunes and verifies one key

@@ -15,12 +15,12 @@ from functools import partial
 from typing import Any, Final, cast
 
 from peer.accounts.sealing import Sealer
-from peer.backup.backlog import Failure
 from peer.backup.catalog import areas as catalog
-from peer.backup.comparison import label_of
 from peer.backup.instance import Target, cause_of, scope_of, setting_of
 from peer.backup.journal import Cursor, Journal
-from peer.backup.leader import Host, Leader
+from peer.backup.leader.backlog import Failure
+from peer.backup.leader.comparison import label_of
+from peer.backup.leader.driver import Host, Leader
 from peer.backup.options import DEFAULT, Options
 from peer.backup.records import Backup, BackupTable, Progress, is_backup_row, unseal
 from peer.backup.target.store import Address, Credentials, Store

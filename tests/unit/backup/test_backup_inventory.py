@@ -15,8 +15,8 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from peer.backup.leader.stocktaking import Stocktaking
 from peer.backup.options import DEFAULT
-from peer.backup.stocktaking import Stocktaking
 from peer.backup.target import inventory_check
 from peer.backup.target.folders import folders_in
 from peer.backup.target.inventory import INVENTORIES

@@ -12,8 +12,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.accounts.records import decode, encode
-from peer.backup.continuity import YOUNG_S, Continuity, unmet
 from peer.backup.journal import ENTRY_BYTES, PAGE, Cursor, Journal, parts_of
+from peer.backup.leader.continuity import YOUNG_S, Continuity, unmet
 from peer.backup.records import Backup, Progress, Restored
 from ring.epoch import Epoch
 from tests.support.ring_samples import ids, members, ring_of

@@ -13,9 +13,9 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from peer.backup.comparison import Comparison, Plan
 from peer.backup.copier import Copier
 from peer.backup.items import Item
+from peer.backup.leader.comparison import Comparison, Plan
 from peer.backup.options import DEFAULT
 from peer.backup.target.ciphers import PLAIN
 from peer.backup.target.names import Content, Record, Sent, folder_of

@@ -9,11 +9,11 @@ from dataclasses import dataclass, replace
 from typing import Any
 from unittest.mock import AsyncMock, patch
 
-from peer.backup.backlog import Backlog, Job
-from peer.backup.continuity import Continuity
 from peer.backup.copier import Copier
+from peer.backup.leader.backlog import Backlog, Job
+from peer.backup.leader.continuity import Continuity
+from peer.backup.leader.stocktaking import Stocktaking
 from peer.backup.objects import BucketArea
-from peer.backup.stocktaking import Stocktaking
 from peer.backup.target.folders import Folder, Horizon, read_folder
 from peer.backup.target.inventory import INVENTORIES, Line
 from peer.backup.target.inventory_check import InventoryCheck, Loss

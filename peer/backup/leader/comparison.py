@@ -15,16 +15,16 @@ from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 from zlib import crc32
 
-from peer.backup.backlog import Backlog
 from peer.backup.copier import lacks_an_earlier_state
 from peer.backup.instance import Target
+from peer.backup.leader.backlog import Backlog
+from peer.backup.leader.stocktaking import Stocktaking
+from peer.backup.leader.unlisted import Copied, Unlisted
 from peer.backup.options import Options
-from peer.backup.stocktaking import Stocktaking
 from peer.backup.target.folders import Folder, folders_in, read_folder
 from peer.backup.target.marks import Pruning, thin_claims
 from peer.backup.target.names import BUCKETS, folder_of, key_of
 from peer.backup.target.store import TargetError
-from peer.backup.unlisted import Copied, Unlisted
 from peer.backup.worker import Order, lane_of
 from peer.errors import Invalid
 from peer.objects.heads import Bucket

@@ -18,19 +18,19 @@ from functools import cache
 from typing import Any, Final, NamedTuple, cast
 
 from peer.backup import objects
-from peer.backup.backlog import Backlog, Failure
 from peer.backup.catalog import areas as catalog
-from peer.backup.comparison import Comparison, Plan, label_of
-from peer.backup.continuity import Continuity, unmet
 from peer.backup.instance import Target, cause_of
 from peer.backup.journal import Cursor, parts_of
+from peer.backup.leader.backlog import Backlog, Failure
+from peer.backup.leader.comparison import Comparison, Plan, label_of
+from peer.backup.leader.continuity import Continuity, unmet
+from peer.backup.leader.unlisted import Unlisted
+from peer.backup.leader.witnesses import NEWEST, Witnesses, is_there
 from peer.backup.options import Options
 from peer.backup.records import Progress
 from peer.backup.target import marks
 from peer.backup.target.names import ACCOUNTS, BUCKETS, Content, key_of, parse
 from peer.backup.target.store import TargetError
-from peer.backup.unlisted import Unlisted
-from peer.backup.witnesses import NEWEST, Witnesses, is_there
 from peer.backup.worker import OF_ALL_KEYS, Order, paused_on
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Unavailable
