@@ -55,12 +55,10 @@ TURN_S = 5.0
 
 
 class Sightings:
-    """How long one peer, `me`, has seen each other member dead without a break (EVICT-1). With `unsafe`, for negative
-    controls in tests, it goes on counting after its own pauses and while it is cut off."""
+    """How long one peer, `me`, has seen each other member dead without a break (EVICT-1)."""
 
-    def __init__(self, me: str, unsafe: bool = False) -> None:
+    def __init__(self, me: str) -> None:
         self._me = me
-        self._unsafe = unsafe
         self._epoch: Epoch | None = None
         self._others: tuple[str, ...] = ()  # ids of the other members of `_epoch`
         self._rings: tuple[Sequence[Member], ...] = ()  # of which a majority must be alive
@@ -84,11 +82,14 @@ class Sightings:
         dead = set(filterfalse(alive, self._others))
         was_apart, self.apart = self.apart, not all(sees_majority(ring, dead) for ring in self._rings)
         asleep = self._looked_s is not None and now_s - self._looked_s > PAUSE_S
-        if (was_apart or self.apart or asleep) and not self._unsafe:
-            self.restarts += bool(self._dead) and not was_apart
-            self._dead.clear()
+        if was_apart or self.apart or asleep:
+            self._count_from_zero(was_apart)
         self._looked_s = now_s
         self._dead = {member: self._dead.get(member, now_s) for member in sorted(dead)}
+
+    def _count_from_zero(self, was_apart: bool) -> None:
+        self.restarts += bool(self._dead) and not was_apart
+        self._dead.clear()
 
     def answered(self, member: str) -> None:
         """Restart the count for a member that seemed dead but has answered, from the last `update`. It stays listed as

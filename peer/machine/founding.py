@@ -94,16 +94,11 @@ class Candidate:
 class Founding:
     """One machine's part in the search. `say` gets what it waits for, when that has changed."""
 
-    def __init__(
-        self, env: Env, peers: Caller, me: Candidate, say: Callable[[str], None], unsafe: frozenset[str] = frozenset()
-    ) -> None:  # fmt: skip
-        """`unsafe` names rules that a simulation switches off."""
+    def __init__(self, env: Env, peers: Caller, me: Candidate, say: Callable[[str], None]) -> None:
         self._env = env
         self._peers = peers
         self._me = me
         self._say = say
-        self._unsafe = unsafe
-        self._may_found = me.may_found or "forget_member" in unsafe
         self._members = [astuple(member) for member in me.members]
         self._listed = tuple(sorted(address_text(*entry) for entry in me.entries))
         self._accepted = me.accepted
@@ -118,7 +113,7 @@ class Founding:
         """Answer a question, a request for a ticket, or a proposal."""
         if self._known is not None and self._known.epoch is not None:
             return reply((OK, self._known.epoch.encode()))
-        if self._known is not None or not self._may_found:
+        if self._known is not None or not self._me.may_found:
             return reply(
                 (FAILED, "WasMember", "it is no member now, but may have been one, so no cluster is founded")
             )
@@ -133,16 +128,18 @@ class Founding:
         return self._members, self._listed, self._heard, [*self._me.terms.items()], accepted, self._ticket
 
     def _on_proposal(self, ticket: int, epoch: Epoch, reply: Reply) -> None:
-        if (not ticket or ticket != self._ticket) and "no_ticket" not in self._unsafe:
+        if not self._is_last_ticket(ticket):
             return reply((FAILED, "Conflict", "it has been asked or started again meanwhile"))
-        if self._accepted not in (None, epoch) and "accept_another" not in self._unsafe:
+        if self._accepted not in (None, epoch):
             return reply((FAILED, "Conflict", "it has agreed to found another cluster"))
         self._accepted = epoch
         return answer_later(self._env, partial(self._keep, epoch), reply, "acceptance")
 
+    def _is_last_ticket(self, ticket: int) -> bool:
+        return ticket != 0 and ticket == self._ticket
+
     async def _keep(self, epoch: Epoch, reply: Reply) -> None:
-        if "accept_in_memory" not in self._unsafe:
-            await self._me.keep(epoch)
+        await self._me.keep(epoch)
         reply((OK, None, self._offer()))
 
     # --- the search
@@ -177,7 +174,7 @@ class Founding:
         if not isinstance(offers, dict):
             return offers
         self._heard = tuple(sorted({offer.address for offer in offers.values()}))
-        if self._known is not None or not self._may_found:
+        if self._known is not None or not self._me.may_found:
             return _waiting(dict.fromkeys(offers, "it is no member of a cluster"))
         own = next((offer for offer in offers.values() if offer.members == self._me.members), None)
         if own is None:
@@ -196,12 +193,12 @@ class Founding:
         if [offer.address for offer in offers.values()] != list(machines) or self._disagreements(offers):
             return ""
         accepted = next((offer.accepted for offer in offers.values() if offer.accepted), None)
-        if accepted is not None and "accept_another" not in self._unsafe:
+        if accepted is not None:
             epoch = Epoch.decode(accepted)
         else:
             epoch = self._me.first_epoch([member for offer in offers.values() for member in offer.members])
         proposals = {entry: (FOUNDING, 0, offer.ticket, epoch.encode()) for entry, offer in offers.items()}
-        if "no_acceptance" not in self._unsafe and not isinstance(end := await self._ask(proposals), dict):
+        if not isinstance(end := await self._ask(proposals), dict):
             return end
         return Cluster(epoch, ())
 
@@ -214,11 +211,7 @@ class Founding:
             clusters = [one for one in clusters if one.epoch is not None] or clusters
             clusters.sort(key=lambda one: one.epoch.order if one.epoch else (0, 0), reverse=True)
             return Cluster(clusters[0].epoch, tuple(seed for one in clusters for seed in one.seeds))
-        offers = {entry: one for entry, one in answers.items() if isinstance(one, Offer)}
-        problems = {entry: one for entry, one in answers.items() if isinstance(one, str)}
-        if not problems or ("majority_founds" in self._unsafe and len(offers) > len(problems)):
-            return offers
-        return _waiting(problems)
+        return _offers_of_all(answers)
 
     async def _ask_one(self, entry: Entry, message: tuple[Any, ...]) -> Offer | Cluster | str:
         """If the entry is silent, its first disk may be dead: then a member at one of the next ports counts, too."""
@@ -249,7 +242,7 @@ class Founding:
                 problems[entry] = (
                     f"another machine advertises {offer.address}, too; give each its own --advertise"
                 )
-            elif offer.accepted not in (None, accepted) and "accept_another" not in self._unsafe:
+            elif offer.accepted not in (None, accepted):
                 problems[entry] = (
                     "it has agreed to found another cluster; if none exists, empty its directories"
                 )
@@ -265,12 +258,12 @@ class Founding:
         differing = [
             f"{name} is {theirs[name]} there and {value} here"
             for name, value in self._me.terms.items()
-            if theirs.get(name, value) != value and "any_terms" not in self._unsafe
+            if theirs.get(name, value) != value
         ]
         return f"{', '.join(differing)}; start all machines with the same options" if differing else ""
 
     def _other_list(self, offer: Offer) -> str:
-        if offer.heard == self._heard or offer.members == self._me.members or "any_list" in self._unsafe:
+        if offer.heard == self._heard or offer.members == self._me.members:
             return ""
         own = self._listed
         if offer.listed == own and not offer.heard:
@@ -278,6 +271,13 @@ class Founding:
         if offer.listed == own:
             return f"it finds {_some(offer.heard)} under the names of the list, this machine {_some(self._heard)}"
         return f"--join is {_some(offer.listed)} there and {_some(own)} here; these must be the same machines"
+
+
+def _offers_of_all(answers: Mapping[Entry, Offer | Cluster | str]) -> dict[Entry, Offer] | str:
+    """The offers if every entry has made one (FOUND-3); else what to wait for."""
+    if problems := {entry: one for entry, one in answers.items() if isinstance(one, str)}:
+        return _waiting(problems)
+    return {entry: one for entry, one in answers.items() if isinstance(one, Offer)}
 
 
 def _answer_in(reply: Sequence[Any], entry: Entry) -> Offer | Cluster | str:

@@ -249,16 +249,10 @@ class Commit:
         if not keeps:
             return wanted
         assert head is not None
-        if head.place <= max(current.ballot, current.floor) and "place_of_clock" not in self._replica.unsafe:
+        if not _is_newer(head, current):
             self._first = RENEW, current
             return Keep
-        if (
-            old is not None
-            and not old.flags & KEPT
-            and current.payload != kept
-            and not (head.is_null and old.is_null)
-            and "unkept" not in self._replica.unsafe
-        ):
+        if old is not None and current.payload != kept and _needs_keeping(old, head):
             self._first = KEEP, current
             return Keep
         return wanted
@@ -322,3 +316,13 @@ class Commit:
         if not old.flags & KEPT and stands.replaced != kept and not same_chunks:
             tell_replaced(self._garbage, old)
         return Done(head, None if old.is_marker else old)
+
+
+def _is_newer(head: Head, current: Current) -> bool:
+    """Whether a version's place is above all that the head has held, whatever the clocks say."""
+    return head.place > max(current.ballot, current.floor)
+
+
+def _needs_keeping(old: Head, new: Head) -> bool:
+    """Whether `old` must be copied into history before `new` replaces it."""
+    return not old.flags & KEPT and not (new.is_null and old.is_null)

@@ -36,20 +36,19 @@ Send = Callable[[str, tuple[Any, ...], float, Done], None]
 class Owners:
     """The owners of a row: one set of members, or the old and the new set in a joint epoch. Immutable."""
 
-    __slots__ = ("everyone", "joint", "need", "needed", "sets")
+    __slots__ = ("everyone", "joint", "need", "sets")
 
     def __init__(self, *sets: tuple[str, ...]) -> None:
         """`sets` are the member ids of the owners: one tuple, or the old owners and then the new ones."""
-        self.sets = self.needed = sets
+        self.sets = sets
         self.everyone: tuple[str, ...] = sets[0] if len(sets) == 1 else tuple(dict.fromkeys(chain(*sets)))
         self.joint = len(sets) > 1
         self.need = len(sets[0]) // 2 + 1
         """The number of owners that are a majority, if there is one set."""
 
     def majority(self, members: Collection[str]) -> bool:
-        """Whether these members include a majority of every set in `needed`. Those are all sets, except in simulations
-        that switch off a safeguard."""
-        return all(2 * sum(owner in members for owner in owners) > len(owners) for owners in self.needed)
+        """Whether these members include a majority of every set."""
+        return all(2 * sum(owner in members for owner in owners) > len(owners) for owners in self.sets)
 
 
 class Answers:

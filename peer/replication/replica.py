@@ -88,20 +88,16 @@ class Replica:
     """
 
     def __init__(
-        self, env: Env, net: Network, rows: RowStore, me: str, listeners: Listeners = Listeners(),
-        unsafe: frozenset[str] = frozenset(),
-    ) -> None:  # fmt: skip
+        self, env: Env, net: Network, rows: RowStore, me: str, listeners: Listeners = Listeners()
+    ) -> None:
         """Build the parts, set their message handlers, and use the epoch stored in `rows`, if any. Nothing is sent."""
         self.env = env
         self.me = me
-        self.unsafe = unsafe
-        """Names of safeguards that a simulation switches off, to test that it notices the damage."""
         self._net = net
         self.rows = rows
         self.notes = meta.Notes(env, rows)
         self.preference = Preference(env, me, net.may_be_alive)
         self.prefer = self.preference.order
-        self._old_only = "joint_old_only" in unsafe
         self._owned = b""
         self._owners: list[Owners] = []
         self._circle: Circle | None = None
@@ -112,16 +108,16 @@ class Replica:
         self.asked = 0
         """The number of messages about rows so far. Clients' requests cause them, so their rate shows how busy this
         peer is."""
-        self.identity = Identity(env, rows, me, self.send, listeners.amnesia, unsafe)
+        self.identity = Identity(env, rows, me, self.send, listeners.amnesia)
         boot = self.identity.boot
-        self.acceptor = Acceptor(rows, env.now, self._may_lack, unsafe)
+        self.acceptor = Acceptor(rows, env.now, self._may_lack)
         self.epochs = Epochs(
             env, rows, me, self.send, self._holds_rows, self._epoch_installed, listeners.level
         )
         self.proposals = Proposals(env, me, boot, self.epochs, self.send, self._holds_rows)
         self.progress = Progress(rows)
-        self.registers = Registers(env, me, boot, self, self.send, listeners.missed, unsafe)
-        self.scans = Scans(env, self, self.registers, self.send, unsafe)
+        self.registers = Registers(env, me, boot, self, self.send, listeners.missed)
+        self.scans = Scans(env, self, self.registers, self.send)
         activity = Activity(env, lambda: self.asked + self._listed, lambda: self.throttle.disk_waits())
         self.throttle: Throttle = Throttle(env, busy=activity)
         self.copies = Copies(env, self, self.send, self.throttle, rows)
@@ -548,8 +544,6 @@ class Replica:
             owners = known.get((old, new))
             if owners is None:
                 owners = known[old, new] = Owners(new) if set(old) == set(new) else Owners(old, new)
-                if self._old_only:
-                    owners.needed = owners.sets[:1]
             self._owners.append(owners)
         self._own()
 

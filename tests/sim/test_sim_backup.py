@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from tests.support.effort import seeds
 from tests.support.sim_repeats import digests_elsewhere
-from tools.lab.sim.backup_controls import BACKUP_CONTROLS, SCHEDULED, SEEDS, hunt, removal_overtaken
+from tools.lab.sim.backup_controls import BACKUP_CONTROLS, SCHEDULED, removal_overtaken
 from tools.lab.sim.backup_world import ENOUGH_BACKUP_SEEDS, BackupOptions, backup_totals, run_backup_seed
 from tools.lab.sim.batch import run_seeds
 from tools.lab.sim.command import sim
@@ -35,8 +35,8 @@ def test_many_runs_under_faults() -> None:
 def test_a_missing_safeguard_is_caught(name: str) -> None:
     """Goal (negative controls): without the safeguard a check fails within a few seeds. With it the same seed passes."""
     control = BACKUP_CONTROLS[name]
-    caught = hunt(control)
-    assert caught is not None, f"nobody noticed within {SEEDS} seeds: {control.breaks}"
+    caught = control.hunt()
+    assert caught is not None, f"nobody noticed within {control.seeds} seeds: {control.breaks}"
     assert control.run(caught[0], unsafe=False).problems == []
 
 

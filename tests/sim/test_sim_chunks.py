@@ -7,7 +7,8 @@ from collections import Counter
 import pytest
 
 from tests.support.effort import few
-from tools.lab.sim.chunk_world import CONTROLS, hunt, run_chunk_seed
+from tools.lab.sim.chunk_controls import CHUNK_CONTROLS
+from tools.lab.sim.chunk_world import run_chunk_seed
 
 SEEDS = few(10, 40)
 
@@ -25,12 +26,12 @@ def test_chunks_survive_crashes() -> None:
     assert counts["strays"], counts
 
 
-@pytest.mark.parametrize("name", CONTROLS)
+@pytest.mark.parametrize("name", CHUNK_CONTROLS)
 def test_a_dropped_rule_on_the_order_of_disk_operations_is_caught(name: str) -> None:
     """Goal (negative controls): without one of the rules on the order of disk operations, a check fails within a few
     seeds. With the rule the same seed passes."""
-    caught = hunt(name)
-    assert caught is not None, CONTROLS[name]
+    caught = CHUNK_CONTROLS[name].hunt()
+    assert caught is not None, CHUNK_CONTROLS[name].breaks
     assert not run_chunk_seed(caught[0]).problems
 
 

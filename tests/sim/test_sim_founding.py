@@ -9,7 +9,8 @@ from tests.support.effort import few
 from tests.support.sim_repeats import digests_elsewhere
 from tools.lab.sim.batch import run_seeds
 from tools.lab.sim.command import sim
-from tools.lab.sim.machine_world import CONTROLS, hunt, machine_totals, run_machine_seed
+from tools.lab.sim.founding_controls import FOUNDING_CONTROLS
+from tools.lab.sim.machine_world import machine_totals, run_machine_seed
 
 SECOND, DIFFERENT = "holds a second cluster", "different lists or options"
 SHOWN_BY = {
@@ -23,19 +24,19 @@ SHOWN_BY = {
 def test_machines_found_one_cluster_under_faults_and_all_disks_enter_it() -> None:
     """Goal (FOUND-3 to FOUND-8): no second cluster, none of machines that differ, and no disk waits for ever."""
     totals = machine_totals()
-    for result in run_seeds(range(few(45, 1_000)), run_machine_seed, frozenset[str]()):
+    for result in run_seeds(range(few(45, 1_000)), run_machine_seed, None):
         totals.add(result)
     assert not totals.bad, f"seed {totals.bad[0].seed}: {totals.bad[0].problems}"
     assert totals.missing() == []
     assert totals.outcomes["founded"] > totals.seeds / 2
 
 
-@pytest.mark.parametrize("rule", CONTROLS)
+@pytest.mark.parametrize("rule", FOUNDING_CONTROLS)
 def test_a_missing_rule_of_the_founding_is_caught(rule: str) -> None:
     """Goal (negative controls): without the rule a seed fails for the expected reason. With it the same seed passes."""
     first, problem = SHOWN_BY[rule]
-    caught = hunt(rule, first)
-    assert caught is not None and problem in caught[1], CONTROLS[rule]
+    caught = FOUNDING_CONTROLS[rule].hunt(first)
+    assert caught is not None and problem in caught[1], FOUNDING_CONTROLS[rule].breaks
     assert run_machine_seed(caught[0]).problems == []
 
 

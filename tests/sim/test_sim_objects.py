@@ -16,7 +16,7 @@ from tools.lab.sim.batch import Totals, run_seeds
 from tools.lab.sim.command import sim
 from tools.lab.sim.machinefaults import MACHINE_FAULTS
 from tools.lab.sim.object_batch import EXPECTED_SAFEGUARDS, object_totals
-from tools.lab.sim.object_controls import EXPIRING, OBJECT_CONTROLS, hunt
+from tools.lab.sim.object_controls import EXPIRING, OBJECT_CONTROLS
 from tools.lab.sim.object_day import long_options
 from tools.lab.sim.object_end import Ending
 from tools.lab.sim.object_world import ObjectOptions, ObjectWorld, run_object_seed
@@ -102,7 +102,7 @@ def test_found_bugs_stay_fixed(seed: int) -> None:
 def test_a_missing_safeguard_is_caught(name: str) -> None:
     """Goal (negative controls): without the safeguard a check fails within a few seeds. With it the same seed passes."""
     control = OBJECT_CONTROLS[name]
-    caught = hunt(control)
+    caught = control.hunt()
     assert caught is not None, f"nobody noticed within {control.seeds} seeds: {control.breaks}"
     assert control.run(caught[0], unsafe=False).problems == []
 

@@ -14,7 +14,7 @@ from tools.lab.sim import versioned
 from tools.lab.sim.batch import run_seeds
 from tools.lab.sim.command import sim
 from tools.lab.sim.linear import Undecided
-from tools.lab.sim.version_controls import VERSION_CONTROLS, hunt
+from tools.lab.sim.version_controls import VERSION_CONTROLS
 from tools.lab.sim.version_world import VersionOptions, run_version_seed, version_totals
 from tools.lab.sim.versioned import Op, Read, ReadAll, Refused, Remove, Retag, Version, Write, check
 
@@ -37,7 +37,7 @@ def test_a_missing_rule_is_caught(name: str) -> None:
     """Goal (negative controls): without the rule a check fails within a bounded number of seeds. With it the same seed
     passes."""
     control = VERSION_CONTROLS[name]
-    caught = hunt(control)
+    caught = control.hunt()
     assert caught is not None, f"nobody noticed within {control.seeds} seeds: {control.breaks}"
     assert control.run(caught[0], unsafe=False).problems == []
 
@@ -131,4 +131,4 @@ def test_an_undecided_history_is_a_problem_but_catches_no_missing_rule(
     """Goal: a search that reaches its bound is reported as a problem of its seed. A negative control does not pass by it."""
     monkeypatch.setattr("tools.lab.sim.version_world.check", Mock(side_effect=Undecided("no verdict")))
     assert run_version_seed(7).problems == ["undecided: no verdict"]
-    assert hunt(replace(VERSION_CONTROLS["order"], seeds=2)) is None
+    assert replace(VERSION_CONTROLS["order"], seeds=2).hunt() is None

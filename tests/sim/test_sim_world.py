@@ -15,8 +15,9 @@ from tests.support.sim_repeats import digests_elsewhere
 from tools.lab.sim import ringschedules
 from tools.lab.sim.batch import Totals, run_seeds
 from tools.lab.sim.command import sim, tell
-from tools.lab.sim.controls import CONTROLS, hunt, sound
+from tools.lab.sim.control import Replaced
 from tools.lab.sim.machinefaults import MACHINE_FAULTS
+from tools.lab.sim.register_controls import REGISTER_CONTROLS
 from tools.lab.sim.result import Result
 from tools.lab.sim.workload import Habits
 from tools.lab.sim.world import LEAST_FAULTS, LEAST_OPERATIONS, Options, Schedule, run_seed
@@ -99,14 +100,19 @@ def test_the_same_seed_gives_the_same_run_in_another_process() -> None:
     assert digests_elsewhere("tools.lab.sim.world", "run_seed", 9) == {run_seed(9).digest}
 
 
-@pytest.mark.parametrize("name", CONTROLS)
+@pytest.mark.parametrize("name", REGISTER_CONTROLS)
 def test_a_missing_safeguard_is_caught(name: str) -> None:
     """Goal (negative controls): without the safeguard a check fails within a few seeds. With it the same seed passes."""
-    control = CONTROLS[name]
-    caught = hunt(control)
+    control = REGISTER_CONTROLS[name]
+    caught = control.hunt()
     assert caught is not None, f"nobody noticed within {control.seeds} seeds: {control.breaks}"
-    healthy = sound(control, caught.seed)
+    healthy = control.run(caught.seed, unsafe=False)
     assert healthy.ok, healthy.problems
+
+
+def test_a_control_fails_at_once_if_its_safeguard_was_renamed() -> None:
+    with pytest.raises(AttributeError, match="seatbelt"):
+        Replaced(Options, "seatbelt", None)
 
 
 def ends_well(schedule: Schedule, seeds: int = SCHEDULED, evict_after_s: float | None = None) -> list[Result]:
@@ -120,8 +126,8 @@ def ends_well(schedule: Schedule, seeds: int = SCHEDULED, evict_after_s: float |
 
 def noticed(schedule: Schedule, unsafe: str) -> bool:
     """Whether a check fails for one of twenty seeds without this safeguard."""
-    options = Options(schedule=schedule, unsafe=frozenset({unsafe}))
-    return not all(run_seed(seed, options).ok for seed in range(20))
+    with REGISTER_CONTROLS[unsafe].removed():
+        return not all(run_seed(seed, Options(schedule=schedule)).ok for seed in range(20))
 
 
 def test_partitions_that_move_away_and_back_lose_no_row_and_leave_no_stray_copy() -> None:
@@ -176,10 +182,10 @@ def test_the_story_option_prints_the_faults_operations_and_messages_of_a_seed() 
 def test_the_story_of_a_failed_seed_names_the_broken_promise_and_the_faults() -> None:
     """Goal: the story of a failed seed names the broken guarantee, the operations that contradict each other, and the faults
     around them."""
-    control = CONTROLS["no_identity_round"]
-    caught = hunt(control)
+    control = REGISTER_CONTROLS["no_identity_round"]
+    caught = control.hunt()
     assert caught is not None
-    result = run_seed(caught.seed, control.options(True), story=True)
+    result = control.run(caught.seed, unsafe=True, story=True)
     output = io.StringIO()
     tell(result, Console(file=output, width=200))
     text = output.getvalue()

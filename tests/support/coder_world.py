@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import cache, partial
 
@@ -23,6 +23,7 @@ from ring.hashing import partition_of
 from ring.placement import place
 from tools.lab.sim.cluster import SimPeer
 from tools.lab.sim.founding import PARTITION_POWER, REPLICAS, founding_epoch, member
+from tools.lab.sim.object_controls import OBJECT_CONTROLS
 from tools.lab.sim.object_end import BUCKET
 from tools.lab.sim.object_store import Body, Store
 from tools.lab.sim.object_world import CHUNK_BYTES, ObjectOptions, ObjectWorld
@@ -44,9 +45,9 @@ def _ring(peers: int) -> Epoch:
 class Coding:
     """A cluster whose objects are single chunks, each named by its chunk."""
 
-    def __init__(self, peers: int, unsafe: frozenset[str]) -> None:
+    def __init__(self, peers: int) -> None:
         options = ObjectOptions(
-            peers=peers, versions=0, expiring=0, notifying=0, evict_after_s=0, calm_s=3 * SELDOM_S, unsafe=unsafe,
+            peers=peers, versions=0, expiring=0, notifying=0, evict_after_s=0, calm_s=3 * SELDOM_S,
             grace_s=2.0, pass_every_s=SELDOM_S, purge_s=SELDOM_S, scrub_s=10 * SELDOM_S, upkeep_s=SELDOM_S, coding=0,
         )  # fmt: skip
         self.world = ObjectWorld(0, options)
@@ -243,14 +244,19 @@ class Coding:
         await self.check()
 
 
+def without(safeguard: str) -> ExitStack:
+    """Remove a safeguard of whole peers for a `with` block; "" removes none."""
+    return OBJECT_CONTROLS[safeguard].removed() if safeguard else ExitStack()
+
+
 def coding(scenario: Callable[[Coding], Awaitable[None]], peers: int = 3, unsafe: str = "") -> None:
     """Run a scenario on a new cluster without a code. `unsafe` names a safeguard to switch off."""
-    cluster = Coding(peers, frozenset(unsafe.split()))
+    cluster = Coding(peers)
 
     async def main() -> None:
         await cluster.found()
         await scenario(cluster)
 
-    with as_system():
+    with as_system(), without(unsafe):
         cluster.world.loop.run(main())
     assert cluster.cluster.failures == []

@@ -13,7 +13,7 @@ from peer.replication.fragments.names import fragment_name
 from peer.replication.healing.service import Healing
 from peer.storage.records import Extent
 from ring.changes import removed
-from tests.support.coder_world import Coding
+from tests.support.coder_world import Coding, without
 from tools.lab.sim.cluster import SimPeer
 from tools.lab.sim.founding import PARTITION_POWER
 
@@ -128,7 +128,7 @@ def simulate(
     code: str | None = "2+1",
     unsafe: str = "",
 ) -> None:
-    cluster = Repairing(peers, frozenset(unsafe.split()))
+    cluster = Repairing(peers)
     world = cluster.world
 
     async def main() -> None:
@@ -141,7 +141,7 @@ def simulate(
         gossip.cancel()
 
     try:
-        with as_system():
+        with as_system(), without(unsafe):
             world.loop.run(main())
     finally:
         assert not world.cluster.failures

@@ -14,7 +14,6 @@ AGE_S = 2.0
 def purging(
     world: World,
     *peers: Peer,
-    unsafe: frozenset[str] = frozenset(),
     age_s: float = AGE_S,
     early_s: float = AGE_S,
 ) -> dict[str, Purge]:
@@ -31,7 +30,6 @@ def purging(
             digests,
             age_s=age_s,
             early_s=early_s,
-            unsafe=unsafe,
         )
         replica.serve(messages.PurgePromise, purge.on_promise)
         replica.serve(messages.Purge, purge.on_purge)

@@ -323,8 +323,6 @@ class Completion:
                 )  # fmt: skip
                 await self._renew()
                 operation = _operation(self._upload, record.tried)
-                if "completed_twice" in self._replica.unsafe:
-                    operation = b""
                 unless = _operation(self._upload, record.tried, b"cancel")
                 change = HeadChange(head, None, self._conditions, operation, record.follows, unless)
                 done = await writes.commit(self._bucket, self._key, change, attempts, known)

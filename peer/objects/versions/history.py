@@ -56,7 +56,6 @@ from peer.replication.ballot import NONE
 from peer.replication.keys import Space, escaped, prefix_end
 from peer.replication.registers.coordinator import Assign, Current, Keep
 from peer.replication.replica import Replica
-from peer.replication.value import REMOVING
 
 TRIES = 16
 """How often an operation begins again because other requests change the key."""
@@ -118,7 +117,6 @@ class History:
         self._registers = replica.registers
         self._replica = replica
         self._garbage = garbage
-        self._unsafe = replica.unsafe
         self._known = known
         self._key = key
         self._power = replica.epoch.partition_power
@@ -410,7 +408,7 @@ class History:
             mark = decoded(read)
             if not isinstance(mark, Unsettled):
                 return
-            judge = partial(_judge_gone, read.ballot) if "row_left" not in self._unsafe else _judge_standing
+            judge = partial(_judge_gone, read.ballot)
             said, _ = await self._alter(Row(column_of(mark.gone, mark.null)), read, judge)
             if isinstance(said, bytes):
                 above = said
@@ -419,8 +417,7 @@ class History:
             current = Assign(None)
             if newest is not None:
                 claim = partial(_judge_claim, newest.encode(), read.ballot)
-                judge = claim if "row_unclaimed" not in self._unsafe else _judge_standing
-                said, row = await self._alter(Row.of(newest), read, judge, want_side=True)
+                said, row = await self._alter(Row.of(newest), read, claim, want_side=True)
                 if said == OTHER or isinstance(said, bytes):
                     continue
                 if not newest.is_marker:
@@ -467,8 +464,7 @@ class History:
             """Decide as `judge`, but write nothing to a row that is too young. Note the verdict in `told`, a write also
             in `sent`."""
             said = judge(current)
-            age = max(current.ballot, current.floor) if current.payload is None else current.ballot
-            if isinstance(said, Assign) and age >= head.under and "old_reading" not in self._unsafe:
+            if isinstance(said, Assign) and (age := _age(current)) >= head.under:
                 said = age
             told.append((said, current))
             if not isinstance(said, Assign):
@@ -497,17 +493,7 @@ class History:
         """Write `by` into the head if it still holds the payload `there` and, with `since`, still has that ballot.
         Return whether it was replaced. `attempt`: that of chunks which `by` is the first to name; Unavailable is raised
         if it is no longer open."""
-
-        def judge(current: Current) -> Any:
-            """Write `by` if the head's payload is `there` and its ballot matches `since`; otherwise keep the value."""
-            found = current.payload
-            if "any_token" in self._unsafe and all(
-                (one or b"").startswith(REMOVING) for one in (there, found)
-            ):
-                return by
-            return by if found == there and since in (None, current.ballot) else Keep
-
-        guarded = self._replica.attempts.while_open(attempt, judge)
+        guarded = self._replica.attempts.while_open(attempt, partial(_judge_unchanged, there, since, by))
         stands = await self._registers.change(self.row, guarded, gate=self._known.generation)
         return stands.done
 
@@ -517,6 +503,18 @@ class History:
 
 
 # --- judges
+
+
+def _age(row: Current) -> bytes:
+    """The ballot of a row's last change. For an empty row that may be the floor of a purge."""
+    return max(row.ballot, row.floor) if row.payload is None else row.ballot
+
+
+def _judge_unchanged(
+    there: bytes | None, since: bytes | None, by: Assign, head: Current
+) -> Assign | type[Keep]:
+    """Judge the head: write `by` if its payload is still `there` and its ballot matches `since`."""
+    return by if head.payload == there and since in (None, head.ballot) else Keep
 
 
 def _judge_replaced(mine: Head, row: Current) -> Say:
@@ -556,11 +554,6 @@ def _judge_removal(
     if head is None or (conditions is not None and conditions.refusal(head)) or locked(head):
         return STANDS
     return CURRENT if deleted and head.is_marker else Assign(None)
-
-
-def _judge_standing(row: Current) -> Say:
-    """Leave a row as it is. For simulations that switch off a rule."""
-    return STANDS
 
 
 def _judge_gone(unsettled: bytes, row: Current) -> Say:

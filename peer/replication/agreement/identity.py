@@ -70,12 +70,10 @@ class Identity:
     """This peer's id and starts, and the starts that it has seen of other peers."""
 
     def __init__(
-        self, env: Env, rows: RowStore, me: str, send: Send, on_amnesia: Callable[[Amnesia], None],
-        unsafe: frozenset[str] = frozenset(),
-    ) -> None:  # fmt: skip
+        self, env: Env, rows: RowStore, me: str, send: Send, on_amnesia: Callable[[Amnesia], None]
+    ) -> None:
         """Load the known starts, and add this one in memory; `begin` stores it. `on_amnesia` is called if the answers
-        to a report (`report_to`) show, while this peer runs, that it is an old copy. `unsafe` names safeguards that a
-        simulation switches off."""
+        to a report (`report_to`) show, while this peer runs, that it is an old copy."""
         self._env = env
         self._rows = rows
         self._send = send
@@ -93,7 +91,6 @@ class Identity:
         self.confirmed = False
         self.amnesiac = meta.load(rows, _AMNESIAC) is not None
         self._on_amnesia = on_amnesia
-        self._unchecked = "no_amnesia_check" in unsafe
         self._reported: dict[str, int] = {}
         """Member that has answered since this start -> the last commit sequence reported to it."""
         self._strangers: set[str] = set()  # known peers that were not members when the ring last changed
@@ -118,7 +115,7 @@ class Identity:
 
         Retries until it succeeds: a peer that cannot reach a majority does not vote.
         """
-        if self.amnesiac and not self._unchecked:
+        if self.amnesiac:
             raise self._amnesia("an earlier start of it found that out")
         while not self.confirmed:
             epoch = ring()
@@ -141,8 +138,8 @@ class Identity:
     async def _ask(self, asked: list[str], voters: set[str], needed: int) -> bool:
         """Ask these members what they have seen of this peer. Return whether at least `needed` of the `voters` have
         recorded its start. Raises Amnesia."""
-        if self._unchecked or not asked:
-            return needed <= 0 or self._unchecked
+        if not asked:
+            return needed <= 0
         one = await self._exchange(asked, GRACE_S)
         return sum(1 for member, _ in one.oks if member in voters) >= needed
 

@@ -120,10 +120,9 @@ class Chunks:
             return await Put(self._shared, name, attempt, back).run(lease)
         with lease:
             for last in (False, True):
-                enough, fragments = await self.fragments.put(lease, name, attempt, back)
-                if enough:
+                if await self.fragments.put(lease, name, attempt, back):
                     break
-                put, tag = Put(self._shared, name, attempt, back, fragments), ring.tag
+                put, tag = Put(self._shared, name, attempt, back), ring.tag
                 try:
                     return await put.run(lease.hand_on() if last else lease.share())
                 except Unavailable:
@@ -141,15 +140,7 @@ class Chunks:
         Corrupt if no member holds the chunk, Unavailable or Full.
         """
         await self.store.warm([name], attempt)
-        for fragments in (await self.fragments.refer([name], attempt, back)).values():
-            await self._refer_to_copies(name, attempt, back, fragments)
-
-    async def _refer_to_copies(self, name: bytes, attempt: bytes, back: bytes, fragments: int = 0) -> None:
-        try:
-            await Put(self._shared, name, attempt, back, fragments).run()
-        except AtollError:
-            with await self.get(name) as lease:
-                await self._store(lease, name, attempt, back)
+        await self._refer_each(await self.fragments.refer([name], attempt, back), attempt, back)
 
     async def refer_all(self, names: Sequence[bytes], attempt: bytes, back: bytes) -> None:
         """As `refer`, for many chunks. From format level 2 on, holders and then owners commit up to NAMES_MOST at once,
@@ -158,14 +149,18 @@ class Chunks:
             return await self._refer_each(names, attempt, back)
         for at in range(0, len(names), NAMES_MOST):
             if copies := await self.fragments.refer(names[at : at + NAMES_MOST], attempt, back):
-                left = await Refer(self._shared, list(copies), attempt, back, copies).run()
+                left = await Refer(self._shared, copies, attempt, back).run()
                 await self._refer_each(left, attempt, back)
         return None
 
     async def _refer_each(self, names: Iterable[bytes], attempt: bytes, back: bytes) -> None:
         """Refer to the copies of one chunk after the other. The first error is raised; references already added stay."""
         for name in names:
-            await self._refer_to_copies(name, attempt, back)
+            try:
+                await Put(self._shared, name, attempt, back).run()
+            except AtollError:
+                with await self.get(name) as lease:
+                    await self._store(lease, name, attempt, back)
 
     async def get(self, name: bytes, length: int = 0, wanted: range | None = None) -> Lease:
         """Return a lease on the verified chunk, or on its `wanted` bytes. With its `length`, which these need, fragments

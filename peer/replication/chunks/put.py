@@ -42,8 +42,8 @@ class Put:
     """Stores one chunk on its owners. Without a lease it only adds references: then a majority of the owners must hold
     the bytes already, and no fallback stands in for an owner."""
 
-    def __init__(self, shared: Shared, name: bytes, attempt: bytes, back: bytes, fragments: int = 0) -> None:
-        """`attempt` and `back` are the chunk's reference (`Chunks.put`). `fragments`: how many have it."""
+    def __init__(self, shared: Shared, name: bytes, attempt: bytes, back: bytes) -> None:
+        """`attempt` and `back` are the chunk's reference (`Chunks.put`)."""
         self._shared = shared
         self._ring = shared.ring
         self._name = name
@@ -57,7 +57,7 @@ class Put:
         self._copy = b""  # a copy of the bytes, if they are sent in messages
         self._owners = shared.owners_of(name)
         self._fallbacks: list[str] = []  # not asked yet
-        self._need = shared.majority(name, fragments)
+        self._need = shared.majority(name)
         self._filled: set[str] = set()  # slots
         self._failed: set[str] = set()  # slots whose owner did not take the chunk
         self._pending: dict[str, str] = {}  # member that has not answered yet -> slot

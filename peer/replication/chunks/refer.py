@@ -7,7 +7,7 @@ kept for it, as in a put. Chunks that no majority of their owners holds are left
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
@@ -22,19 +22,12 @@ NAMES_MOST = 256
 class Refer:
     """Adds references of one attempt to at least one and at most NAMES_MOST chunks."""
 
-    def __init__(
-        self,
-        shared: Shared,
-        names: Sequence[bytes],
-        attempt: bytes,
-        back: bytes,
-        fragments: Mapping[bytes, int] | None = None,
-    ) -> None:
-        """`attempt` and `back` are the reference to add to each chunk (`Chunks.put`). `fragments`: as for `Put`."""
+    def __init__(self, shared: Shared, names: Sequence[bytes], attempt: bytes, back: bytes) -> None:
+        """`attempt` and `back` are the reference to add to each chunk (`Chunks.put`)."""
         self._shared = shared
         self._attempt = attempt
         self._back = back
-        self._need = {name: shared.majority(name, (fragments or {}).get(name, 0)) for name in names}
+        self._need = {name: shared.majority(name) for name in names}
         self._filled: Counter[bytes] = Counter()
         self._lacking: list[tuple[str, bytes]] = []  # (owner, chunk): references that were not added
         self._pending = 0

@@ -121,10 +121,9 @@ class Shared:
         epoch = self.ring.epoch
         return epoch.table.owners(partition_of(name, epoch.partition_power))
 
-    def majority(self, name: bytes, fragments: int = 0) -> int:
-        """How many copies of a chunk must have a reference. The `fragments` that have it do not count (FRAG-2)."""
-        need = len(self.owners_of(name)) // 2 + 1
-        return max(1, need - fragments) if "fragments_add_up" in self.store.unsafe else need
+    def majority(self, name: bytes) -> int:
+        """How many copies of a chunk must have a reference. Fragments that have it do not count (FRAG-2)."""
+        return len(self.owners_of(name)) // 2 + 1
 
     def fallbacks_of(self, name: bytes) -> tuple[str, ...]:
         """The members that may keep a chunk for owners out of reach, in the order in which to ask them."""

@@ -149,17 +149,15 @@ class ChunkStore:
     """
 
     def __init__(
-        self, env: Env, rows: RowStore, disk: Disk, ring: Ring, pool: BufferPool, hints: Hints,
-        unsafe: frozenset[str] = frozenset(), tables: Tables = COPIES,
+        self, env: Env, rows: RowStore, disk: Disk, ring: Ring, pool: BufferPool, hints: Hints, tables: Tables = COPIES
     ) -> None:  # fmt: skip
-        """`pool`: the buffers for receiving replicas. `unsafe` names safeguards that a simulation switches off."""
+        """`pool`: the buffers for receiving replicas."""
         self.tables = tables
         self.name_end = tables.name_end
         """A reference's key is the chunk's key, of this length, followed by the attempt."""
         self.fragments: ChunkStore = (
-            self if tables is FRAGMENTS else ChunkStore(env, rows, disk, ring, pool, hints, unsafe, FRAGMENTS)
+            self if tables is FRAGMENTS else ChunkStore(env, rows, disk, ring, pool, hints, FRAGMENTS)
         )
-        self.unsafe = unsafe
         self.hints = hints
         self.name_of = disk.name_of
         """`name_of(buffer, length, done)` computes the name of a payload without blocking the loop."""
@@ -203,7 +201,6 @@ class ChunkStore:
         """By chunk key: how many references to the chunk are being committed."""
         self._dropping: dict[bytes, list[Callable[[], None]]] = {}
         """By the key of a reference that is being deleted: the functions to call after that."""
-        self._unchecked = "remove_unchecked" in unsafe
         self._had_rows: bool | None = None
 
     def of(self, name: bytes) -> ChunkStore:
@@ -579,7 +576,7 @@ class ChunkStore:
     def names(self, name: bytes, extent: Extent) -> bool:
         """Whether the row of a chunk or of a fragment names this record (FRAG-8). A row that marks it as lost does not; a
         damaged one may. Any thread may call this. Raises as `find`."""
-        store, key = self if "extents_chunks_only" in self.unsafe else self.of(name), self.key_of(name)
+        store, key = self.of(name), self.key_of(name)
         row = self._rows.get(store.tables.chunks, key)
         if row is None:
             return False
@@ -700,8 +697,6 @@ class ChunkStore:
 
     def referenced(self, chunk: bytes) -> bool:
         """Whether a chunk has to be kept: there is a reference to it, or a commit about it is under way."""
-        if self._unchecked:
-            return False
         return (
             chunk in self._pending
             or chunk[2:] in self._committing
@@ -801,8 +796,7 @@ class ChunkStore:
         commit fails."""
         name = chunk[2:]
         self.before_change(chunk)
-        if not self._unchecked:
-            self._committing[name] = []
+        self._committing[name] = []
 
         def committed(error: AtollError | None) -> None:
             """Unless the commit failed, release the extent and call `on_change`. Then resume waiting calls, and call

@@ -47,18 +47,18 @@ class Fragments:
 
     # --- for clients
 
-    async def put(self, lease: Lease, name: bytes, attempt: bytes, back: bytes) -> tuple[bool, int]:
-        """Store the lease's data as fragments, if the epoch asks for that. Return whether enough are durable, and how
-        many. Raises Unavailable if it is plain by then that copies would not reach a majority either."""
-        shared, ring, stored = self._shared, self._shared.ring, 0
+    async def put(self, lease: Lease, name: bytes, attempt: bytes, back: bytes) -> bool:
+        """Store the lease's data as fragments, if the epoch asks for that. Return whether enough are durable.
+        Raises Unavailable if it is plain by then that copies would not reach a majority either."""
+        shared, ring = self._shared, self._shared.ring
         for _ in range(EPOCHS_MOST):
             if not ring.epoch.coded(lease.length):
                 break
             put, tag = FragmentPut(shared, name, attempt, back), ring.tag
             if await put.run(lease):
                 shared.counts["coded_puts"] += 1
-                return True, len(put.durable)
-            owners, stored = shared.owners_of(name), len(put.durable)
+                return True
+            owners = shared.owners_of(name)
             if put.silent and 2 * len({*owners, *shared.fallbacks_of(name)} - put.silent) <= len(owners):
                 why = summary_of(silent_ones(put.silent))
                 raise Unavailable(f"too few peers stored the bytes ({why}); try again")
@@ -66,18 +66,16 @@ class Fragments:
             if ring.tag == tag:
                 shared.counts["puts_as_copies"] += 1
                 break
-        return False, stored
+        return False
 
-    async def refer(self, names: Sequence[bytes], attempt: bytes, back: bytes) -> dict[bytes, int]:
-        """Add a reference to each chunk that enough holders have. Return the others, each with the number of holders
-        that have it."""
-        ring, left = self._shared.ring, dict.fromkeys(names, 0)
+    async def refer(self, names: Sequence[bytes], attempt: bytes, back: bytes) -> list[bytes]:
+        """Add a reference to each chunk that enough holders have. Return the others."""
+        ring, left = self._shared.ring, list(dict.fromkeys(names))
         for _ in range(EPOCHS_MOST):
             if not left or ring.epoch.seats is None:
                 break
             confirm = Confirm(self._shared, [(name, attempt, back) for name in left])
-            answers = zip(left, await confirm.by_enough(), confirm.said.indexes, strict=True)
-            left = {name: len(indexes) for name, enough, indexes in answers if not enough}
+            left = [name for name, enough in zip(left, await confirm.by_enough(), strict=True) if not enough]
             await ring.catch_up(newest_tag(confirm.said.failures.values()))
             if ring.tag == confirm.said.tag:
                 break

@@ -92,7 +92,7 @@ class Holder:
         def done(result: list[bool] | AtollError) -> None:
             reply(answer_to(result) if isinstance(result, AtollError) else (OK, result))
 
-        references = [(self._name(*one[:3]), *one[3:]) for one in message.references]
+        references = [(fragment_name(*one[:3]), *one[3:]) for one in message.references]
         return self._store.fragments.confirm(references, done)
 
     def touch_refs(self, message: messages.AddFragmentRefs) -> None:
@@ -103,8 +103,3 @@ class Holder:
         """Say which fragments of a chunk this peer holds, and whether it has a copy."""
         copy = [] if self._store.find(message.name) is None else [COPY]
         reply((OK, copy + self._store.fragments_of(message.name)))
-
-    def _name(self, k: int, index: int, name: bytes) -> bytes:
-        if "fragments_any_seat" in self._store.unsafe:  # FRAG-3
-            k, index = next(iter(self._store.fragments_of(name)), (k, index))
-        return fragment_name(k, index, name)

@@ -170,7 +170,7 @@ class Read:
     # --- searching
 
     async def _search(self, begun: Survey | None) -> None:
-        ring, once = self._shared.ring, "search_once" in self._shared.store.unsafe
+        ring = self._shared.ring
         self._shared.counts["searches"] += 1
         in_a_row, sure = 0, False
         for _ in range(SEARCHES_MOST):
@@ -187,7 +187,7 @@ class Read:
             }
             await ring.catch_up(newest_tag(survey.failures.values()))
             in_a_row = in_a_row + 1 if ring.tag == survey.tag and len(self._failures) == known else 0
-            if sure := once or in_a_row >= (SEARCHES if ring.epoch.has_fragments else 1):
+            if sure := in_a_row >= (SEARCHES if ring.epoch.has_fragments else 1):
                 break
         raise self._error(survey, sure=sure)
 

@@ -10,7 +10,6 @@ from collections.abc import Collection
 
 from peer.replication.chunks.shared import Shared
 from peer.replication.fragments.names import fragment_name
-from ring.code import tolerated_losses
 from ring.hashing import partition_of
 
 
@@ -37,11 +36,6 @@ class Seating:
 
     def enough(self, indexes: Collection[int]) -> bool:
         """Whether the fragments of these `holders` suffice to acknowledge a reference (FRAG-2)."""
-        unsafe = self._shared.store.unsafe
-        if "fragments_k_only" in unsafe:
-            return len(indexes) >= self.k
-        if "fragments_no_zones" in unsafe:
-            return len(indexes) >= self.k + tolerated_losses(self._epoch.replicas)
         return self._epoch.enough(self._partition, indexes)
 
     def lacks_own(self) -> bool:

@@ -30,7 +30,7 @@ from peer.replication.garbage.attempts import ASKED_MOST, OVER, coordinator_of
 from peer.replication.keys import OBJECT, gate_key_of, partition_in
 from peer.replication.messages import ATTEMPTS, NAMED, NO_GATE, OK
 from peer.replication.quorum import Send, ask
-from peer.replication.registers.coordinator import Registers
+from peer.replication.registers.coordinator import Current, Registers
 from peer.replication.registers.gates import gate_passed
 from peer.replication.value import Accepted, payload_of
 
@@ -69,15 +69,14 @@ class AttemptStates:
 
     def __init__(
         self, env: Env, cluster: Cluster, registers: Registers,
-        stored: Callable[[bytes], tuple[Accepted, bytes | None]], naming: Naming, unsafe: frozenset[str] = frozenset(),
+        stored: Callable[[bytes], tuple[Accepted, bytes | None]], naming: Naming,
     ) -> None:  # fmt: skip
-        """`unsafe` names safeguards that a simulation switches off."""
         self._env = env
         self._cluster = cluster
         self._registers = registers
         self._stored = stored
         self._attempt_in = naming.attempt_in
-        self._elsewhere = naming.elsewhere if "heads_alone" not in unsafe else lambda back, attempt: ()
+        self._elsewhere = naming.elsewhere
         self._first_row = naming.first_row
         self.names_in = naming.names_in
         self.first_chunk = naming.first_chunk
@@ -87,8 +86,6 @@ class AttemptStates:
         self.silent: tuple[str, ...] = ()
         """Names of the coordinators that did not answer during the last `are_dead`. The chunks that they stored are
         kept until they answer."""
-        self._never_ask = "attempt_not_asked" in unsafe
-        self._plain_read = "attempt_only_read" in unsafe
         self.counts = {"named": 0, "open": 0, "dead": 0, "undecided": 0}
 
     def learn(self, attempt: bytes) -> None:
@@ -203,8 +200,6 @@ class AttemptStates:
         """Ask the coordinators of these attempts, and return attempt -> whether it is over (ATTEMPT-1, ATTEMPT-2).
         Those of coordinators outside the ring are over. An attempt is left out if it is malformed, or its coordinator
         does not know it or does not answer. Sets `silent` to the names of those that did not answer."""
-        if self._never_ask:
-            return dict.fromkeys(attempts, True)
         names = {member.id: member.name for member in self._cluster.epoch.everybody}
         over: dict[bytes, bool] = {}
         asked: dict[str, list[bytes]] = {}
@@ -238,10 +233,7 @@ class AttemptStates:
             gate = await self._gate(back)
             if gate is None:
                 return None
-            if self._plain_read:
-                current = await self._registers.read(first, gate=gate)
-            else:
-                current = await self._registers.settle(first, gate=gate, above=b"")
+            current = await self._settle(first, gate)
             named = self._named_in(first, current.payload, attempt) or await self._named_elsewhere(pair, gate)
         except AtollError:
             return None
@@ -277,12 +269,16 @@ class AttemptStates:
         """
         for row in self._elsewhere(*pair):
             if row == pair[0]:
-                current = await self._registers.settle(row, gate=gate, above=b"")
+                current = await self._settle(row, gate)
             else:
                 current = await self._registers.read(row, gate=gate)
             if self._named_in(row, current.payload, pair[1]):
                 return True
         return False
+
+    async def _settle(self, row: bytes, gate: int) -> Current:
+        """The row's value after an identity change, which finds an accept in flight or shuts it out (STATE-2)."""
+        return await self._registers.settle(row, gate=gate, above=b"")
 
     async def _gate(self, back: bytes) -> int | None:
         """The gate generation that the head's owners accept, also while the bucket is being deleted. None if there is

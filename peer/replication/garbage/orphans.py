@@ -245,7 +245,6 @@ class Orphans:
         Owners that know nothing of a chunk say so, too. That is safe only for copies (FRAG-10).
         """
         tag, tables = self._cluster.tag, self._store.tables
-        assert not chunks or tables is COPIES or "fragment_held_by_owners" in self._store.unsafe, "FRAG-10"
         references = {
             chunk: [attempt for attempt, _ in self._store.references_of(chunk, REFERENCES_MOST)] for chunk in chunks
         }  # fmt: skip
@@ -318,7 +317,11 @@ class FragmentOrphans(Orphans):
 
     def owns(self, chunk: bytes) -> bool:
         """True also for a misplaced fragment, which must not be judged by the owners of copies."""
-        return "fragment_held_by_owners" not in self._store.unsafe or self._seated(chunk)
+        return True
+
+    async def _held_by_owners(self, chunks: Sequence[bytes]) -> dict[bytes, list[bytes]]:
+        assert not chunks, "FRAG-10"
+        return {}
 
     async def step(self) -> tuple[int, int]:
         try:
@@ -333,16 +336,12 @@ class FragmentOrphans(Orphans):
     def _to_ask(self, epoch: Epoch, chunk: bytes) -> Sets:
         released = chunk in self._released
         self._released.discard(chunk)
-        if "fragment_orphan_hasty" in self._store.unsafe:
-            return ()
         members = (
             holders_of(epoch, chunk) if released and self._seated(chunk) else (m.id for m in epoch.everybody)
         )
         return (tuple(filter(self._cluster.may_be_alive, members)),)
 
     def _suffice(self, epoch: Epoch, chunk: bytes, asked: Sets, heard: set[str]) -> bool:
-        if not asked:
-            return True
         if not heard.issuperset(asked[0]):
             return False
         if epoch.seats is None:

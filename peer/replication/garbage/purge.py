@@ -82,9 +82,9 @@ class Purge(Worker):
 
     def __init__(
         self, env: Env, rows: RowStore, cluster: Cluster, acceptor: Acceptor, digests: Digests, *,
-        age_s: float = AGE_S, early_s: float = EARLY_S, unsafe: frozenset[str] = frozenset(),
+        age_s: float = AGE_S, early_s: float = EARLY_S,
     ) -> None:  # fmt: skip
-        """Begin the waits for the first passes. `unsafe` names safeguards that a simulation switches off."""
+        """Begin the waits for the first passes."""
         super().__init__(env)
         self._rows = rows
         self._cluster = cluster
@@ -93,7 +93,6 @@ class Purge(Worker):
         self._noted: dict[int, _Noted] = {}  # by partition (PURGE-2)
         self._noted_keys = 0
         acceptor.watchers.append(self._watch)
-        self._most_will_do = "purge_by_most" in unsafe
         self._next = _Wait(age_s, env.now(), env.now() + age_s)
         self._next_early = _Wait(early_s, env.now(), env.now() + early_s)
         self._counted = False  # whether tombstones from before the start have been counted
@@ -276,7 +275,7 @@ class Purge(Worker):
         """Ask all owners, and return the list in each answer. If one fails or refuses, set `last_error` and return
         None."""
         one = Poll(self.env, self._cluster.send, message, owners, within_s)
-        if await one.run() or (self._most_will_do and 2 * len(one.oks) > len(owners)):
+        if await one.run():
             return [reply[1] if len(reply) > 1 else [] for _, reply in one.oks]
         self.last_error = f"not all owners agree on what may be purged: {one.summary()}"
         return None

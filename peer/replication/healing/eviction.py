@@ -51,17 +51,12 @@ class Eviction(Worker):
     name = "eviction"
     every_s = LOOK_S
 
-    def __init__(
-        self, replica: Replica, seen: Callable[[str], bool], after_s: float = EVICT_AFTER_S,
-        unsafe: frozenset[str] = frozenset(),
-    ) -> None:  # fmt: skip
-        """`unsafe` names safeguards that a simulation switches off."""
+    def __init__(self, replica: Replica, seen: Callable[[str], bool], after_s: float = EVICT_AFTER_S) -> None:
         super().__init__(replica.env)
         self._replica = replica
         self._seen = seen
         self._after_s = after_s
-        self._unchecked = "evict_unchecked" in unsafe
-        self._sightings = Sightings(replica.me, self._unchecked)
+        self._sightings = Sightings(replica.me)
         self._prospects: list[Prospect] = []
         self._sizes = Sizes()
         self._lacked_s: dict[str, float] = {}  # member -> when it last reported missing chunks
@@ -173,7 +168,7 @@ class Eviction(Worker):
         and let `step` start no removal for AGAIN_S."""
         members = [one.member for one in going]
         names = ", ".join(_name(epoch, member) for member in members)
-        if not self._unchecked and (doubt := await self._doubt(epoch, members, dead)):
+        if doubt := await self._doubt(epoch, members, dead):
             self._put_off(doubt)
             return
         await self._measure()

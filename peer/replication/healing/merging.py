@@ -45,16 +45,13 @@ Versions = dict[bytes, list[bytes | None]]
 class Merging:
     """Merges partitions into one peer's registers."""
 
-    def __init__(self, replica: Replica, unsafe: frozenset[str] = frozenset()) -> None:
-        """`unsafe` names safeguards that a simulation switches off."""
+    def __init__(self, replica: Replica) -> None:
         self._replica = replica
         self._env = replica.env
         self._me = replica.me
         self._copies = replica.copies
         self._dataset = replica.register_dataset
         self._acceptor = replica.acceptor
-        self._forgetful = "forget_floors" in unsafe
-        self._unsettled = "merge_unsettled" in unsafe
 
     async def differing(self, tag: int, sources: Sequence[str], partitions: Sequence[int]) -> list[int]:
         """The partitions in which the digest of at least one source differs from this peer's. In the others nothing has
@@ -75,7 +72,7 @@ class Merging:
         """Take over the sources' highest purge promise and floor of each partition (MERGE-5). Return the writes that
         store them, which the caller commits. Raises CopyFailed."""
         others = [source for source in sources if source != self._me]
-        if not others or self._forgetful:
+        if not others:
             return []
         poll = Poll(self._env, self._replica.send, (FLOORS, tag, list(partitions)), others, ASK_S)
         if not await poll.run():
@@ -122,8 +119,6 @@ class Merging:
     def _agreed(self, found: list[bytes | None], sources: int) -> bytes | None:
         """The ballot under which all sources hold a row (MERGE-1). `found` has the ballots that they listed, and
         `sources` is their number. None if they differ, or if one lacks the row or cannot read it."""
-        if self._unsettled:
-            return max(version or b"" for version in found)
         first = found[0]
         return first if len(found) == sources and all(other == first for other in found) else None
 

@@ -39,8 +39,7 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class HealingOptions:
-    """When the workers act. `unsafe` names safeguards that a simulation switches off, to test that it detects the
-    damage."""
+    """When the workers act."""
 
     garbage_after_s: float = GRACE_S  # how long bytes are kept after their last reference was dropped
     garbage_every_s: float = PASS_EVERY_S  # time between two walks over all references and chunks
@@ -48,7 +47,6 @@ class HealingOptions:
     scrub_every_s: float = EVERY_S
     scrub_bytes_per_s: float | None = None
     evict_after_s: float = EVICT_AFTER_S  # a member dead for this long is removed from the ring; 0: never
-    unsafe: frozenset[str] = frozenset()
 
 
 class Healing:
@@ -66,7 +64,7 @@ class Healing:
         seen: Callable[[str], bool], on_removed: Callable[[Removed], None], options: HealingOptions,
     ) -> None:  # fmt: skip
         """Build the workers and register their message handlers. `begin` starts the workers."""
-        env, rows, unsafe = replica.env, storage.rows, options.unsafe
+        env, rows = replica.env, storage.rows
         self._replica = replica
         self._chunks = chunks
         self._storage = storage
@@ -74,9 +72,7 @@ class Healing:
         self.workers = Workers(env, replica.notes, replica.throttle)
         self.departure = Departure(replica, on_removed)
 
-        self.attempts = AttemptStates(
-            env, replica, replica.registers, replica.acceptor.stored, naming, unsafe
-        )
+        self.attempts = AttemptStates(env, replica, replica.registers, replica.acceptor.stored, naming)
         self.garbage = Garbage(
             env, rows, replica, chunks, self.attempts,
             grace_s=options.garbage_after_s, pass_every_s=options.garbage_every_s,
@@ -84,7 +80,7 @@ class Healing:
         replica.acceptor.watchers.append(self.garbage.audit.watch)
         self.purge = Purge(
             env, rows, replica, replica.acceptor, replica.register_dataset.digests,
-            age_s=options.tombstone_age_s, unsafe=unsafe,
+            age_s=options.tombstone_age_s,
         )  # fmt: skip
 
         self.chunk_dataset = ChunkDataset(
@@ -103,11 +99,11 @@ class Healing:
         )  # fmt: skip
 
         self.coder = Coder(
-            replica, chunks, rows, self.garbage.check_reference, self.fragment_dataset.is_missed, unsafe
+            replica, chunks, rows, self.garbage.check_reference, self.fragment_dataset.is_missed
         )
         self.chunk_dataset.are_coded = self.coder.are_coded
 
-        self.transition = Transition(replica, rows, self.to_fetch, unsafe, self._holding)
+        self.transition = Transition(replica, rows, self.to_fetch, self._holding)
         self.recovery = Recovery(replica)
         self.indexing = Indexing(replica, rows)
         self._pace = Pace()

@@ -71,15 +71,15 @@ class Transition(Worker):
 
     def __init__(
         self, replica: Replica, rows: RowStore, to_fetch: Callable[[Collection[str]], int],
-        unsafe: frozenset[str] = frozenset(), holding: Callable[[], Holding] = Holding,
+        holding: Callable[[], Holding] = Holding,
     ) -> None:  # fmt: skip
-        """Register the handlers of MERGED and FLOORS. `unsafe` names safeguards that a simulation switches off."""
+        """Register the handlers of MERGED and FLOORS."""
         super().__init__(replica.env)
         self._replica = replica
         self._rows = rows
         self._to_fetch = to_fetch
         self._holding = holding
-        self._merging = Merging(replica, unsafe)
+        self._merging = Merging(replica)
         self._tag = -1
         self._voters: tuple[str, ...] = ()
         self._todo: deque[int] = deque()
@@ -91,10 +91,6 @@ class Transition(Worker):
         self._unbalanced = False
         self._left_over: int | None = 0  # where the search for rows not owned continues; None: ended
         self._recovered = 0  # the last generation that all other members are known to have merged
-        self._unmerged = "final_before_merged" in unsafe
-        self._one_source = "merge_one_source" in unsafe
-        self._keep_former = "keep_former_rows" in unsafe
-        self._leave_with_fragments = "leave_with_fragments" in unsafe
         self.detail = {"partitions": 0, "merged": 0, "settled": 0, "discarded": 0, "others": 0}
         replica.serve(messages.Merged, self._on_merged)
         replica.serve(messages.Floors, self._on_floors)
@@ -142,13 +138,13 @@ class Transition(Worker):
         done = epoch.kind == "final" or not (self._todo or self._replica.me in self._voters)
         self.every_s = IDLE_S if done else RETRY_S
         if epoch.kind == "final":
-            if not self._keep_former and await self._discard_leftovers():
+            if await self._discard_leftovers():
                 return True
             await self._continue_change(epoch)
             return False
         if await self._clean():
             return True
-        if self._todo and not self._unmerged:
+        if self._todo:
             return await self._merge(epoch)
         await self._finish()
         return False
@@ -187,7 +183,7 @@ class Transition(Worker):
             return False
         tag, done = self._tag, []
         for partition in unclean[: 4 * BATCH]:
-            if not self._keep_former and await self._discard(partition):
+            if await self._discard(partition):
                 break  # enough for one step; the partition is not empty yet
             done.append(partition)
         await self._advance(tag, done, CLEAN, self._replica.acceptor.floors.forget(done))
@@ -307,8 +303,6 @@ class Transition(Worker):
         turned = [*living[turn:], *living[:turn]]
         turned.sort(key=lambda owner: self.env.now() < self._shunned.get(owner, 0.0))
         order = [*([me] if me in old else []), *turned]
-        if self._one_source:
-            need = 1
         return tuple(order[:need]) if len(order) >= need else ()
 
     # --- the end
@@ -330,7 +324,7 @@ class Transition(Worker):
         """`to_fetch(gone)`, plus 1 while this peer fetches fragments, or is leaving and holds some (FRAG-7)."""
         me = epoch.member(self._replica.me)
         if me is not None and me.state == LEAVING:
-            return self._to_fetch(gone) + (self._holding().some and not self._leave_with_fragments)
+            return self._to_fetch(gone) + self._holding().some
         return self._to_fetch(gone) + (epoch.unsettled and self._holding().fetching)
 
     def _on_floors(self, message: messages.Floors, reply: Reply) -> None:
@@ -346,7 +340,7 @@ class Transition(Worker):
             return
         left = await self._left(self._others)
         self.detail["others"] = left
-        if (left or replica.tag != tag) and not self._unmerged:
+        if left or replica.tag != tag:
             return
         try:
             await replica.proposals.propose(lambda base: completed(base) if tag_of(base) == tag else base)
@@ -376,7 +370,7 @@ class Transition(Worker):
         gone = [member for member in leaving if not self._replica.may_be_alive(member)]
         if 2 * len(gone) >= epoch.table.width:
             gone = []  # with so many dead, they may hold the only copies of acknowledged data
-        if epoch.unsettled and not self._leave_with_fragments:
+        if epoch.unsettled:
             gone = []  # FRAG-7
         others = [member.id for member in epoch.members if member.id != self._replica.me]
         tag = tag_of(epoch)

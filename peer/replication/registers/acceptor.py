@@ -82,7 +82,6 @@ class _Pending:
 
     ballot: bytes
     accepted: Accepted
-    side: bytes | None
     base: bytes | None
     weight: Weight | None
     waiting: list[Callable[[], None]]
@@ -96,17 +95,16 @@ class Acceptor:
     """
 
     def __init__(
-        self, rows: RowStore, now: Callable[[], float], may_lack: Callable[[bytes], bool] = lambda _: False,
-        unsafe: frozenset[str] = frozenset(),
-    ) -> None:  # fmt: skip
+        self, rows: RowStore, now: Callable[[], float], may_lack: Callable[[bytes], bool] = lambda _: False
+    ) -> None:
         """`may_lack(gate key)` says whether this owner is new and may not have merged that gate yet; then an absent
-        gate lets requests pass. `unsafe` names safeguards that a simulation switches off."""
+        gate lets requests pass."""
         self._rows = rows
         self._now = now
         self._full_until_s = 0.0
-        self.promises = Promises(rows, unsafe)
+        self.promises = Promises(rows)
         self.gates = Gates(rows, self._pending_value, may_lack)
-        self.floors = Floors(rows, unsafe)
+        self.floors = Floors(rows)
         self.index = Index(rows)
         self._purging: set[bytes] = set()  # tombstones whose removal is queued
         self._pending: dict[bytes, _Pending] = {}
@@ -123,7 +121,6 @@ class Acceptor:
         """What the rows weigh; None until `weigh` is called."""
         last = rows.last("side")
         self._next_side = (last or 0) + 1
-        self._read_uncommitted = "read_uncommitted" in unsafe
         self.tombstones: Counter[int] = Counter()
         """An estimate, by partition, of the tombstones stored since the start and not purged. It is too high where
         values have replaced tombstones. Garbage collection uses it to decide where to look."""
@@ -151,7 +148,7 @@ class Acceptor:
         refusal = self.gates.refusal(key, message.gate)
         if refusal is not None:
             return reply(refusal)
-        if key in self._pending and not self._read_uncommitted:
+        if key in self._pending:
             return self._after_commit(key, lambda: self.prepare(message, reply))
         if self._rows.read_only or self._rows.congested:  # ACC-6
             return reply((READ_ONLY if self._rows.read_only else BUSY,))
@@ -344,7 +341,7 @@ class Acceptor:
         entry.side_id = side_id
         entry.weight = weight
         self.promises.remember(key, entry)
-        self._pending[key] = _Pending(ballot, Accepted(ballot, value, side_id), side, base, was, waiting)
+        self._pending[key] = _Pending(ballot, Accepted(ballot, value, side_id), base, was, waiting)
         if key[0] == GATE:
             self.gates.queued(key, value)
         bound = self.promises.cover(ballot)
@@ -372,7 +369,7 @@ class Acceptor:
         refusal = self.gates.refusal(key, message.gate)
         if refusal is not None:
             return reply(refusal)
-        if key in self._pending and not self._read_uncommitted:
+        if key in self._pending:
             return self._after_commit(key, lambda: self.read(message, reply))
         try:
             accepted, side = self._accepted(key, message.want_side)
@@ -387,7 +384,7 @@ class Acceptor:
         refusal = self.gates.refusal(key, message.gate)
         if refusal is not None:
             return reply(refusal)
-        if key in self._pending and not self._read_uncommitted:
+        if key in self._pending:
             return self._after_commit(key, lambda: self.ballot(message, reply))
         entry = self.promises.get(key)
         if entry is not None:
@@ -414,9 +411,6 @@ class Acceptor:
     def _accepted(self, key: bytes, want_side: bool) -> tuple[Accepted, bytes | None]:
         """The durable accepted state, with its inline bytes if wanted. They are read separately: if a commit replaces
         them in between, both are read again. Raises Corrupt."""
-        if self._read_uncommitted and key in self._pending:
-            pending = self._pending[key]
-            return pending.accepted, pending.side
         for _ in range(SIDE_READ_TRIES):
             accepted = decode_row(key, self._rows.get("rows", key))
             if not want_side or not accepted.side_id:
@@ -583,7 +577,7 @@ class Acceptor:
 
     def waits_for(self, key: bytes, resume: Callable[[], None]) -> bool:
         """Whether a commit of the row is pending (ACC-2). If so, `resume` is called when it has ended."""
-        if key not in self._pending or self._read_uncommitted:
+        if key not in self._pending:
             return False
         self._after_commit(key, resume)
         return True

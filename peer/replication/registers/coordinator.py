@@ -161,15 +161,14 @@ class Registers:
 
     def __init__(
         self, env: Env, me: str, boot: int, ring: Ring, send: Send,
-        missed: Callable[[str, bytes, bytes], None] | None = None, unsafe: frozenset[str] = frozenset(),
+        missed: Callable[[str, bytes, bytes], None] | None = None,
     ) -> None:  # fmt: skip
         """`missed(member, row key, ballot)` is called for owners that did not take a change that a majority has
         accepted (`AcceptRound`)."""
         self._env = env
         self._ring = ring
-        self._shared = _Shared(env, me, boot, ring, send, missed, unsafe)
+        self._shared = _Shared(env, me, boot, ring, send, missed)
         self._locks = KeyLocks(env)
-        self._skip_identity = "no_identity_round" in unsafe
         self.counts = self._shared.counts
         self.clock = self._shared.clock
         """Issues the ballots of this peer. Other modules use them as unique, rising numbers, such as the ids of
@@ -256,8 +255,7 @@ class Registers:
                 return None if both is None else Current(both[1], payload_of(both[2]), both[3])
             ballot = (BALLOT, ring.tag, key, gate)
             one = ReadRound(env, shared.send, value, ballot, owners.need, left_s, shared.late)
-            agreed = await one.start(shared.prefer(owners.everyone))
-            if one.value is not None and (agreed or (self._skip_identity and one.disagree)):
+            if await one.start(shared.prefer(owners.everyone)):
                 return Current(one.value[1], payload_of(one.value[2]), one.value[3])
             if one.disagree:
                 return None
@@ -270,7 +268,7 @@ class _Shared:
 
     def __init__(
         self, env: Env, me: str, boot: int, ring: Ring, send: Send,
-        missed: Callable[[str, bytes, bytes], None] | None, unsafe: frozenset[str],
+        missed: Callable[[str, bytes, bytes], None] | None,
     ) -> None:  # fmt: skip
         """Create the coordinator's ballot clock, its record of full disks, and its counters."""
         self.env = env
@@ -283,7 +281,6 @@ class _Shared:
         self.full_disks = FullDisks(env)
         self.last_chosen: OrderedDict[bytes, bytes] = OrderedDict()
         """Row key -> the newest operation known to be chosen, for the CHOSEN_KEPT keys changed last."""
-        self.refuse_unchosen = "failed_condition_unchosen" in unsafe
         self.counts = {
             "changes": 0, "reads": 0, "conflicts": 0, "identities": 0, "unknown": 0, "hedges": 0, "joint": 0,
         }  # fmt: skip
@@ -448,8 +445,6 @@ class _Change:
                 self.shared.remember_chosen(self.key, self.op_id)
                 return Current(ballot, wanted.payload, wanted.side, current.payload, done=True)
             return None
-        if isinstance(wanted, AtollError) and self.shared.refuse_unchosen:
-            raise wanted
         stands = await self._identity(ballot, member, best, chosen and not self.anew)
         if stands is not None and self.sent and stands.ballot <= self.last_sent:
             # REG-3: `_identity` skipped its accept, so a minority may still hold this change under a higher ballot

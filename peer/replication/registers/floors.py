@@ -36,10 +36,9 @@ _PREFIX = b"floors/"
 class Floors:
     """The promised ballots and floors of one owner, by partition."""
 
-    def __init__(self, rows: RowStore, unsafe: frozenset[str] = frozenset()) -> None:
+    def __init__(self, rows: RowStore) -> None:
         """Load the stored promises and floors. Raises Corrupt if one of their rows is damaged."""
         self._rows = rows
-        self._forgetful = "purge_floor_off" in unsafe
         self._known: dict[int, tuple[bytes, bytes]] = {}
         for value in meta.scan(rows, _PREFIX, 1 << 16):
             partition, promised, floor = msgpack.unpackb(value)
@@ -56,9 +55,7 @@ class Floors:
 
     def floor(self, key: bytes) -> bytes:
         """The floor of the row's partition: tombstones at or below it are purged (FLOOR-3)."""
-        if self._forgetful or not self._known:
-            return NONE
-        return self._known.get((key[1] << 8) | key[2], _NOTHING)[1]
+        return self._known.get((key[1] << 8) | key[2], _NOTHING)[1] if self._known else NONE
 
     def floor_of(self, partition: int) -> bytes:
         """The floor of a partition; NONE if nothing was purged."""

@@ -48,15 +48,14 @@ class Promises:
     at the ballot `floor`, which is not the purge floor. Only H is durable: the greatest ballot counter that this owner
     may have promised."""
 
-    def __init__(self, rows: RowStore, unsafe: frozenset[str] = frozenset()) -> None:
+    def __init__(self, rows: RowStore) -> None:
         """Load H; every key counts as promised there (BOUND-2). Raises Corrupt if its row is damaged."""
         self._rows = rows
         self._entries: OrderedDict[bytes, Entry] = OrderedDict()
         stored = meta.load(rows, _BOUND_KEY)
         self._durable = self._requested = int.from_bytes(stored, "big") if stored else 0
-        self.floor = ceiling(self._durable) if stored and "h_not_durable" not in unsafe else NONE
+        self.floor = ceiling(self._durable) if stored else NONE
         self._waiting: list[Callable[[AtollError | None], None]] = []
-        self._ignore_bound = "h_not_durable" in unsafe
         self.extensions = 0
 
     def get(self, key: bytes) -> Entry | None:
@@ -87,8 +86,6 @@ class Promises:
         commit of H has ended, with None or its error. That H may still be too low, so ask again. If H covers the ballot
         only narrowly, H is raised in the background, and `resume` is not called."""
         counter = counter_of(ballot)
-        if self._ignore_bound:
-            return True
         if counter <= self._durable:
             if counter + AHEAD_US // 2 > self._requested:
                 self._extend(counter)
@@ -107,7 +104,7 @@ class Promises:
         adds it to the commit of the accept, and calls `settled` with it when that commit has ended. A queued H that
         covers the ballot is enough: it commits first, or both commits fail."""
         counter = counter_of(ballot)
-        if counter <= self._requested or self._ignore_bound:
+        if counter <= self._requested:
             return None
         return self._raise_above(counter)
 

@@ -305,15 +305,12 @@ def _failure(rounds: list[Round]) -> AtollError:
 class Scans:
     """Coordinates listings; one per peer."""
 
-    def __init__(
-        self, env: Env, ring: Ring, registers: Registers, send: Send, unsafe: frozenset[str] = frozenset()
-    ) -> None:
-        """`registers` reads the keys on which owners differ. `unsafe` names safeguards that a simulation switches off."""
+    def __init__(self, env: Env, ring: Ring, registers: Registers, send: Send) -> None:
+        """`registers` reads the keys on which owners differ."""
         self._env = env
         self._ring = ring
         self._registers = registers
         self._send = send
-        self._one_owner = "list_one_owner" in unsafe
         self.counts = {"pages": 0, "doubtful_shards": 0, "reads": 0, "by_index": 0}
 
     async def page(
@@ -350,7 +347,7 @@ class Scans:
     async def _seek(self, space: Space, ask: _Range, view: View) -> Page | None:
         """Make one attempt by the owners' indexes; None if it must be made from the rows. Ask a majority of each shard's
         owners, and the others if one fails, is late or differs. Raises as `_page`."""
-        seek = Seek(self._env, self._send, self._ring, space, view, ask[:5], one_owner=self._one_owner)
+        seek = Seek(self._env, self._send, self._ring, space, view, ask[:5])
         began_s = self._env.now()
         if not await self._promptly(seek.rounds, seek.has_majorities):
             for member in _awaited(seek.rounds):
@@ -408,9 +405,8 @@ class Scans:
         batches: dict[tuple[str, int], list[_Shard]] = {}
         for shard in shards:
             batches.setdefault((shard.order[0], ROWS), []).append(shard)
-            if not self._one_owner:
-                for member in shard.order[1 : shard.need]:
-                    batches.setdefault((member, DIGEST), []).append(shard)
+            for member in shard.order[1 : shard.need]:
+                batches.setdefault((member, DIGEST), []).append(shard)
         if walks:
             largest = min(max(map(len, batches.values())), SHARDS_A_MESSAGE)
             ask = ask._replace(walk=max(ask.limit, WALK_ROWS // largest))
@@ -423,7 +419,7 @@ class Scans:
                 continue
             self._ring.was_late(one.member)
             for shard in one.batch:
-                if shard.asked < len(shard.order) and not self._one_owner:
+                if shard.asked < len(shard.order):
                     spares.setdefault((shard.order[shard.asked], one.mode), []).append(shard)
                     shard.asked += 1
         asked += self._ask_all(spares, ask)
@@ -552,7 +548,7 @@ class Scans:
     def _complete(self, shard: _Shard) -> bool:
         """Whether a majority has answered for this shard: one owner with rows, the others with digests. The answers may
         differ."""
-        return shard.rows is not None and (len(shard.digests) + 1 >= shard.need or self._one_owner)
+        return shard.rows is not None and len(shard.digests) + 1 >= shard.need
 
     def _agrees(self, shard: _Shard) -> bool:
         """Whether every digest received for this shard matches its rows, in ballots and range. False until a majority

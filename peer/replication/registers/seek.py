@@ -221,13 +221,11 @@ class Seek:
     """One attempt at a page: the requests to the owners, and their answers."""
 
     def __init__(
-        self, env: Env, send: Send, ring: Ring, space: Space, view: View, asked: tuple[int, bytes, bytes, int, int], *,
-        one_owner: bool = False,
+        self, env: Env, send: Send, ring: Ring, space: Space, view: View, asked: tuple[int, bytes, bytes, int, int]
     ) -> None:  # fmt: skip
         """Ask a majority of each shard's owners, the first of them for rows; in a joint epoch all. `asked`: tag, start,
-        end, limit and gate. `one_owner` is for simulations that switch off a safeguard."""
+        end, limit and gate."""
         self._env, self._send, self._space, self._view, self._asked = env, send, space, view, asked
-        self._one_owner = one_owner
         self.rounds: list[Round] = []
         self._open: list[tuple[str, list[Group], Round]] = []
         self._answers: list[Answer] = []
@@ -244,7 +242,7 @@ class Seek:
         order = ring.prefer(everyone)  # one order for all shards, so that few peers are asked
         wanted: dict[str, tuple[list[Group], list[Group]]] = {}
         for owners, group in groups.items():
-            need = 1 if one_owner else None if owners.joint else owners.need
+            need = None if owners.joint else owners.need
             group.asked = [member for member in order if member in owners.everyone][:need]
             for at, member in enumerate(group.asked):
                 wanted.setdefault(member, ([], []))[bool(at) and not owners.joint].append(group)
@@ -280,10 +278,7 @@ class Seek:
     def has_majorities(self) -> bool:
         """Whether the answers so far are enough (SEEK-2)."""
         self._take()
-        return all(
-            group.answers if self._one_owner else group.owners.majority(group.answers)
-            for group in self._groups
-        )
+        return all(group.owners.majority(group.answers) for group in self._groups)
 
     def has_all(self) -> bool:
         """Whether every owner has answered."""

@@ -11,18 +11,23 @@ import pytest
 from peer.errors import UnknownOutcome
 from peer.jobs.workers import Workers
 from peer.replication.agreement.proposals import RingRefused
+from peer.replication.ballot import NONE
 from peer.replication.env import durable
 from peer.replication.garbage import purge as module
+from peer.replication.healing.merging import Merging
 from peer.replication.healing.transition import Transition
 from peer.replication.keys import Space, partition_in
 from peer.replication.messages import ACCEPT, CONFLICT, NO_GATE, OK, PREPARE, PURGE
 from peer.replication.registers.coordinator import Keep, _Change
+from peer.replication.registers.floors import Floors
 from ring.changes import drained
 from ring.epoch import Epoch
 from tests.support.replication_owner import Owner
 from tests.support.replication_purging import purging, rows_of
 from tests.support.replication_world import KEY, SPACE, Peer, World, error_of, simulate
 from tests.support.waiting import until
+from tools.lab.sim.control import answering
+from tools.lab.sim.object_controls import OBJECT_CONTROLS
 
 
 def forget_promises(peer: Peer) -> None:
@@ -84,21 +89,22 @@ def test_a_hint_replayed_after_the_purge_changes_nothing() -> None:
 
 
 @pytest.mark.parametrize("forgetful", [False, True])
-def test_new_owners_take_the_floors_over(forgetful: bool) -> None:
+def test_new_owners_take_the_floors_over(forgetful: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """Schedule 7 with other owners (FLOOR-5): after a deletion and its purge two owners are replaced. The new owners take
     over the floors, and so refuse old copies and old ballots, also after a restart. (Negative control: without the floors
     the deleted value comes back.)"""
-    unsafe = frozenset({"forget_floors"} if forgetful else ())
+    if forgetful:
+        monkeypatch.setattr(Merging, "floors", answering([]))
 
     async def scenario(world: World, *peers: Peer) -> None:
         await world.found(*peers[:3])
         purging(world, *peers[:3])
         ballot, value = await deleted_and_purged(world, *peers[:3])
         for peer in peers[:3]:
-            changing(world, peer, unsafe)
+            changing(world, peer)
         for joiner in peers[3:]:
             await joiner.join(peers[0])
-            changing(world, joiner, unsafe)
+            changing(world, joiner)
             await until(lambda: ring_at_rest(peers[0]), 120)
         for leaver in peers[:2]:
             await change(peers[2], lambda base, leaver=leaver: drained(base, leaver.id))  # type: ignore[misc]
@@ -119,10 +125,10 @@ def test_new_owners_take_the_floors_over(forgetful: bool) -> None:
     simulate(scenario, 5, founded=False)
 
 
-def changing(world: World, peer: Peer, unsafe: frozenset[str]) -> None:
+def changing(world: World, peer: Peer) -> None:
     """Run the worker that completes changes of the ring on this peer."""
     workers = Workers(peer.env, peer.replica.notes, peer.replica.throttle)
-    transition = Transition(peer.replica, peer.rows, lambda gone: 0, unsafe)
+    transition = Transition(peer.replica, peer.rows, lambda gone: 0)
     peer.on_epoch = lambda epoch: transition.wake()
     workers.add(transition)
 
@@ -223,18 +229,18 @@ def test_a_tombstone_is_not_purged_while_an_owner_that_missed_it_is_away() -> No
 
 
 @pytest.mark.parametrize("safeguard", ["purge_by_most", "purge_floor_off"])
-def test_deleted_values_come_back_if_a_safeguard_is_turned_off(safeguard: str) -> None:
+def test_deleted_values_come_back_if_a_safeguard_is_turned_off(
+    safeguard: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal (negative controls): deleted values come back if a majority is enough for a purge, or if copies below the floor
     are accepted."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
-        unsafe = frozenset({safeguard})
-        for peer in (a, b, c):
-            peer.replica.acceptor.floors._forgetful = safeguard == "purge_floor_off"
         await a.put(b"first")
         await until(lambda: world.holding(b"first") == 3)
         if safeguard == "purge_floor_off":
-            purging(world, a, b, c, unsafe=unsafe)
+            monkeypatch.setattr(Floors, "floor", lambda *_: NONE)
+            purging(world, a, b, c)
             ballot, value = await deleted_and_purged(world, a, b, c)
             forget_promises(c)
             answer: asyncio.Future[tuple[int, bytes]] = world.loop.create_future()
@@ -243,8 +249,9 @@ def test_deleted_values_come_back_if_a_safeguard_is_turned_off(safeguard: str) -
         else:
             world.isolate(c)
             await a.put(None)
-            purging(world, a, b, unsafe=unsafe)
-            await until(lambda: rows_of(a, b) == 0, 600)
+            purging(world, a, b)
+            with OBJECT_CONTROLS[safeguard].removed():
+                await until(lambda: rows_of(a, b) == 0, 600)
             world.join_up()
         assert await c.get() == b"first"
 

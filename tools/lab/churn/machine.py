@@ -217,7 +217,7 @@ class Process:
         self.workers.add(self.transition)
         fleet = self.fleet
         after_s = 20.0 if HASTY in fleet.unsafe else fleet.evict_after_s
-        self.workers.add(Eviction(replica, self.living.__contains__, after_s, fleet.unsafe))
+        self.workers.add(Eviction(replica, self.living.__contains__, after_s))
         self._ring_changed(replica.epoch)
         return None
 

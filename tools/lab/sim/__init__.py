@@ -10,7 +10,7 @@ Runs:
     object_day       a long run of whole peers, which heal at the intervals of real ones
     versions         a model of the protocol that keeps several versions of one key
     version_world    random schedules of that model
-    machine_world    machines that found a cluster, with its negative controls
+    machine_world    machines that found a cluster
     batch, object_batch    many seeds: totals of faults and safeguards
     result, story, spell   the result of a run, and its events in words
     command          `atoll sim`
@@ -41,7 +41,8 @@ Judges:
     wholeness        with a code: status says "whole" only if it is so (P7)
     holdings         which copies and fragments the disks hold
     damage           how much of a disk is damaged
-    controls, object_controls, version_controls, backup_controls    remove one safeguard at a time; the judges must notice
+    control          removes one safeguard from outside; the judges must notice
+    register_controls, object_controls, version_controls, founding_controls, backup_controls, chunk_controls    the lists
 
 What a peer gets in place of a machine:
     loop, env        time; one process, which can pause, die and have a wrong clock

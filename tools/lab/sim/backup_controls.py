@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import nullcontext
-from dataclasses import dataclass, replace
+from dataclasses import replace
+from functools import partial
 from typing import Any
 from unittest.mock import AsyncMock, patch
 
@@ -24,34 +24,22 @@ from peer.replication.messages import ACCEPT, BALLOT, READ
 from tools.lab.sim import linear
 from tools.lab.sim.backup_world import ENGINE, BackupOptions, BackupWorld, run_backup_seed
 from tools.lab.sim.cluster import SimPeer
+from tools.lab.sim.control import Control, Replaced, by_name
 from tools.lab.sim.object_end import BUCKET
 from tools.lab.sim.object_versions import VERSIONED
-from tools.lab.sim.result import Result
 
 KEEP_S = 20
-SEEDS = 8
-"""If so many seeds do not notice, the control has failed."""
 SCHEDULED = BackupOptions(
     peers=3, versions=0.0, in_parts=0.0, keep_s=KEEP_S, engine=replace(ENGINE, compare_s=8.0),
 )  # fmt: skip
 
 
-@dataclass(frozen=True)
-class BackupControl:
-    name: str
-    breaks: str
-    schedule: Callable[[Any], Awaitable[None]]
-    replaced: tuple[type, str, object]
-    """A class, the name of its method, and what takes its place."""
-    versions: bool = False
-    """Whether the schedule needs the bucket with versions."""
-
-    def run(self, seed: int, unsafe: bool, story: bool = False) -> Result:
-        """Run one seed: without the safeguard if `unsafe`, otherwise with it."""
-        with patch.object(*self.replaced) if unsafe else nullcontext():
-            return run_backup_seed(
-                seed, replace(SCHEDULED, schedule=self.schedule, versions=self.versions), story
-            )
+def _control(
+    name: str, breaks: str, schedule: Callable[[Any], Awaitable[None]], replaced: Replaced, versions: bool = False
+) -> Control:  # fmt: skip
+    """`versions`: whether the schedule needs the bucket with versions."""
+    simulate = partial(run_backup_seed, options=replace(SCHEDULED, schedule=schedule, versions=versions))
+    return Control(name, breaks, [replaced], simulate, 8, ("BACKUP-",))
 
 
 async def _put(world: BackupWorld, key: str = "k0", peer: SimPeer | None = None) -> None:
@@ -247,57 +235,45 @@ async def _forgotten(self: Stocktaking, loss: Loss) -> Line:
     return loss.line._replace(until_us=loss.line.time_us)
 
 
-BACKUP_CONTROLS = {
-    control.name: control
-    for control in (
-        BackupControl(
-            "any_journals", "a time is claimed although too few journals were continuous", power_loss_after_a_put,
-            (Continuity, "covers", lambda *_: True),
-        ),
-        BackupControl(
-            "claim_unfinished", "a time is claimed while its keys are being copied", slow_target,
-            (Backlog, "first_round", lambda _: None),
-        ),
-        BackupControl(
-            "noted_ignored", "a key is done although a noted value can still be chosen", noted_before_it_is_chosen,
-            (Backlog, "_noted_of", lambda *_: ()),
-        ),
-        BackupControl(
-            "read_before_listing", "a slow peer records a new version as removed", two_copiers,
-            (Copier, "_sync", _read_then_list), versions=True,
-        ),
-        BackupControl(
-            "late_put_forgotten", "a record that arrives late brings a deleted object back", late_record,
-            (Job, "distrust", lambda *_: None),
-        ),
-        BackupControl(
-            "pruned_by_age", "an old version is deleted as soon as it is replaced", old_object_replaced,
-            (Folder, "_superseded", _by_own_age),
-        ),
-        BackupControl(
-            "shorter_keep_at_once", "whoever may change the backup can have its past deleted", keep_shortened,
-            (Marks, "keep_in_force", lambda self, _: (self.keeps[-1].keep_s, 0)),
-        ),
-        BackupControl(
-            "pruned_by_own_clock", "a peer's wrong clock deletes what is to be kept", clocks_ahead,
-            (Marks, "pruning", _by_own_clock),
-        ),
-        BackupControl(
-            "stale_inventory", "a key that an older version has pruned is called lost", older_version_prunes,
-            (InventoryCheck, "is_stale", False),
-        ),
-        BackupControl(
-            "loss_forgotten", "the next inventory hides that an earlier state is lost", replaced_record_lost,
-            (Stocktaking, "_carried", _forgotten),
-        ),
-    )
-}  # fmt: skip
-
-
-def hunt(control: BackupControl, first: int = 0) -> tuple[int, str] | None:
-    """The first of SEEDS seeds from `first` on that noticed the missing safeguard, and its problem."""
-    for seed in range(first, first + SEEDS):
-        for problem in control.run(seed, unsafe=True).problems:
-            if problem.startswith("BACKUP-"):
-                return seed, problem
-    return None
+BACKUP_CONTROLS = by_name(
+    _control(
+        "any_journals", "a time is claimed although too few journals were continuous", power_loss_after_a_put,
+        Replaced(Continuity, "covers", lambda *_: True),
+    ),
+    _control(
+        "claim_unfinished", "a time is claimed while its keys are being copied", slow_target,
+        Replaced(Backlog, "first_round", lambda _: None),
+    ),
+    _control(
+        "noted_ignored", "a key is done although a noted value can still be chosen", noted_before_it_is_chosen,
+        Replaced(Backlog, "_noted_of", lambda *_: ()),
+    ),
+    _control(
+        "read_before_listing", "a slow peer records a new version as removed", two_copiers,
+        Replaced(Copier, "_sync", _read_then_list), versions=True,
+    ),
+    _control(
+        "late_put_forgotten", "a record that arrives late brings a deleted object back", late_record,
+        Replaced(Job, "distrust", lambda *_: None),
+    ),
+    _control(
+        "pruned_by_age", "an old version is deleted as soon as it is replaced", old_object_replaced,
+        Replaced(Folder, "_superseded", _by_own_age),
+    ),
+    _control(
+        "shorter_keep_at_once", "whoever may change the backup can have its past deleted", keep_shortened,
+        Replaced(Marks, "keep_in_force", lambda self, _: (self.keeps[-1].keep_s, 0)),
+    ),
+    _control(
+        "pruned_by_own_clock", "a peer's wrong clock deletes what is to be kept", clocks_ahead,
+        Replaced(Marks, "pruning", _by_own_clock),
+    ),
+    _control(
+        "stale_inventory", "a key that an older version has pruned is called lost", older_version_prunes,
+        Replaced(InventoryCheck, "is_stale", False),
+    ),
+    _control(
+        "loss_forgotten", "the next inventory hides that an earlier state is lost", replaced_record_lost,
+        Replaced(Stocktaking, "_carried", _forgotten),
+    ),
+)  # fmt: skip

@@ -35,15 +35,6 @@ from tools.lab.sim.files import SimFiles
 from tools.lab.sim.loop import VirtualLoop
 from tools.lab.sim.story import Story
 
-CONTROLS = {
-    "row_before_sync": "the row is committed before a sync covers the bytes",
-    "sync_before_write_returned": "the sync began before the write returned",
-    "punch_before_removal": "an extent is punched before the removal of its row is durable",
-    "punch_under_reader": "a reader does not pin the extent",
-    "scrub_before_adoption": "after the rows were lost, bytes without a row are punched before adoption has read them",
-    "scrub_chunks_only": "scrub punches the records that no row of a copy names",
-}
-SEEDS_A_CONTROL = 8
 POWER = 8
 ROWS_LOST = 0.15
 """The share of crashes in which the rows are lost as well."""
@@ -268,15 +259,6 @@ class ChunkWorld:
         assert await future is None
 
 
-def run_chunk_seed(seed: int, unsafe: frozenset[str] = frozenset()) -> ChunkResult:
-    """Run one seed of the chunk store. `unsafe` names the rules to break, as keys of CONTROLS."""
-    return ChunkWorld(seed, unsafe).run()
-
-
-def hunt(name: str, seeds: int = SEEDS_A_CONTROL) -> tuple[int, str] | None:
-    """Run up to `seeds` seeds with the control `name` of CONTROLS. Returns the first seed that has a problem, and the
-    problem; None if there is none."""
-    for seed in range(seeds):
-        if problems := run_chunk_seed(seed, frozenset({name})).problems:
-            return seed, problems[0]
-    return None
+def run_chunk_seed(seed: int) -> ChunkResult:
+    """Run one seed of the chunk store."""
+    return ChunkWorld(seed).run()

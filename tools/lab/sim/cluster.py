@@ -71,7 +71,7 @@ class SimPeer:
         self.member = replace(member(index), zone=zone)
         self.name = self.member.name
         self.rng = random.Random(f"machine {cluster.seed} {index}")
-        self.disk = SimDisk(lying="lying_disk" in cluster.unsafe)
+        self.disk = SimDisk()
         self.traits = DiskTraits()
         self.skew_s = (self.rng.random() - 0.5) * 0.2
         self.starts = 0
@@ -129,7 +129,7 @@ class SimPeer:
         listeners = Listeners(
             lambda epoch: self.on_epoch(epoch), lambda error: cluster.stop_outdated(self, error), self._missed
         )
-        replica = Replica(env, link, self.rows, self.id, listeners, cluster.unsafe)
+        replica = Replica(env, link, self.rows, self.id, listeners)
         self.replica = replica
         cluster.on_start(self)
         cluster.story.event(self.name, f"starts, boot {replica.identity.boot}")
@@ -182,7 +182,7 @@ class SimPeer:
         removal."""
         assert self.rows is not None
         workers = Workers(env, replica.notes, replica.throttle)
-        transition = Transition(replica, self.rows, lambda gone: 0, self.cluster.unsafe)
+        transition = Transition(replica, self.rows, lambda gone: 0)
         sweep = AntiEntropy(
             env, replica.me, replica.copies, lambda: replica.epochs.current, replica.may_be_alive
         )
@@ -197,7 +197,7 @@ class SimPeer:
         self.transition = transition
         if self.cluster.evict_after_s:
             view = partial(believes_alive, self.cluster, self.id)
-            self.eviction = Eviction(replica, view, self.cluster.evict_after_s, self.cluster.unsafe)
+            self.eviction = Eviction(replica, view, self.cluster.evict_after_s)
             workers.add(self.eviction)
 
         def changed(epoch: Epoch) -> None:
@@ -334,11 +334,10 @@ class SimPeer:
 
 
 class Cluster:
-    """All machines of one run. It begins with `peers` machines that do not run yet; `found` starts them. `unsafe` names
-    the safeguards that are switched off."""
+    """All machines of one run. It begins with `peers` machines that do not run yet; `found` starts them."""
 
     def __init__(
-        self, loop: VirtualLoop, story: Story, seed: int, peers: int, unsafe: frozenset[str],
+        self, loop: VirtualLoop, story: Story, seed: int, peers: int,
         chunk_bytes: int = 4 << 20, disks: int = 1,
     ) -> None:  # fmt: skip
         """Create the network and the machines. `chunk_bytes` is the chunk size of the ring that `found` makes. With
@@ -348,7 +347,6 @@ class Cluster:
         self.chunk_bytes = chunk_bytes
         self.story = story
         self.seed = seed
-        self.unsafe = unsafe
         self.network = SimNetwork(loop, random.Random(f"network {seed}"), story)
         self.level = READS  # with which it is founded
         self.heals = True  # peers run the workers that heal registers

@@ -4,19 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Sequence
-from contextlib import nullcontext
 from dataclasses import replace
 from typing import Any
-from unittest.mock import patch
 
 from blake3 import blake3
 
-from peer.replication.agreement import proposals
 from peer.replication.chunks.rows import COPIES, FRAGMENTS, Tables
 from peer.replication.fragments.refer import Confirmed, Reference
 from peer.replication.messages import LOCATE, MERGED, REFERENCES
 from peer.storage.records import Extent
-from ring.changes import Arrival, aborted, admitted, drained, joint_of
+from ring.changes import Arrival, aborted, admitted, drained
 from ring.code import Code
 from ring.epoch import Epoch
 from tools.lab.sim import linear
@@ -217,9 +214,6 @@ async def shared_chunk_coded(world: ObjectWorld) -> None:
     stage = Stage(world)
     await stage.put("k1")
     await stage.stored()
-    for peer in stage.peers if "confirm_bytes_only" in world.options.unsafe else ():
-        store: Any = world.stores[peer.name].chunks.store.fragments
-        store.confirm = lambda asked, done, find=store.find: done([find(one[0]) is not None for one in asked])
     await stage.set_code("2+1")
     await stage.until(lambda: not stage.having(COPIES))
 
@@ -317,16 +311,7 @@ async def put_during_an_aborted_join(world: ObjectWorld) -> None:
     await stage.stored("2+1")
     seats, new = stage.epoch.seats, [stage.cluster.add() for _ in range(3)]
     stage.cluster.network.rule = lambda sender, target, what: LOST if what == MERGED else None
-
-    def with_new_seats(base: Epoch, wanted: Epoch) -> Epoch:
-        return replace(joint_of(base, wanted), seats=wanted.seats)
-
-    with (
-        patch.object(proposals, "joint_of", with_new_seats)
-        if "seats_in_joint" in world.options.unsafe
-        else nullcontext()
-    ):
-        assert await stage.change(lambda base: admitted(base, [Arrival(peer.member) for peer in new]))
+    assert await stage.change(lambda base: admitted(base, [Arrival(peer.member) for peer in new]))
     for peer in new:
         peer.start()
     await stage.until(lambda: all(peer.serving for peer in new))

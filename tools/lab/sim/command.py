@@ -13,7 +13,6 @@ import sys
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import replace
-from functools import partial
 from typing import Any, NoReturn
 
 import click
@@ -22,28 +21,23 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from rich.table import Table
 
 from tools.clikit.rules import Case, needs, overrides
-from tools.lab.sim.backup_controls import BACKUP_CONTROLS, BackupControl
-from tools.lab.sim.backup_controls import hunt as hunt_backups
+from tools.lab.sim.backup_controls import BACKUP_CONTROLS
 from tools.lab.sim.backup_world import ENOUGH_BACKUP_SEEDS, BackupOptions, backup_totals, run_backup_seed
 from tools.lab.sim.batch import ENOUGH_SEEDS, SeedResult, Totals, run_seeds
-from tools.lab.sim.chunk_world import CONTROLS as DISK_CONTROLS
-from tools.lab.sim.chunk_world import ChunkResult, run_chunk_seed
-from tools.lab.sim.chunk_world import hunt as hunt_on_disk
-from tools.lab.sim.controls import CONTROLS, hunt, sound
+from tools.lab.sim.chunk_controls import CHUNK_CONTROLS
+from tools.lab.sim.control import Control
+from tools.lab.sim.founding_controls import FOUNDING_CONTROLS
 from tools.lab.sim.hours import VirtualHours
-from tools.lab.sim.machine_world import CONTROLS as MACHINE_CONTROLS
 from tools.lab.sim.machine_world import ENOUGH_MACHINE_SEEDS, machine_totals, run_machine_seed
-from tools.lab.sim.machine_world import hunt as hunt_machines
 from tools.lab.sim.machinefaults import MACHINE_FAULTS
 from tools.lab.sim.object_batch import ENOUGH_OBJECT_SEEDS, object_totals
-from tools.lab.sim.object_controls import OBJECT_CONTROLS, ObjectControl
-from tools.lab.sim.object_controls import hunt as hunt_objects
+from tools.lab.sim.object_controls import OBJECT_CONTROLS
 from tools.lab.sim.object_day import PEERS as LONG_PEERS
 from tools.lab.sim.object_day import long_options
 from tools.lab.sim.object_world import ObjectOptions, ObjectWorld, run_object_seed
+from tools.lab.sim.register_controls import REGISTER_CONTROLS
 from tools.lab.sim.result import Result
-from tools.lab.sim.version_controls import VERSION_CONTROLS, VersionControl
-from tools.lab.sim.version_controls import hunt as hunt_versions
+from tools.lab.sim.version_controls import VERSION_CONTROLS
 from tools.lab.sim.version_world import (
     ENOUGH_VERSION_SEEDS,
     VersionOptions,
@@ -170,7 +164,7 @@ OPTIONS: list[Callable[[Any], Any]] = [
     click.option("--messages", is_flag=True, help="With --story: print every message between peers, too."),
     click.option(
         "--unsafe",
-        type=click.Choice(list(CONTROLS)),
+        type=click.Choice(list(REGISTER_CONTROLS)),
         help="Remove this safeguard; try seeds from --seed on until the judges notice.",
     ),
     click.option("--jobs", default=0, type=click.IntRange(min=0), help="Processes; 0 is one for each core."),
@@ -214,12 +208,12 @@ def registers(
 ) -> None:
     """Simulate registers, scans, epochs and identity under random faults, and check every answer."""
     stdout, stderr = _consoles()
-    options = CONTROLS[unsafe].options(True) if unsafe else Options(peers, operations, disks=disks)
+    options = Options(peers, operations, disks=disks)
     first = seed or 0
+    if unsafe is not None:
+        _without(REGISTER_CONTROLS[unsafe], first, story, stdout, seeds, details=messages)
     if story:
         _print_all(run_seed(first, options, story=True, details=messages), stdout)
-    if unsafe is not None:
-        sys.exit(0 if _control(unsafe, first, seeds, stdout) else 1)
     asked = ctx.get_parameter_source("seeds") or (ctx.parent and ctx.parent.get_parameter_source("seeds"))
     if seed is not None and asked in (None, UNSAID):
         seeds = 1
@@ -270,22 +264,6 @@ def _end(
         stdout.print(f"never tested in this batch: {', '.join(missing)}")
         sys.exit(1)
     stdout.print("every promise held")
-
-
-def _control(name: str, first: int, seeds: int, stdout: Console) -> bool:
-    """Run seeds without the safeguard `name` until one breaks a promise (`hunt`), and print the result. Tries `seeds`
-    of them from `first` on, or the control's own number if that is larger. Returns True if a seed fails, and that seed
-    passes with the safeguard."""
-    control = CONTROLS[name]
-    caught = hunt(control, first, max(seeds, control.seeds))
-    if caught is None:
-        stdout.print(f"{name}: NOT caught; without it: {control.breaks}")
-        return False
-    healthy = sound(control, caught.seed)
-    verdict = "sound with it" if healthy.ok else "but BROKEN with it as well"
-    stdout.print(f"{name}: caught by seed {caught.seed} ({caught.tried} tried), {verdict}; {control.breaks}")
-    stdout.print(f"  {caught.problem.splitlines()[0]}", markup=False)
-    return healthy.ok
 
 
 @sim.command()
@@ -362,12 +340,10 @@ def versions(
     order; every answer is checked."""
     stdout, stderr = _consoles()
     first = seed or 0
-    control = VERSION_CONTROLS[unsafe] if unsafe else None
+    if unsafe is not None:
+        _without(VERSION_CONTROLS[unsafe], first, story, stdout)
     if story:
-        run = run_version_seed(first, story=True) if control is None else control.run(first, True, story=True)
-        _print_all(run, stdout)
-    if control is not None:
-        sys.exit(0 if _version_control(control, stdout, first) else 1)
+        _print_all(run_version_seed(first, story=True), stdout)
     if seed is not None and ctx.get_parameter_source("seeds") is UNSAID:
         seeds = 1
     started = time.monotonic()
@@ -389,7 +365,7 @@ def versions(
 @click.option("--story", is_flag=True, help="Print all that happened in one run.")
 @click.option(
     "--unsafe",
-    type=click.Choice(list(MACHINE_CONTROLS)),
+    type=click.Choice(list(FOUNDING_CONTROLS)),
     help="Leave this rule out, and try seeds from --seed on until the judge notices.",
 )
 @click.option("--jobs", default=0, type=click.IntRange(min=0), help="Processes; 0 is one for each core.")
@@ -400,15 +376,15 @@ def founding(
     """Machines found a cluster while they crash and lose their volumes; there must never be two."""
     stdout, stderr = _consoles()
     first = seed or 0
-    if story:
-        _print_all(run_machine_seed(first, frozenset([unsafe] if unsafe else []), story=True), stdout)
     if unsafe is not None:
-        sys.exit(0 if _machine_control(unsafe, stdout, first) else 1)
+        _without(FOUNDING_CONTROLS[unsafe], first, story, stdout)
+    if story:
+        _print_all(run_machine_seed(first, story=True), stdout)
     if seed is not None and ctx.get_parameter_source("seeds") is UNSAID:
         seeds = 1
     started = time.monotonic()
     count = jobs or min(os.cpu_count() or 1, seeds)
-    batch = run_seeds(range(first, first + seeds), run_machine_seed, frozenset[str](), count)
+    batch = run_seeds(range(first, first + seeds), run_machine_seed, None, count)
     totals = _run(batch, seeds, machine_totals(), stderr)
     _report(totals, time.monotonic() - started, stdout)
     enough = totals.seeds >= ENOUGH_MACHINE_SEEDS
@@ -436,12 +412,10 @@ def backup(
     """Whole peers keep a backup while they and its target fail; every claim and every deletion there is checked."""
     stdout, stderr = _consoles()
     first = seed or 0
-    control = BACKUP_CONTROLS[unsafe] if unsafe else None
+    if unsafe is not None:
+        _without(BACKUP_CONTROLS[unsafe], first, story, stdout)
     if story:
-        run = run_backup_seed(first, story=True) if control is None else control.run(first, True, story=True)
-        _print_all(run, stdout)
-    if control is not None:
-        sys.exit(0 if _backup_control(control, stdout, first) else 1)
+        _print_all(run_backup_seed(first, story=True), stdout)
     if seed is not None and ctx.get_parameter_source("seeds") is UNSAID:
         seeds = 1
     started = time.monotonic()
@@ -460,65 +434,36 @@ def controls() -> None:
     Exit code 1 if they miss one, or if the seed that shows it also fails with the safeguard.
     """
     stdout, _ = _consoles()
-    results = [_control(name, 0, 0, stdout) for name in CONTROLS]
-    results += [_object_control(control, stdout) for control in OBJECT_CONTROLS.values()]
-    results += [_version_control(control, stdout) for control in VERSION_CONTROLS.values()]
-    results += [_machine_control(name, stdout) for name in MACHINE_CONTROLS]
-    results += [_backup_control(control, stdout) for control in BACKUP_CONTROLS.values()]
-    results += [_disk_control(name, breaks, stdout) for name, breaks in DISK_CONTROLS.items()]
+    lists = (
+        REGISTER_CONTROLS,
+        OBJECT_CONTROLS,
+        VERSION_CONTROLS,
+        FOUNDING_CONTROLS,
+        BACKUP_CONTROLS,
+        CHUNK_CONTROLS,
+    )
+    results = [_is_caught(control, stdout) for named in lists for control in named.values()]
     sys.exit(0 if all(results) else 1)
 
 
-Caught = tuple[int, str]
-"""The first seed that noticed a missing safeguard, and the problem that it reported."""
+def _without(
+    control: Control, first: int, story: bool, stdout: Console, seeds: int = 0, **more: bool
+) -> NoReturn:
+    """Carry out `--unsafe`: print the story of one seed, or try seeds until one notices."""
+    if story:
+        _print_all(control.run(first, True, story, **more), stdout)
+    sys.exit(0 if _is_caught(control, stdout, first, seeds) else 1)
 
 
-def _object_control(control: ObjectControl, stdout: Console) -> bool:
-    """Simulate objects without one safeguard, and print the result. Returns True if a seed fails without it and passes
-    with it."""
-    again = partial(control.run, unsafe=False)
-    return _print_control(control.name, control.breaks, hunt_objects(control), again, stdout)
-
-
-def _version_control(control: VersionControl, stdout: Console, first: int = 0) -> bool:
-    """Run the model of versions without one rule, from seed `first` on, and print the result. Returns True if a seed
-    fails without it and passes with it."""
-    again = partial(control.run, unsafe=False)
-    return _print_control(control.name, control.breaks, hunt_versions(control, first), again, stdout)
-
-
-def _backup_control(control: BackupControl, stdout: Console, first: int = 0) -> bool:
-    """As `_version_control`, for a safeguard of the backup."""
-    again = partial(control.run, unsafe=False)
-    return _print_control(control.name, control.breaks, hunt_backups(control, first), again, stdout)
-
-
-def _machine_control(name: str, stdout: Console, first: int = 0) -> bool:
-    """As `_version_control`, for a rule of the founding."""
-    return _print_control(name, MACHINE_CONTROLS[name], hunt_machines(name, first), run_machine_seed, stdout)
-
-
-def _disk_control(name: str, breaks: str, stdout: Console) -> bool:
-    """Simulate chunks on disk without the safeguard `name`, and print the result. Returns True if a seed fails without
-    it and passes with it. `breaks`: what goes wrong without it."""
-    return _print_control(name, breaks, hunt_on_disk(name), run_chunk_seed, stdout)
-
-
-def _print_control(
-    name: str,
-    breaks: str,
-    caught: Caught | None,
-    again: Callable[[int], Result | ChunkResult],
-    stdout: Console,
-) -> bool:
-    """Print the result of one control. Returns True if the missing safeguard was noticed, and `again`, which runs the same
-    seed with the safeguard, finds no problem."""
+def _is_caught(control: Control, stdout: Console, first: int = 0, seeds: int = 0) -> bool:
+    """Print the result of `Control.hunt`. Returns True if a seed fails without the safeguard, and passes with it."""
+    caught = control.hunt(first, seeds)
     if caught is None:
-        stdout.print(f"{name}: NOT caught; without it: {breaks}")
+        stdout.print(f"{control.name}: NOT caught; without it: {control.breaks}")
         return False
-    seed, problem = caught
-    sound_with = not again(seed).problems
-    verdict = "sound with it" if sound_with else "but BROKEN with it as well"
-    stdout.print(f"{name}: caught by seed {seed}, {verdict}; {breaks}")
-    stdout.print(f"  {problem.splitlines()[0]}", markup=False)
-    return sound_with
+    sound = not control.run(caught.seed, unsafe=False).problems
+    verdict = "sound with it" if sound else "but BROKEN with it as well"
+    tried = caught.seed - first + 1
+    stdout.print(f"{control.name}: caught by seed {caught.seed} ({tried} tried), {verdict}; {control.breaks}")
+    stdout.print(f"  {caught.problem.splitlines()[0]}", markup=False)
+    return sound

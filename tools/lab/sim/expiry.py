@@ -25,10 +25,6 @@ from tools.lab.sim.linear import Op
 KEYS = ("k0", "k1", "k2", "k3")
 """The keys that expire."""
 PAUSE_S = 1.0
-BY_AGE_ALONE = "expired_by_age_alone"
-"""Switches this safeguard off: the deletion names no version."""
-BY_OWN_CLOCK = "expired_by_own_clock"
-"""Switches this safeguard off: clocks are not compared."""
 
 
 def rules() -> Lifecycle:
@@ -92,18 +88,16 @@ class Expiry:
 
 
 class JudgedUpkeep(Upkeep):
-    """The upkeep worker of one peer, with its deletions recorded. `who` names the peer in the history. With `unsafe` an
-    expired object is deleted without naming its version (BY_AGE_ALONE)."""
+    """The upkeep worker of one peer, with its deletions recorded. `who` names the peer in the history."""
 
     def __init__(
         self, replica: Replica, rows: RowStore, objects: Objects, expiry: Expiry, who: str, *,
-        pass_every_s: float, day_s: float, unsafe: bool,
+        pass_every_s: float, day_s: float,
     ) -> None:  # fmt: skip
         """`expiry` records the deletions. `pass_every_s` and `day_s` are those of `Upkeep`."""
         super().__init__(replica, rows, objects, pass_every_s=pass_every_s, day_s=day_s)
         self._expiry = expiry
         self._who = who
-        self._unsafe = unsafe
         self._chance = random.Random(f"expiry {who} {self.env.rng.random()}")
 
     async def _expire(self, bucket: Bucket, key: bytes, head: Head) -> None:
@@ -113,10 +107,7 @@ class JudgedUpkeep(Upkeep):
         self._expiry.judge_time(self._who, key, head, self._day_s)
         number = self._expiry.begins(self._who, key, head)
         try:
-            if self._unsafe:
-                await self._objects.delete(bucket.name, key)
-            else:
-                await super()._expire(bucket, key, head)
+            await super()._expire(bucket, key, head)
         except AtollError as error:
             if not isinstance(error, UnknownOutcome):
                 self._expiry.ends(number, _outcome(error))

@@ -349,7 +349,7 @@ class Nemesis(Striking):
                 await asyncio.sleep(self.short_s(1))
                 peer.start()
                 await self.until(lambda: bool(peer.refused) and not peer.running, 0.5 + self.short_s(6))
-                if peer.serving and "no_amnesia_check" not in self.cluster.unsafe:
+                if peer.serving:
                     self.cluster.failures.append(
                         f"{peer.name} was let vote on an old copy of its disk at {self.cluster.loop.time():.3f}"
                     )

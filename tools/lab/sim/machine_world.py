@@ -56,17 +56,6 @@ EXPECTED_SAFEGUARDS = {
     "found at a later port": "a machine without its first disk was a seed",
     "replaced": "a machine that had lost all its disks took the places of its former members",
 }
-CONTROLS = {
-    "majority_founds": "most machines found a cluster while the one that knows the first is down (FOUND-3)",
-    "no_acceptance": "the lowest machine founds, is lost before the others hear of it, and founds again (FOUND-3)",
-    "any_list": "a machine founds without one that the others wait for (FOUND-4)",
-    "any_terms": "the options of one machine win over those of the others (FOUND-4)",
-    "accept_in_memory": "a crash makes a machine forget the founding to which it has agreed (FOUND-5)",
-    "accept_another": "the lowest machine, back with empty disks, founds a second cluster (FOUND-6)",
-    "no_ticket": "a late proposal splits the machines between two epochs, and none is founded (FOUND-7)",
-    "forget_member": "a machine whose disks are not mounted helps to found a second cluster (FOUND-8)",
-}
-CONTROL_SEEDS = 3_000
 
 
 @dataclass
@@ -101,11 +90,10 @@ class Machine:
 
 
 class MachineWorld:
-    """One run. `unsafe` names the rules that are left out."""
+    """One run."""
 
-    def __init__(self, seed: int, unsafe: frozenset[str] = frozenset(), story: bool = False) -> None:
+    def __init__(self, seed: int, story: bool = False) -> None:
         self.seed = seed
-        self.unsafe = unsafe
         self.rng = rng = random.Random(f"machines {seed}")
         self.loop = VirtualLoop()
         self.story = Story(self.loop.time, story)
@@ -252,7 +240,7 @@ class MachineWorld:
                 first_epoch=self._first_epoch,
             )  # fmt: skip
             caller = _Caller(self, machine, env)
-            founding = Founding(env, caller, me, partial(self._say, machine), self.unsafe)
+            founding = Founding(env, caller, me, partial(self._say, machine))
             machine.founding = None if held else founding
             arrivals = [Arrival(one) for one in members]
             epoch = await admitted(env, founding, caller, arrivals, alone=not held, own_zone=True)
@@ -402,19 +390,11 @@ def _has_majority(ring: Epoch, ids: set[str]) -> bool:
     return 2 * len(ids.intersection(ring.voters())) > len(ring.voters())
 
 
-def run_machine_seed(seed: int, unsafe: frozenset[str] = frozenset(), story: bool = False) -> Result:
+def run_machine_seed(seed: int, options: None = None, story: bool = False) -> Result:
     """Run one seed. With `story` the result has the events as `lines`."""
-    return MachineWorld(seed, unsafe, story).run()
+    return MachineWorld(seed, story).run()
 
 
 def machine_totals() -> Totals:
     """Empty totals that expect the faults and safeguards of this simulation."""
     return Totals(expected_faults=EXPECTED_FAULTS, expected_safeguards=EXPECTED_SAFEGUARDS)
-
-
-def hunt(rule: str, first: int = 0) -> tuple[int, str] | None:
-    """The first of CONTROL_SEEDS seeds that notices that `rule` is left out, and its problem."""
-    for seed in range(first, first + CONTROL_SEEDS):
-        if problems := run_machine_seed(seed, frozenset({rule})).problems:
-            return seed, problems[0]
-    return None

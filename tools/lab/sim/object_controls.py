@@ -5,40 +5,45 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, field, replace
+from copy import copy
+from dataclasses import replace
+from functools import partial
 from typing import Any
 
+from peer.objects import commit
+from peer.objects.lifecycle.upkeep import Upkeep
+from peer.objects.multipart import completion
+from peer.objects.versions import history
+from peer.replication.agreement import proposals
+from peer.replication.ballot import NONE
+from peer.replication.chunks.rows import FRAGMENTS
+from peer.replication.chunks.shared import Shared
+from peer.replication.chunks.store import ChunkStore
+from peer.replication.fragments import search
+from peer.replication.fragments.holder import Holder
+from peer.replication.fragments.seating import Seating
+from peer.replication.garbage import purge
+from peer.replication.garbage.attempt_state import AttemptStates
+from peer.replication.garbage.garbage import Garbage
+from peer.replication.garbage.orphans import REFERENCES_MOST, FragmentOrphans, Orphans
+from peer.replication.healing.coder.forms import Form
+from peer.replication.healing.coder.supply import Parcel, Supply
+from peer.replication.healing.coder.turns import Turns
+from peer.replication.healing.coder.worker import Coder
+from peer.replication.healing.service import Healing
 from peer.replication.keys import OBJECT
-from peer.replication.messages import ACCEPT
+from peer.replication.messages import ACCEPT, AddFragmentRefs
+from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
-from tools.lab.sim import codeschedules, linear
+from peer.replication.value import REMOVING
+from ring.code import tolerated_losses
+from tools.lab.sim import codeschedules, linear, object_store
 from tools.lab.sim.cluster import SimPeer
-from tools.lab.sim.expiry import BY_AGE_ALONE, BY_OWN_CLOCK
+from tools.lab.sim.control import Control, Replaced, answering, built_with, by_name, wrapped
 from tools.lab.sim.object_world import ObjectOptions, ObjectWorld, Schedule, run_object_seed
-from tools.lab.sim.result import Result
 
-
-@dataclass(frozen=True)
-class ObjectControl:
-    """One safeguard to remove. If `seeds` seeds do not notice, the control has failed."""
-
-    name: str
-    breaks: str
-    seeds: int
-    schedule: Schedule | None = None
-    peers: int = 3
-    # Options that remove the safeguard; if empty, `unsafe` does.
-    without: dict[str, Any] = field(default_factory=dict)
-    given: dict[str, Any] = field(default_factory=dict)  # options of the runs with and without the safeguard
-    shows: tuple[str, ...] = ("P2", "P3", "P5")  # how the problems begin that count
-
-    def run(self, seed: int, unsafe: bool) -> Result:
-        """Run one seed: without the safeguard if `unsafe`, otherwise with it."""
-        taken = self.without or {"unsafe": frozenset({self.name})}
-        options = ObjectOptions(
-            schedule=self.schedule, peers=self.peers, **{"versions": 0.0, "coding": 0.0, **self.given}
-        )
-        return run_object_seed(seed, replace(options, **taken) if unsafe else options)
+Real = Callable[..., Any]
+"""The function that a replacement wraps."""
 
 
 async def slow_put(world: ObjectWorld) -> None:
@@ -243,123 +248,228 @@ async def old_versions(world: ObjectWorld) -> None:
     await asyncio.sleep(2 * world.options.grace_s + 3 * world.options.pass_every_s)
 
 
+# --- what takes the place of safeguards
+
+
+async def _all_over(self: AttemptStates, attempts: set[bytes]) -> dict[bytes, bool]:
+    return dict.fromkeys(attempts, True)
+
+
+def _heads_alone(build: Real, self: AttemptStates, *arguments: Any) -> None:
+    *others, naming = arguments
+    build(self, *others, replace(naming, elsewhere=lambda back, attempt: ()))
+
+
+def _remove_unmarked(remove: Real, self: ChunkStore, chunk: bytes, *rest: Any) -> None:
+    remove(self, chunk, *rest)
+    self._committing.pop(chunk[2:], None)
+
+
+class _MostWillDo(Poll):
+    def _finish(self, result: bool) -> None:
+        super()._finish(2 * len(self.oks) > len(self._members))
+
+
+def _any_token(judge: Real, there: bytes | None, since: bytes | None, by: Any, head: Any) -> Any:
+    unsettled = all((one or b"").startswith(REMOVING) for one in (there, head.payload))
+    return by if unsettled else judge(there, since, by, head)
+
+
+def _without_zones(self: Seating, indexes: set[int]) -> bool:
+    return len(indexes) >= self.k + tolerated_losses(self._epoch.replicas)
+
+
+def _less_own_fragments(majority: Real, self: Shared, name: bytes) -> Any:
+    return max(1, majority(self, name) - len(self.store.fragments_of(name)))
+
+
+def _any_seat(add_refs: Real, self: Holder, message: AddFragmentRefs, reply: Any) -> None:
+    held = [(*(self._store.fragments_of(one[2]) or [one[:2]])[0], *one[2:]) for one in message.references]
+    add_refs(self, message._replace(references=tuple(held)), reply)
+
+
+def _whole_if_enough(is_whole: Real, self: Coder, form: Form, parcel: Parcel) -> Any:
+    return (
+        form.epoch.enough(parcel.partition, parcel.confirmed) if form.k > 1 else is_whole(self, form, parcel)
+    )
+
+
+def _confirm_bytes_only(confirm: Real, self: ChunkStore, asked: Any, done: Any) -> None:
+    if self.tables is FRAGMENTS:
+        done([self.find(one[0]) is not None for one in asked])
+    else:
+        confirm(self, asked, done)
+
+
+def _clear_any_reference(clear: Real, self: Coder, form: Form, parcels: list[Parcel]) -> Any:
+    for parcel in parcels:
+        store = self.misplaced.store_of(parcel.turn.run)
+        parcel.backs = dict(store.references_of(parcel.key, REFERENCES_MOST))
+    return clear(self, form, parcels)
+
+
+def _clear_in_any_epoch(clear: Real, self: Coder, form: Form, parcels: list[Parcel]) -> Any:
+    form = copy(form)
+    form.tag = self._replica.tag
+    return clear(self, form, parcels)
+
+
+async def _none_is_coded(self: Coder, references: list[Any]) -> list[bool]:
+    return [False] * len(references)
+
+
+_UNCHECKED = (
+    Replaced(ChunkStore, "referenced", lambda *_: False),
+    wrapped(ChunkStore, "_remove", _remove_unmarked),
+)
+_K_ONLY = Replaced(Seating, "enough", lambda self, indexes: len(indexes) >= self.k)
+
+
+# --- the controls
+
 EXPIRING: dict[str, Any] = {"day_s": 1.0, "keys": 6}
 """Options of runs in which some of the objects expire."""
 
-VERSIONS: dict[str, Any] = {"versions": 1.0, "calm_s": 90.0}
 
-CODED: dict[str, Any] = {"coding": 1.0, "calm_s": 200.0}
-
-
-def _coded(
-    name: str, breaks: str, schedule: Schedule, peers: int = 3, *, unsafe: str = "", disks: int = 1
-) -> ObjectControl:
-    without = {"unsafe": frozenset({unsafe or name})}
-    return ObjectControl(
-        name, breaks, 2, schedule, peers, without, CODED | {"disks": disks}, ("P2", "FRAG", "not readable")
-    )
+def _control(
+    name: str, breaks: str, schedule: Schedule | None, *replaced: Replaced, seeds: int = 2,
+    shows: tuple[str, ...] = ("P2", "P3", "P5"), **given: Any,
+) -> Control:  # fmt: skip
+    options = replace(ObjectOptions(schedule=schedule, peers=3, versions=0.0, coding=0.0), **given)
+    return Control(name, breaks, replaced, partial(run_object_seed, options=options), seeds, shows)
 
 
-CODE_CONTROLS = (
-    _coded("fragments_k_only", "a put is acknowledged with no fragment to spare", codeschedules.put_without_a_holder),
+_versioned = partial(_control, versions=1.0, calm_s=90.0)
+_coded = partial(_control, coding=1.0, calm_s=200.0, shows=("P2", "FRAG", "not readable"))
+
+OBJECT_CONTROLS = by_name(
+    _control(
+        "attempt_not_asked", "a reference is dropped although its put may still be committed", slow_put,
+        Replaced(AttemptStates, "_over", _all_over), seeds=6,
+    ),
+    _control(
+        "attempt_only_read", "accepts that are on their way are not excluded", late_accept,
+        Replaced(AttemptStates, "_settle", lambda self, row, gate: self._registers.read(row, gate=gate)), seeds=4,
+    ),
+    _control(
+        "remove_unchecked", "a chunk is removed although it was referenced again", put_beside_removal,
+        *_UNCHECKED, seeds=4, peers=1,
+    ),
+    _control(
+        "purge_by_most", "tombstones are purged although an absent owner still holds what they deleted",
+        deleted_while_away, Replaced(purge, "Poll", _MostWillDo), seeds=4,
+    ),
+    _control(
+        "expired_by_age_alone", "an object expires by the age of the object that it has replaced", None,
+        Replaced(Upkeep, "_expire", lambda self, bucket, key, head: self._objects.delete(bucket.name, key)),
+        seeds=4, **EXPIRING,
+    ),
+    _control(
+        "expired_by_own_clock", "objects expire because one machine's clock is ahead", a_year_ahead,
+        Replaced(object_store, "Timekeeper", lambda *_: None), shows=("CLOCK-2",), compares_clocks=True, day_s=600.0,
+    ),
+    _versioned(
+        "place_of_clock", "versions have the order of their coordinators' clocks", clocks_apart,
+        Replaced(commit, "_is_newer", lambda *_: True),
+    ),
+    _versioned(
+        "old_reading", "a version is copied into history after its removal", copied_after_removal,
+        Replaced(history, "_age", lambda row: NONE),
+    ),
+    _versioned(
+        "row_unclaimed", "a version becomes current after its removal", current_after_removal,
+        Replaced(history, "_judge_claim", lambda *_: history.STANDS),
+    ),
+    _versioned(
+        "unkept", "a version that is replaced is lost", clocks_apart, Replaced(commit, "_needs_keeping", lambda *_: False)
+    ),
+    _versioned(
+        "row_left", "a version that was removed is still the newest one", marker_removed,
+        Replaced(history, "_judge_gone", lambda *_: history.STANDS),
+    ),
+    _versioned(
+        "any_token", "a version becomes current again while another peer removes it", token_of_another,
+        wrapped(history, "_judge_unchanged", _any_token),
+    ),
+    _versioned(
+        "completed_twice", "two peers that complete one upload make two versions", completed_by_two,
+        wrapped(completion, "HeadChange", lambda real, *fields: replace(real(*fields), operation=b"")), seeds=12,
+    ),
+    _versioned(
+        "heads_alone", "the bytes of old versions are collected as garbage", old_versions,
+        wrapped(AttemptStates, "__init__", _heads_alone),
+    ),
+    _control(
+        "no_grace", "bytes are removed while a client reads their object", read_beside_deletion,
+        built_with(Garbage, grace_s=0.0), seeds=20,
+    ),
+    _coded(
+        "fragments_k_only", "a put is acknowledged with no fragment to spare", codeschedules.put_without_a_holder, _K_ONLY
+    ),
     _coded(
         "references_k_only", "a server-side copy is acknowledged with no fragment to spare",
-        codeschedules.referred_without_a_holder, unsafe="fragments_k_only",
+        codeschedules.referred_without_a_holder, _K_ONLY,
     ),
     _coded(
-        "fragments_no_zones", "an acknowledged chunk is lost with one machine", codeschedules.put_without_a_holder, disks=2
-    ),
-    _coded("fragments_add_up", "a copy and a fragment on one disk count as two", codeschedules.only_one_has_room),
-    _coded("fragments_any_seat", "holders confirm fragments that they lack", codeschedules.every_index_changes),
-    _coded("coder_enough", "copies are deleted before all fragments exist", codeschedules.coded_without_a_holder, 4),
-    _coded("confirm_bytes_only", "a reference is deleted with its copy", codeschedules.shared_chunk_coded),
-    _coded(
-        "coder_any_reference", "a copy is deleted although it was referenced again", codeschedules.reference_beside_deletion
+        "fragments_no_zones", "an acknowledged chunk is lost with one machine", codeschedules.put_without_a_holder,
+        Replaced(Seating, "enough", _without_zones), disks=2,
     ),
     _coded(
-        "coder_any_epoch", "copies and fragments are deleted for each other", codeschedules.code_off_beside_deletion, 4
+        "fragments_add_up", "a copy and a fragment on one disk count as two", codeschedules.only_one_has_room,
+        wrapped(Shared, "majority", _less_own_fragments),
     ),
-    _coded("copy_refetched", "owners fetch the copies that they have just deleted", codeschedules.one_owner_keeps_its_copy),
-    _coded("search_once", "a chunk that is being coded counts as lost", codeschedules.coded_under_a_search, 5),
-    _coded("leave_with_fragments", "peers leave with the only fragments", codeschedules.all_holders_leave, 6),
-    _coded("extents_chunks_only", "fragments are freed as bytes without a row", codeschedules.restarted_with_fragments),
-    _coded("seats_in_joint", "an abort removes peers that hold fragments", codeschedules.put_during_an_aborted_join),
+    _coded(
+        "fragments_any_seat", "holders confirm fragments that they lack", codeschedules.every_index_changes,
+        wrapped(Holder, "on_add_refs", _any_seat),
+    ),
+    _coded(
+        "coder_enough", "copies are deleted before all fragments exist", codeschedules.coded_without_a_holder,
+        wrapped(Coder, "_is_whole", _whole_if_enough), Replaced(Turns, "_absence", lambda *_: None),
+        Replaced(Supply, "_is_endangered", answering(True)), peers=4,
+    ),
+    _coded(
+        "confirm_bytes_only", "a reference is deleted with its copy", codeschedules.shared_chunk_coded,
+        wrapped(ChunkStore, "confirm", _confirm_bytes_only),
+    ),
+    _coded(
+        "coder_any_reference", "a copy is deleted although it was referenced again",
+        codeschedules.reference_beside_deletion, wrapped(Coder, "_clear", _clear_any_reference),
+    ),
+    _coded(
+        "coder_any_epoch", "copies and fragments are deleted for each other", codeschedules.code_off_beside_deletion,
+        wrapped(Coder, "_clear", _clear_in_any_epoch), peers=4,
+    ),
+    _coded(
+        "copy_refetched", "owners fetch the copies that they have just deleted", codeschedules.one_owner_keeps_its_copy,
+        Replaced(Coder, "are_coded", _none_is_coded),
+    ),
+    _coded(
+        "search_once", "a chunk that is being coded counts as lost", codeschedules.coded_under_a_search,
+        Replaced(search, "SEARCHES", 0), peers=5,
+    ),
+    _coded(
+        "leave_with_fragments", "peers leave with the only fragments", codeschedules.all_holders_leave,
+        wrapped(Healing, "_holding", lambda real, self: real(self)._replace(some=False)), peers=6,
+    ),
+    _coded(
+        "extents_chunks_only", "fragments are freed as bytes without a row", codeschedules.restarted_with_fragments,
+        wrapped(ChunkStore, "names", lambda real, self, name, extent: self.of(name) is self and real(self, name, extent)),
+    ),
+    _coded(
+        "seats_in_joint", "an abort removes peers that hold fragments", codeschedules.put_during_an_aborted_join,
+        wrapped(proposals, "joint_of", lambda real, base, wanted: replace(real(base, wanted), seats=wanted.seats)),
+    ),
     _coded(
         "fragment_remove_unchecked", "a fragment is removed although it was referenced again",
-        codeschedules.put_beside_an_orphan, unsafe="remove_unchecked",
+        codeschedules.put_beside_an_orphan, *_UNCHECKED,
     ),
-    _coded("fragment_orphan_hasty", "adopted fragments are deleted", codeschedules.adopted_while_misplaced, 5),
+    _coded(
+        "fragment_orphan_hasty", "adopted fragments are deleted", codeschedules.adopted_while_misplaced,
+        Replaced(FragmentOrphans, "_to_ask", lambda *_: ()), Replaced(FragmentOrphans, "_suffice", lambda *_: True), peers=5,
+    ),
     _coded(
         "fragment_held_by_owners", "adopted fragments are deleted because the owners know nothing of them",
-        codeschedules.adopted_while_misplaced, 5,
+        codeschedules.adopted_while_misplaced, Replaced(FragmentOrphans, "owns", FragmentOrphans._seated),
+        Replaced(FragmentOrphans, "_held_by_owners", Orphans._held_by_owners), peers=5,
     ),
 )  # fmt: skip
-
-OBJECT_CONTROLS = {
-    control.name: control
-    for control in (
-        ObjectControl(
-            "attempt_not_asked", "a reference is dropped although its put may still be committed", 6, schedule=slow_put
-        ),
-        ObjectControl(
-            "attempt_only_read", "accepts that are on their way are not excluded", 4, schedule=late_accept
-        ),
-        ObjectControl(
-            "remove_unchecked", "a chunk is removed although it was referenced again", 4,
-            schedule=put_beside_removal, peers=1,
-        ),
-        ObjectControl(
-            "purge_by_most", "tombstones are purged although an absent owner still holds what they deleted", 4,
-            schedule=deleted_while_away,
-        ),
-        ObjectControl(
-            BY_AGE_ALONE, "an object expires by the age of the object that it has replaced", 4, given=EXPIRING
-        ),
-        ObjectControl(
-            BY_OWN_CLOCK, "objects expire because one machine's clock is ahead", 2, schedule=a_year_ahead,
-            given={"compares_clocks": True, "day_s": 600.0}, shows=("CLOCK-2",),
-        ),
-        ObjectControl(
-            "place_of_clock", "versions have the order of their coordinators' clocks", 2, schedule=clocks_apart,
-            given=VERSIONS,
-        ),
-        ObjectControl(
-            "old_reading", "a version is copied into history after its removal", 2, schedule=copied_after_removal,
-            given=VERSIONS,
-        ),
-        ObjectControl(
-            "row_unclaimed", "a version becomes current after its removal", 2, schedule=current_after_removal,
-            given=VERSIONS,
-        ),
-        ObjectControl("unkept", "a version that is replaced is lost", 2, schedule=clocks_apart, given=VERSIONS),
-        ObjectControl(
-            "row_left", "a version that was removed is still the newest one", 2, schedule=marker_removed, given=VERSIONS
-        ),
-        ObjectControl(
-            "any_token", "a version becomes current again while another peer removes it", 2, schedule=token_of_another,
-            given=VERSIONS,
-        ),
-        ObjectControl(
-            "completed_twice", "two peers that complete one upload make two versions", 12, schedule=completed_by_two,
-            given=VERSIONS,
-        ),
-        ObjectControl(
-            "heads_alone", "the bytes of old versions are collected as garbage", 2, schedule=old_versions, given=VERSIONS
-        ),
-        ObjectControl(
-            "no_grace", "bytes are removed while a client reads their object", 20, schedule=read_beside_deletion,
-            without={"grace_s": 0.0},
-        ),
-        *CODE_CONTROLS,
-    )
-}  # fmt: skip
-
-
-def hunt(control: ObjectControl) -> tuple[int, str] | None:
-    """The first seed that noticed the missing safeguard, and the problem it reported. None if none of the first
-    `control.seeds` seeds did."""
-    for seed in range(control.seeds):
-        for problem in control.run(seed, unsafe=True).problems:
-            if problem.startswith(control.shows):
-                return seed, problem
-    return None

@@ -29,7 +29,7 @@ from peer.replication.hints import Hints
 from peer.replication.timekeeper import Timekeeper
 from tools.lab.sim.bulk import SimBulk
 from tools.lab.sim.cluster import SimPeer, believes_alive
-from tools.lab.sim.expiry import BY_AGE_ALONE, BY_OWN_CLOCK, Expiry, JudgedUpkeep
+from tools.lab.sim.expiry import Expiry, JudgedUpkeep
 from tools.lab.sim.extents import SimExtents
 from tools.lab.sim.margins import Margins
 from tools.lab.sim.notified import Receiver
@@ -51,7 +51,6 @@ class StoreOptions:
     compares_clocks: bool = (
         False  # otherwise each peer believes its own, which is harder on the order of versions
     )
-    unsafe: frozenset[str] = frozenset()
 
 
 class Store:
@@ -69,17 +68,16 @@ class Store:
         assert peer.env is not None and peer.replica is not None and peer.rows is not None
         env, replica, rows = peer.env, peer.replica, peer.rows
         self.peer, self._margins = peer, margins
-        compares = options.compares_clocks and BY_OWN_CLOCK not in options.unsafe
-        self._timekeeper = Timekeeper(replica, rows) if compares else None
+        self._timekeeper = Timekeeper(replica, rows) if options.compares_clocks else None
         self.adopting = is_adopting(rows)
         named = list(named_extents(rows))
         self.files = SimExtents(peer, [extent for _, extent in named])
         self.pool = BufferPool(16, name="client", chunk_bytes=4096)
         replica_pool = BufferPool(64, name="replica", chunk_bytes=4096)
         bulk = SimBulk(peer, replica_pool)
-        unsafe, hints = options.unsafe, Hints(env, rows, 1 << 40)
+        hints = Hints(env, rows, 1 << 40)
         peer.hints = hints
-        store = ChunkStore(env, rows, self.files, replica, replica_pool, hints, unsafe)
+        store = ChunkStore(env, rows, self.files, replica, replica_pool, hints)
         self.chunks = Chunks(env, replica, store, bulk, self.pool, replica_pool)
         self.pools = self.pool, replica_pool, *self.chunks.fragments.pools
         bulk.listen(store)
@@ -91,7 +89,6 @@ class Store:
             tombstone_age_s=options.purge_s,
             scrub_every_s=options.scrub_s,
             evict_after_s=peer.cluster.evict_after_s,
-            unsafe=unsafe,
         )
         storage, view = Storage(rows, self.files, self.pool), partial(believes_alive, peer.cluster, peer.id)
         self.healing = Healing(replica, self.chunks, storage, NAMING, view, self._removed, healing)
@@ -103,7 +100,7 @@ class Store:
         watch(replica.attempts)
         self.upkeep = JudgedUpkeep(
             replica, rows, self.objects, expiry, peer.name,
-            pass_every_s=options.day_s or options.upkeep_s, day_s=options.day_s, unsafe=BY_AGE_ALONE in unsafe,
+            pass_every_s=options.day_s or options.upkeep_s, day_s=options.day_s,
         )  # fmt: skip
         self.sender = None if receiver is None else Sender(replica, rows, self.objects, receiver)
 

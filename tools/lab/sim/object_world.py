@@ -115,7 +115,7 @@ class ObjectWorld:
         disks = options.disks
         if coding and options.peers is None and disks == 1:
             peers, disks = random.Random(f"shape {seed}").choice(CODED_SHAPES)
-        self.cluster = Cluster(self.loop, self.story, seed, peers, options.unsafe, CHUNK_BYTES, disks)
+        self.cluster = Cluster(self.loop, self.story, seed, peers, CHUNK_BYTES, disks)
         self.cluster.coding = coding and peers * disks >= REPLICAS
         self.margins = Margins(self.cluster) if self.cluster.coding else None
         self.cluster.evict_after_s = _evict_after_s(seed, options)

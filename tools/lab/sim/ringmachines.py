@@ -1,22 +1,18 @@
 """Directed schedules for the rules about machines, which are zones of several peers. All need `evict_after_s`.
 
-Each breaks a promise if, and only if, one rule is switched off (`WITHOUT`).
+Each breaks a promise if, and only if, one rule is removed (`register_controls`).
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from peer.replication.healing.eviction import AGAIN_S, Eviction
+from peer.replication.healing.eviction import AGAIN_S
 from peer.replication.messages import OK, Info
-from ring import eviction
 from ring.changes import Arrival, admitted
-from ring.epoch import Epoch, choose_voters
-from ring.members import Member
 from tools.lab.sim import linear
 from tools.lab.sim.cluster import SimPeer
 
@@ -29,25 +25,23 @@ WAIT_S = 40.0
 
 async def one_of_three_dies(world: World) -> None:
     """If the dead machine is removed, another one holds two of three copies."""
-    with _switched_off(world):
-        dead = await _machines(world, 2, 2, 2)
-        await _outage(world, dead)
-        _expect(world, _members(world, dead) == 2, "a machine was removed, and two are left for three copies")
+    dead = await _machines(world, 2, 2, 2)
+    await _outage(world, dead)
+    _expect(world, _members(world, dead) == 2, "a machine was removed, and two are left for three copies")
 
 
 async def one_of_four_dies(world: World, noticed_s: float = 2.0) -> None:
     """Gossip gives up the machine's second peer `noticed_s` later than the first. If one is removed alone, its share
     goes to the other, and moves twice."""
-    with _switched_off(world):
-        first, second = await _machines(world, 2, 2, 2, 2)
-        before = len(_sizes(world))
-        world.cluster.network.rule = lambda *what: LOST if second.id in what[:2] else None
-        _dies(world, first)
-        await asyncio.sleep(noticed_s)
-        await _outage(world, [second])
-        world.cluster.network.rule = None
-        sizes = _sizes(world)[before:]
-        _expect(world, set(sizes) == {6}, f"a dead machine did not leave in one change: rings of {sizes}")
+    first, second = await _machines(world, 2, 2, 2, 2)
+    before = len(_sizes(world))
+    world.cluster.network.rule = lambda *what: LOST if second.id in what[:2] else None
+    _dies(world, first)
+    await asyncio.sleep(noticed_s)
+    await _outage(world, [second])
+    world.cluster.network.rule = None
+    sizes = _sizes(world)[before:]
+    _expect(world, set(sizes) == {6}, f"a dead machine did not leave in one change: rings of {sizes}")
 
 
 second_is_noticed_late = partial(one_of_four_dies, noticed_s=2 * AGAIN_S)
@@ -55,80 +49,40 @@ second_is_noticed_late = partial(one_of_four_dies, noticed_s=2 * AGAIN_S)
 
 async def disk_of_a_full_machine_dies(world: World) -> None:
     """Each disk is 60 % full. If the dead one is removed, the other disk of its machine must hold 120 %."""
-    with _switched_off(world):
-        dead, _ = await _machines(world, 2, 2, 2)
-        for peer in world.cluster.peers:
-            assert peer.replica is not None
-            report = {"used_bytes": peer.member.weight * 6 // 10}
-            peer.replica.serve(Info, partial(_answer, report), votes=False)
-        await _outage(world, [dead])
-        _expect(world, _members(world, [dead]) == 1, "a disk was removed, and its machine lacks the room")
+    dead, _ = await _machines(world, 2, 2, 2)
+    for peer in world.cluster.peers:
+        assert peer.replica is not None
+        report = {"used_bytes": peer.member.weight * 6 // 10}
+        peer.replica.serve(Info, partial(_answer, report), votes=False)
+    await _outage(world, [dead])
+    _expect(world, _members(world, [dead]) == 1, "a disk was removed, and its machine lacks the room")
 
 
 async def joiners_die(world: World) -> None:
     """Three disks are admitted to a ring of one, and never start. If they vote, nobody can abort that."""
-    with _switched_off(world):
-        await _put(world)
-        peers = [world.cluster.add("zone-1") for _ in range(3)]
-        await _admit(world, peers)
-        await _outage(world, peers)
-        _expect(world, world.cluster.whole, "the ring waits for joiners that are dead")
+    await _put(world)
+    peers = [world.cluster.add("zone-1") for _ in range(3)]
+    await _admit(world, peers)
+    await _outage(world, peers)
+    _expect(world, world.cluster.whole, "the ring waits for joiners that are dead")
 
 
 async def largest_of_three_dies(world: World) -> None:
     """A machine with four of six disks dies, and another one restarts. If the dead one has most voters, it cannot."""
-    with _switched_off(world):
-        dead = await _machines(world, 4, 1, 1)
-        other = world.cluster.peers[1]
-        for peer in (*dead, other):
-            peer.crash()
-        other.start()
-        await world.nemesis.until(lambda: other.serving, WAIT_S)
-        _expect(world, other.serving, "with two machines of three alive, a peer cannot start")
+    dead = await _machines(world, 4, 1, 1)
+    other = world.cluster.peers[1]
+    for peer in (*dead, other):
+        peer.crash()
+    other.start()
+    await world.nemesis.until(lambda: other.serving, WAIT_S)
+    _expect(world, other.serving, "with two machines of three alive, a peer cannot start")
 
 
 async def largest_of_four_dies(world: World) -> None:
     """A machine with four of seven disks dies. If the others take themselves for cut off, it is never removed."""
-    with _switched_off(world):
-        dead = await _machines(world, 4, 1, 1, 1)
-        await _outage(world, dead)
-        _expect(world, _members(world, dead) == 0, "a dead machine stays, although three are left")
-
-
-def _all_vote(epoch: Epoch) -> tuple[str, ...]:
-    return choose_voters(epoch.members)
-
-
-def _most_members(members: Collection[Member], dead: Collection[str]) -> bool:
-    return not members or 2 * sum(one.id not in dead for one in members) > len(members)
-
-
-def _only_the_dead(
-    worker: Eviction, epoch: Epoch, going: list[str], _: set[str], ask: Any = Eviction._doubt
-) -> Any:
-    return ask(worker, epoch, going, {one.id for one in epoch.members})
-
-
-WITHOUT: dict[str, tuple[object, str, object]] = {
-    "evict_third_machine": (eviction, "zones_of", lambda members: 0),
-    "evict_one_by_one": (eviction, "_groups", lambda epoch, dead: [frozenset({one}) for one in dead]),
-    "evict_siblings_unasked": (Eviction, "_doubt", _only_the_dead),
-    "evict_without_room": (eviction, "overfull", lambda *_: []),
-    "majority_of_disks": (eviction, "sees_majority", _most_members),
-    "joiners_vote": (Epoch, "voters", _all_vote),
-    "one_machine_outvotes": (Epoch, "voters", _all_vote),
-}
-"""A control -> the function that it replaces, and by what. These rules are pure functions, which take no `unsafe`."""
-
-
-@contextmanager
-def _switched_off(world: World) -> Iterator[None]:
-    with ExitStack() as undo:
-        for name in world.cluster.unsafe & WITHOUT.keys():
-            owner, attribute, other = WITHOUT[name]
-            undo.callback(setattr, owner, attribute, getattr(owner, attribute))
-            setattr(owner, attribute, other)
-        yield
+    dead = await _machines(world, 4, 1, 1, 1)
+    await _outage(world, dead)
+    _expect(world, _members(world, dead) == 0, "a dead machine stays, although three are left")
 
 
 async def _machines(world: World, *disks: int) -> list[SimPeer]:

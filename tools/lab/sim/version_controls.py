@@ -3,25 +3,18 @@ random schedules, or by one written for it."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from functools import partial
 
-from tools.lab.sim.result import Result
+from tools.lab.sim.control import Control, Replaced, by_name
 from tools.lab.sim.version_world import Call, Schedule, VersionOptions, VersionWorld, run_version_seed
+from tools.lab.sim.versions import Coordinator
 
 
-@dataclass(frozen=True)
-class VersionControl:
-    """One rule to leave out. If `seeds` seeds do not notice, the control has failed."""
-
-    name: str
-    breaks: str
-    seeds: int
-    schedule: Schedule | None = None
-
-    def run(self, seed: int, unsafe: bool, story: bool = False) -> Result:
-        """Run one seed: without the rule if `unsafe`, otherwise with it."""
-        left_out = frozenset({self.name}) if unsafe else frozenset()
-        return run_version_seed(seed, VersionOptions(unsafe=left_out, schedule=self.schedule), story)
+def _control(name: str, breaks: str, seeds: int, schedule: Schedule | None = None) -> Control:
+    left_out = Replaced(Coordinator, "heeds", lambda self, rule: rule != name)
+    return Control(
+        name, breaks, [left_out], partial(run_version_seed, options=VersionOptions(schedule=schedule)), seeds
+    )
 
 
 def removed_beside_a_copy(world: VersionWorld) -> list[Call]:
@@ -40,36 +33,19 @@ def removed_beside_a_copy(world: VersionWorld) -> list[Call]:
     return [first, writer, stalled, remover]
 
 
-VERSION_CONTROLS = {
-    control.name: control
-    for control in (
-        VersionControl("place", "a new version may be older than what it replaces, by the clocks", 100),
-        VersionControl("keep", "a version is replaced before history has it", 100),
-        VersionControl("chosen", "history gets a version that the head may never have held", 1_000),
-        VersionControl(
-            "age", "a row of history is changed, whatever has happened since the head was read", 1_000
-        ),
-        VersionControl(
-            "above",
-            "a changed row looks older than the reading that allowed it",
-            100,
-            schedule=removed_beside_a_copy,
-        ),
-        VersionControl("finish", "the row of a removed version stays", 100),
-        VersionControl("claim", "a row becomes current while it is being removed", 4_000),
-        VersionControl(
-            "token", "a removal is finished by a coordinator that has read an earlier removal", 10_000
-        ),
-        VersionControl("order", "readers ask history, then the head", 1_000),
-    )
-}
-
-
-def hunt(control: VersionControl, first: int = 0) -> tuple[int, str] | None:
-    """The first seed that noticed the missing rule, and the first problem it reported. Tries `control.seeds` seeds from
-    `first` on; None if none of them did. An undecided check has noticed nothing."""
-    for seed in range(first, first + control.seeds):
-        problems = control.run(seed, unsafe=True).problems
-        if problems and not problems[0].startswith("undecided"):
-            return seed, problems[0]
-    return None
+VERSION_CONTROLS = by_name(
+    _control("place", "a new version may be older than what it replaces, by the clocks", 100),
+    _control("keep", "a version is replaced before history has it", 100),
+    _control("chosen", "history gets a version that the head may never have held", 1_000),
+    _control("age", "a row of history is changed, whatever has happened since the head was read", 1_000),
+    _control(
+        "above",
+        "a changed row looks older than the reading that allowed it",
+        100,
+        schedule=removed_beside_a_copy,
+    ),
+    _control("finish", "the row of a removed version stays", 100),
+    _control("claim", "a row becomes current while it is being removed", 4_000),
+    _control("token", "a removal is finished by a coordinator that has read an earlier removal", 10_000),
+    _control("order", "readers ask history, then the head", 1_000),
+)

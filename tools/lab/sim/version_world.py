@@ -65,7 +65,6 @@ Schedule = Callable[["VersionWorld"], list["Call"]]
 class VersionOptions:
     """The parameters of a run, except its seed. Shares are between 0 and 1."""
 
-    unsafe: frozenset[str] = frozenset()
     mix: dict[str, int] = field(default_factory=lambda: MIX)
     most: int = 7
     """The highest number of operations at the same time."""
@@ -101,7 +100,7 @@ class VersionWorld:
         self.options = options
         self.rng = random.Random(seed)
         self.story = Story(lambda: self.key.now, story)
-        self.key = Key(self.rng, self.story, options.unsafe)
+        self.key = Key(self.rng, self.story)
         self.null = options.null * self.rng.choice((0, 1))
         self.coordinators = 0
         self.known: list[Version] = []

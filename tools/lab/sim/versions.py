@@ -146,11 +146,10 @@ class Lost(Exception):
 class Key:
     """The registers of one key, and the messages on their way to its owners."""
 
-    def __init__(self, rng: random.Random, story: Story, unsafe: frozenset[str]) -> None:
-        """A key without versions. `unsafe` names the rules of the protocol that are switched off."""
+    def __init__(self, rng: random.Random, story: Story) -> None:
+        """A key without versions."""
         self.rng = rng
         self.story = story
-        self.unsafe = unsafe
         self.now = FIRST_STEP
         self.late = 0.0
         """The share of accepts that arrive late or never."""
@@ -205,8 +204,8 @@ class Coordinator:
         """The version that a write tries to make current. It stays set after the coordinator has died."""
 
     def heeds(self, rule: str) -> bool:
-        """Whether the rule is in force. Negative controls switch one off."""
-        return rule not in self.key.unsafe
+        """Whether the rule is in force. Negative controls replace this method."""
+        return True
 
     def ballot(self, above: int = 0) -> int:
         """A new ballot: higher than all that this coordinator has issued, and than `above`."""

@@ -42,7 +42,6 @@ class Options:
 
     peers: int = 3
     operations: int = 520
-    unsafe: frozenset[str] = frozenset()
     habits: Habits = field(default_factory=Habits)
     climate: Climate = field(default_factory=Climate)
     evict_after_s: float | None = None  # None: random, in half of the seeds
@@ -64,7 +63,7 @@ class World:
         drawn = options.evict_after_s is None and evict_after_s > 0
         # One more, so that a member can be removed.
         peers = options.peers + (drawn and options.peers == REPLICAS)
-        self.cluster = Cluster(self.loop, self.story, seed, peers, options.unsafe, disks=options.disks)
+        self.cluster = Cluster(self.loop, self.story, seed, peers, disks=options.disks)
         self.cluster.sweeping = options.schedule is None
         self.cluster.evict_after_s = evict_after_s
         if options.schedule is None and seed % 3 == 1:

@@ -61,12 +61,11 @@ class Parcel:
 
 
 class Supply:
-    """`check_reference(reference, back pointer)` has the garbage collector check a reference that may be dead. `careless`
-    switches CODER-2 off, for a simulation."""
+    """`check_reference(reference, back pointer)` has the garbage collector check a reference that may be dead."""
 
     def __init__(
         self, replica: Replica, chunks: Chunks, turns: Turns, check_reference: Callable[[bytes, bytes], None],
-        is_missed: IsMissed, careless: bool,
+        is_missed: IsMissed,
     ) -> None:  # fmt: skip
         self.counts = dict.fromkeys(("encoded", "decoded", "forwarded", "copied", "sent_bytes"), 0)
         self._replica = replica
@@ -74,7 +73,6 @@ class Supply:
         self._turns = turns
         self._check_reference = check_reference
         self._is_missed = is_missed
-        self._careless = careless
 
     async def send(self, form: Form, parcel: Parcel) -> None:
         """Send bytes to the places that lack them. What goes wrong is noted in the parcel's turn."""
@@ -89,7 +87,7 @@ class Supply:
                 self._doubt(parcel)
             return
         wanted = {index for index in wanted if not self._is_refused(form, parcel, index)}
-        finishes = len(parcel.confirmed | wanted) == len(places) or self._careless
+        finishes = len(parcel.confirmed | wanted) == len(places)
         try:
             if not wanted or self._replica.tag != form.tag:
                 return

@@ -59,12 +59,10 @@ class _Refusal:
 class Turns:
     """The order of the listed runs, and the members that take no bytes now."""
 
-    def __init__(self, replica: Replica, misplaced: Misplaced, careless: bool) -> None:
-        """`careless`: do not wait for absent places, for a simulation."""
+    def __init__(self, replica: Replica, misplaced: Misplaced) -> None:
         self._replica = replica
         self._env = replica.env
         self._misplaced = misplaced
-        self._careless = careless
         self._all: dict[bytes, Turn] = {}
         self._round: deque[Turn] = deque()
         self._refusals: dict[Taker, _Refusal] = {}
@@ -136,7 +134,7 @@ class Turns:
         absence = self._absence(turn.run, form)
         turn.rank, turn.pause_s, turn.waits_for = self._rank(turn.run, form), 0.0, None
         turn.why = absence or ""
-        if absence is not None and is_copies(turn.run) and not self._careless:
+        if absence is not None and is_copies(turn.run):
             turn.due_s = math.inf
         else:
             turn.due_s = min(turn.due_s, self._env.now() + BEGIN_S + turn.rank * PATIENCE_S)

@@ -55,19 +55,16 @@ class Coder(Worker):
 
     def __init__(
         self, replica: Replica, chunks: Chunks, rows: RowStore, check_reference: Callable[[bytes, bytes], None],
-        is_missed: IsMissed, unsafe: frozenset[str] = frozenset(),
+        is_missed: IsMissed,
     ) -> None:  # fmt: skip
         super().__init__(replica.env)
         self._replica = replica
         self._chunks = chunks
-        self._unsafe = unsafe
         self.misplaced = Misplaced(replica, rows, chunks.store, self.wake)
-        self._turns = Turns(replica, self.misplaced, "coder_enough" in unsafe)
+        self._turns = Turns(replica, self.misplaced)
         self._since_s: float | None = None
         self._soon: dict[bytes, None] = {}  # names of chunks that probably have their form
-        self._supply = Supply(
-            replica, chunks, self._turns, check_reference, is_missed, "coder_enough" in unsafe
-        )
+        self._supply = Supply(replica, chunks, self._turns, check_reference, is_missed)
         self.detail = self._supply.counts
         replica.serve(messages.Coded, self._on_coded)
 
@@ -77,7 +74,7 @@ class Coder(Worker):
         """For each reference, whether all holders have it now, beside their fragments (FRAG-5). Without a code, or with
         an absent holder, none is asked."""
         epoch = self._replica.epoch
-        if epoch.seats is None or "copy_refetched" in self._unsafe:
+        if epoch.seats is None:
             return [False] * len(references)
         form = form_of(self._replica, self._chunks)
         asked = [one for one in references if not form.absent(partition_of(one[0], epoch.partition_power))]
@@ -256,8 +253,6 @@ class Coder(Worker):
     # --- deleting
 
     def _is_whole(self, form: Form, parcel: Parcel) -> bool:
-        if "coder_enough" in self._unsafe and form.k > 1:
-            return form.epoch.enough(parcel.partition, parcel.confirmed)
         return len(parcel.confirmed) == len(form.places(parcel.partition))
 
     async def _tell(self, form: Form, parcels: Sequence[Parcel]) -> None:
@@ -282,25 +277,20 @@ class Coder(Worker):
     async def _clear(self, form: Form, parcels: Sequence[Parcel]) -> set[bytes]:
         """Delete the parcels that all places have confirmed (FRAG-4), and return their runs."""
         cleared: set[bytes] = set()
-        if self._replica.tag != form.tag and "coder_any_epoch" not in self._unsafe:
+        if self._replica.tag != form.tag:
             return cleared
         removals, pages = [], []
         for parcel in parcels:
             store = self.misplaced.store_of(parcel.turn.run)
-            now = dict(store.references_of(parcel.key, REFERENCES_MOST))
-            if not self._is_whole(form, parcel) or not now:  # without references it stays for its readers
-                continue
+            if not self._is_whole(form, parcel) or not store.references_of(parcel.key, 1):
+                continue  # without references it stays for its readers
             attempts = [attempt for _, attempt, _ in parcel.references]
             ended = self.env.future()
             if parcel.more:
                 store.drop([parcel.key + attempt for attempt in attempts], ended.set_result)
                 pages.append((parcel, ended))
             else:
-                store.remove(
-                    parcel.key,
-                    ended.set_result,
-                    list(now) if "coder_any_reference" in self._unsafe else attempts,
-                )
+                store.remove(parcel.key, ended.set_result, attempts)
                 removals.append((parcel, ended))
         for parcel, ended in removals:
             if await ended is not None:
