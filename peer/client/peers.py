@@ -17,6 +17,7 @@ from ipaddress import ip_address
 from random import Random
 from urllib.parse import urlsplit
 
+from peer.base.backoff import Backoff
 from peer.client.forks import in_child
 from peer.client.model import NodeInfo
 from peer.errors import Invalid
@@ -209,9 +210,7 @@ class PeerBook:
                 peer.failures, peer.not_before = 0, 0.0
                 self.answered_last = url
             elif worked is False:
-                pause = min(
-                    max(FIRST_PAUSE_S, COSTLY * cost_s) * 2 ** min(peer.failures, 10), LONGEST_PAUSE_S
-                )
+                pause = Backoff(max(FIRST_PAUSE_S, COSTLY * cost_s), LONGEST_PAUSE_S).pause_s(peer.failures)
                 peer.failures += 1
                 peer.not_before = self._clock() + pause
 

@@ -20,6 +20,7 @@ import threading
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from peer.base.backoff import Backoff
 from peer.client.forks import in_child
 from peer.client.peers import PeerBook
 from peer.client.wire import SILENCE_S, Repeat, Request
@@ -30,8 +31,8 @@ PROBE_S = 0.6
 """The deadline of a probe. A busy peer answers one in a hundredth of that."""
 AGAIN_S = 1.0
 """Time until the next probe of a peer that answered, if a request still waits there."""
-SILENT_AGAIN_S, SILENT_MOST_S = 0.5, 5.0
-"""Time until the next probe of a peer that did not answer: at first, and after it has doubled several times."""
+SILENT_AGAIN = Backoff(0.5, 5.0)
+"""Time until the next probe of a peer that did not answer."""
 STUCK_S = SILENCE_S
 """How long a request waits for a free connection of its client while no peer sends anything. By then any living peer
 would have answered, so unread downloads must hold all connections."""
@@ -213,8 +214,8 @@ class Pulse:
             if alive:
                 peer.heard_s, peer.misses, peer.look_s = now, 0, now + AGAIN_S
             else:
-                peer.look_s = now + min(SILENT_AGAIN_S * 2**peer.misses, SILENT_MOST_S)
-                peer.misses = min(peer.misses + 1, 10)
+                peer.look_s = now + SILENT_AGAIN.pause_s(peer.misses)
+                peer.misses += 1
             if not peer.waiting and not peer.misses:
                 del self._peers[url]
         self._book.silent(url, not alive)

@@ -7,6 +7,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from gossip.record import NAME_BYTES
+from peer.base.backoff import Backoff
 from peer.machine.founding import Entry, Founding
 from peer.machine.rollcall import LEAST_SIZE
 from peer.replication.env import Env
@@ -15,8 +16,7 @@ from ring.changes import Arrival
 from ring.epoch import Epoch
 from ring.members import Member
 
-PAUSE_S = 0.3
-PAUSE_MOST_S = 5.0
+AGAIN = Backoff(0.3, 5.0, factor=1.1)
 _ID_DIGITS = 4
 
 
@@ -30,7 +30,7 @@ async def admitted(
     the machine has no member left. `own_zone`: no other machine is known to have its zone. `doubt`: why its
     directories may be the mount points of absent disks, and what to do; then it waits while the ring has members there.
     """
-    guess, pause_s = alone, PAUSE_S
+    guess, pauses = alone, AGAIN.pauses()
     while True:
         ring, seeds = await founding.cluster()
         if ring is not None and any(ring.member(disk.member.id) for disk in disks):
@@ -39,7 +39,7 @@ async def admitted(
         if doubt and guess and former:
             names = ", ".join(sorted(one.name for one in former))
             founding.wait_for({seeds[0]: f"its cluster has {names} on this machine, but {doubt}"})
-            await env.sleep(PAUSE_MOST_S)
+            await env.sleep(AGAIN.most_s)
             continue
         asked = disks[:1] if ring is None else arrivals(disks, ring, guess=guess, own_zone=own_zone)
         problems: dict[Entry, str] = {}
@@ -59,8 +59,7 @@ async def admitted(
             elif error.why != "NoSuchNode":  # else it was removed just now, as the next ring will show
                 raise
         founding.wait_for(problems)
-        await env.sleep(pause_s)
-        pause_s = min(1.1 * pause_s, PAUSE_MOST_S)
+        await env.sleep(next(pauses))
 
 
 def arrivals(disks: Sequence[Arrival], ring: Epoch, *, guess: bool, own_zone: bool) -> list[Arrival]:

@@ -20,6 +20,7 @@ from dataclasses import dataclass, field
 from typing import Any, NoReturn
 
 from peer.base import logs
+from peer.base.backoff import Backoff
 from peer.base.system import die_with_parent
 from peer.errors import AtollError, StartupError
 
@@ -27,7 +28,7 @@ log = logging.getLogger("atoll.serve")
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD)
 MESSAGE_BYTES = 1 << 17
-PAUSE_S, PAUSE_MOST_S = 1.0, 60.0
+RESTART = Backoff(1.0, 60.0)
 _RESULT = b"\0"
 
 
@@ -105,8 +106,8 @@ class Task:
 
     def pause(self) -> None:
         now_s = time.monotonic()
-        lasted = now_s - self.began_s > PAUSE_MOST_S
-        self.pause_s = PAUSE_S if lasted else min(max(2 * self.pause_s, PAUSE_S), PAUSE_MOST_S)
+        lasted = now_s - self.began_s > RESTART.most_s
+        self.pause_s = RESTART.first_s if lasted else RESTART.after(self.pause_s)
         self.again_s = now_s + self.pause_s
 
     def wakes(self, at_once: bool) -> bool:

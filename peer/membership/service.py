@@ -29,6 +29,7 @@ from gossip.record import Record
 from gossip.roster import Rng
 from gossip.swim import Swim
 from peer.base.addresses import address_text
+from peer.base.backoff import Backoff
 from peer.base.failures import caught
 from peer.errors import AtollError, ProtocolError, Refused
 from peer.jobs.loops import RESTART_S, supervised
@@ -43,9 +44,8 @@ log = logging.getLogger(__name__)
 # Most datagrams that are read in one turn of the loop, so that other tasks run, too; and before a timer is handled.
 DRAIN_TURN: Final = 256
 DRAIN_TIMER: Final = 8_192
-# While no other member is alive, the pause between attempts doubles from the first to the last of these.
-ALONE_FIRST_S: Final = 0.5
-ALONE_LAST_S: Final = 15.0
+# The pauses between attempts while no other member is alive.
+ALONE: Final = Backoff(0.5, 15.0, jitter=(0.5, 1.5))
 # Missing members of the ring are called this often, at every address that they may have: they may have moved while they
 # or this peer were down. Of all living members, about CALLERS make the calls each time.
 MISSING_S: Final = 15.0
@@ -377,14 +377,14 @@ class Membership:
             except TimeoutError:
                 await self._call_missing()
                 continue
-            pause_s = ALONE_FIRST_S
+            pause_s = ALONE.first_s
             while self._alone.is_set():
-                await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
+                await asyncio.sleep(ALONE.spread(pause_s, self._rng.random))
                 if self._alone.is_set() and not self._swim.leaving:
                     await self._contact(self._remembered()) or await self._contact(self._book.seeds)
-                    if pause_s < ALONE_LAST_S <= 2 * pause_s and self._alone.is_set():
+                    if pause_s < ALONE.after(pause_s) == ALONE.most_s and self._alone.is_set():
                         self._log_alone()
-                pause_s = min(2 * pause_s, ALONE_LAST_S)
+                pause_s = ALONE.after(pause_s)
 
     def _log_alone(self) -> None:
         """Log that no other peer answers, and what to do about it. Logs nothing if no other address is known."""

@@ -11,7 +11,7 @@ NOTIFY-2  The events of one key for one target are sent in order. The next one i
 NOTIFY-3  The number of waiting events is bounded. An event is dropped after KEPT_S, if more than LANE_MOST newer ones wait
     for its target in the lane, or if the target does not exist any more. Dropped events are counted.
 NOTIFY-4  After a target refused an event, it is tried again with one event after a pause. The pause doubles up to
-    RETRY_MOST_S.
+    five minutes.
 NOTIFY-5  Announced events are settled even while their target refuses, as the head's history only goes back some changes.
 """
 
@@ -24,6 +24,7 @@ from functools import partial
 from math import inf
 from typing import Final, NamedTuple
 
+from peer.base.backoff import Backoff
 from peer.errors import AtollError, Corrupt
 from peer.jobs.workers import Worker
 from peer.notifications.settling import happened
@@ -46,8 +47,7 @@ SETTLE_S: Final = 15.0
 """How old an announced event is when it is settled. Its change has ended by then, as a change takes 5 s at most."""
 KEPT_S: Final = 3 * 86_400.0
 LANE_MOST: Final = 4_000
-RETRY_S: Final = 1.0
-RETRY_MOST_S: Final = 300.0
+RETRY: Final = Backoff(1.0, 300.0, jitter=(0.5, 1.0))
 AT_ONCE: Final = 16
 """The limit for events under way to one target, and for rows that are settled or dropped at the same time."""
 PAGE: Final = 500
@@ -426,7 +426,7 @@ class Sender(Worker):
 
     async def _send(self, line: TargetState, chain: Chain) -> None:
         """Send a chain's events in order, until the target refuses one or is gone (NOTIFY-2). An AtollError goes to
-        `last_error`, and pauses the target for RETRY_S.
+        `last_error`, and pauses the target for `RETRY.first_s`.
 
         Then release the chain, and start the next ones in `line.ready`. If `line.may_send` is False, empty `line.ready`
         instead; the rows stay and are read again later. Wakes the worker if `line.ready` is empty."""
@@ -436,7 +436,7 @@ class Sender(Worker):
                     break
         except AtollError as error:
             self.last_error = str(error)
-            line.next_s = self.env.now() + RETRY_S  # without a pause it would be sent again at once
+            line.next_s = self.env.now() + RETRY.first_s  # without a pause it would be sent again at once
         finally:
             line.under_way -= 1
             self._busy.discard(chain.id)
@@ -467,14 +467,13 @@ class Sender(Worker):
 
     def _refused(self, line: TargetState, problem: str) -> None:
         """Count a refusal. Unless the target is in a back-off already, keep `problem` and start one, which is jittered
-        and doubles each time, up to RETRY_MOST_S (NOTIFY-4)."""
+        and doubles each time, up to `RETRY.most_s` (NOTIFY-4)."""
         self.detail["refused"] += 1
         now_s = self.env.now()
         if now_s < line.next_s:
             return  # the event was under way when another one was refused, which has set the pause already
         if not line.failures:
             line.since_us = self.env.wall_us()
-        pause_s = min(RETRY_MOST_S, RETRY_S * 2.0 ** min(line.failures, 20))
+        line.next_s = now_s + RETRY.spread(RETRY.pause_s(line.failures), self.env.rng.random)
         line.failures += 1
         line.problem = problem
-        line.next_s = now_s + pause_s * (0.5 + self.env.rng.random() / 2)

@@ -13,13 +13,13 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 
+from peer.base.backoff import Backoff
 from peer.replication.env import Cancellable, Env
 from ring.members import Member
 
-LATE_FOR_S = 1.0
-"""How long a member is avoided after it was late for the first time."""
+AVOIDED = Backoff(1.0, 8.0)
+"""How long a member is avoided after it was late."""
 TRIAL_S = 1.0
-LATE_MOST_S = 8.0
 MEMBERS_MOST = 4096
 SILENT_S = 4.5
 """An owner is given up after this time without any progress.
@@ -100,7 +100,7 @@ class _Late:
 
 class Lateness:
     """Members that were late. Each is avoided for a while, then one request tries it again. If the member is not late
-    again within TRIAL_S, it counts as prompt. Otherwise it is avoided for twice as long, up to LATE_MOST_S.
+    again within TRIAL_S, it counts as prompt. Otherwise it is avoided for twice as long, up to `AVOIDED.most_s`.
     """
 
     def __init__(self, env: Env) -> None:
@@ -114,9 +114,9 @@ class Lateness:
         known = self._late.get(member)
         if known is None:
             if len(self._late) < MEMBERS_MOST:
-                self._late[member] = _Late(now + LATE_FOR_S, LATE_FOR_S)
+                self._late[member] = _Late(now + AVOIDED.first_s, AVOIDED.first_s)
         elif known.trial or now >= known.until_s:  # else that wait began before the member was avoided
-            known.for_s = min(2 * known.for_s, LATE_MOST_S)
+            known.for_s = AVOIDED.after(known.for_s)
             known.until_s, known.trial = now + known.for_s, False
 
     def prompt(self, member: str) -> None:

@@ -18,6 +18,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
+from peer.base.backoff import Backoff
 from peer.base.failures import caught
 from peer.base.requestid import CURRENT
 from peer.errors import AtollError, ProtocolError, Refused, Unavailable
@@ -29,8 +30,7 @@ from peer.rpc.stats import Stats
 
 SWEEP_INTERVAL_S: Final = 0.05  # deadlines are checked this often
 DIAL_TIMEOUT_S: Final = 3.0
-BACKOFF_FIRST_S: Final = 0.1
-BACKOFF_MOST_S: Final = 3.0
+REDIAL: Final = Backoff(0.1, 3.0, jitter=(0.5, 1.0))
 MAX_WAITING: Final = 512  # calls waiting for one peer's dial
 MAX_LINKS: Final = 1024  # of all peers together
 CLOSE_TIMEOUT_S: Final = 2.0  # for sending what is still queued when the process ends
@@ -189,10 +189,9 @@ class Peers:
             if not isinstance(e, AtollError):
                 caught(f"dialling peer {member_id} failed", e)
                 e = Unavailable(f"dialling peer {member_id} failed inside this peer; its log says why")
+            route.retry_at = self._loop.time() + REDIAL.spread(REDIAL.pause_s(route.failures), self._jitter)
             route.failures += 1
             route.error = e
-            pause = min(BACKOFF_MOST_S, BACKOFF_FIRST_S * 2 ** min(route.failures - 1, 10))
-            route.retry_at = self._loop.time() + pause * (0.5 + self._jitter() / 2)
             if route.link is None:  # else the peer has dialled this one, and the waiting calls use that link
                 self._fail_waiting(route, e)
         finally:

@@ -95,7 +95,7 @@ def both() -> list[Place]:
 def old(both: list[Place], monkeypatch: pytest.MonkeyPatch) -> Iterator[Store]:
     """The source. Requests to it are repeated without a pause."""
     monkeypatch.setattr("botocore.retries.standard.ExponentialBackoff.delay_amount", lambda *_: 0.0)
-    monkeypatch.setattr(places, "PAUSE_S", 0.0)
+    monkeypatch.setattr(places, "THROTTLING", places.THROTTLING._replace(first_s=0.0))
     with closing(Store(both[0])) as store:
         yield store
 

@@ -18,6 +18,7 @@ from botocore.exceptions import (
     ParamValidationError,
 )
 
+from peer.base.backoff import Backoff
 from peer.errors import AtollError, Denied, Invalid, NotFound, Unavailable
 
 Json = dict[str, Any]
@@ -27,8 +28,8 @@ THROTTLED = frozenset(
     ("SlowDown", "SlowDownRead", "SlowDownWrite", "ServiceUnavailable", "Throttling", "ThrottlingException", "503", "429")
 )  # fmt: skip
 """Error codes by which a store asks for fewer requests."""
-PAUSE_S, PATIENCE_S = 2.0, 120.0
-"""How long a throttled request waits, in seconds: before its first retry, doubled for each further one; and in total."""
+THROTTLING, PATIENCE_S = Backoff(2.0, jitter=(0.5, 1.0)), 120.0
+"""How long a throttled request waits: before each retry, and in total."""
 UNSUPPORTED = frozenset(("NotImplemented", "MethodNotAllowed", "501"))
 """Error codes by which a store says that it does not have an operation."""
 WITH_XML = ("ListObjectVersions", "GetBucketLifecycleConfiguration", "GetBucketVersioning")
@@ -117,7 +118,7 @@ class Place:
 
     def call(self, operation: str, arguments: Json) -> Json:
         """As `ask`, but a refusal is final. Retries with back-off while the store throttles, up to about PATIENCE_S."""
-        pause_s, left_s = PAUSE_S, PATIENCE_S
+        pause_s, left_s = THROTTLING.first_s, PATIENCE_S
         while True:
             self.check()
             try:
@@ -126,8 +127,8 @@ class Place:
                 answered = isinstance(error.__cause__, ClientError)  # else it did not answer
                 if not answered or error.code not in THROTTLED or left_s <= 0:
                     raise
-            self._stopped.wait(pause_s * random.uniform(0.5, 1.0))
-            pause_s, left_s = pause_s * 2, left_s - max(pause_s, 1.0)
+            self._stopped.wait(THROTTLING.spread(pause_s, random.random))
+            pause_s, left_s = THROTTLING.after(pause_s), left_s - max(pause_s, 1.0)
 
     def clean_up(self, operation: str, **arguments: Any) -> None:
         """Call an operation that removes what interrupted work has left. Unlike `ask`, it is also sent after `stop`, then

@@ -10,11 +10,11 @@ from peer.accounts.names import folded
 from peer.accounts.principal import ROOT
 from peer.accounts.records import NEW, OPERATOR
 from peer.accounts.users import NewUser, Users
+from peer.base.backoff import Backoff
 from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.replication.env import Env
 
-PAUSE_S: Final = 1.0
-PAUSE_MOST_S: Final = 60.0
+RETRY: Final = Backoff(1.0, 60.0)
 log = logging.getLogger(__name__)
 
 
@@ -25,8 +25,7 @@ async def make_first(env: Env, users: Users, name: str, password: str) -> None:
     While registers cannot be reached, or another peer is creating the operator, try again without a time limit. Any
     other AtollError is only logged. So is a name that belongs to the root key, or to a user who is no operator.
     """
-    pause_s = PAUSE_S
-    while True:
+    for pause_s in RETRY.pauses():
         try:
             return await _make(users, name, password)
         except (Unavailable, Conflict, NotFound) as error:  # a conflict: another peer is making it
@@ -34,7 +33,7 @@ async def make_first(env: Env, users: Users, name: str, password: str) -> None:
         except AtollError as error:
             return log.error("the first operator %r was not created: %s", name, error)
         await env.sleep(pause_s)
-        pause_s = min(2 * pause_s, PAUSE_MOST_S)
+    return None
 
 
 async def _make(users: Users, name: str, password: str) -> None:

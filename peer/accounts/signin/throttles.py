@@ -27,6 +27,7 @@ from typing import Final
 
 from peer.accounts.records import Tries, User
 from peer.accounts.tables import Tables
+from peer.base.backoff import Backoff
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Denied, Unavailable
 from peer.replication.env import Env
@@ -37,6 +38,7 @@ PRESSURE: Final = 10
 """Pressure begins at this many times the tries that one network has at one account (THROTTLE-3)."""
 STEPS: Final = 100
 """Large, because the sign-ins of a whole office may be under way at once (THROTTLE-5)."""
+AGAIN: Final = Backoff(0.05, 0.5, jitter=(0.5, 1.5))
 WAIT_S: Final = 10.0
 """How long a try waits for the results of others (THROTTLE-4). Those of a peer that has died never come."""
 WAITING_MOST: Final = 200
@@ -126,7 +128,7 @@ class Throttles:
 
     async def _admit(self, kind: str, wrong: str, subject: bytes, most: int) -> None:
         """As `take`, but try again for up to WAIT_S while fewer than `most` tries are counted as `wrong`."""
-        until_s, pause_s = self._env.now() + WAIT_S, 0.05
+        until_s, pauses = self._env.now() + WAIT_S, AGAIN.pauses(self._env.rng.random)
         while True:
             try:
                 return await self.take(kind, subject, most)
@@ -139,10 +141,9 @@ class Throttles:
                 )
             self._waiting += 1
             try:
-                await self._env.sleep(pause_s * (0.5 + self._env.rng.random()))
+                await self._env.sleep(next(pauses))
             finally:
                 self._waiting -= 1
-            pause_s = min(2 * pause_s, 0.5)
 
     async def proves(self, account: bytes, network: str, check: Callable[[], Awaitable[bool]]) -> bool:
         """`guess` for a try of this network at the password of an account. A wrong one also counts towards pressure."""

@@ -23,6 +23,7 @@ from dataclasses import dataclass, replace
 from itertools import chain
 from math import ceil
 
+from peer.base.backoff import Backoff
 from peer.errors import AtollError
 from peer.jobs.workers import Worker
 from peer.replication.copying.reconcile import Copies, Pulled
@@ -42,7 +43,7 @@ BEAT_S = 1.0  # how often to check whether this process was suspended
 STOOD_STILL_S = 4.0
 """If this process was suspended for longer than this, it has missed writes: coordinators stop waiting for an owner
 after this time."""
-RETRY_S, RETRY_MOST_S = 0.5, 30.0  # back-off after a failed comparison; it doubles up to the second value
+RETRY = Backoff(0.5, 30.0)  # after a failed comparison
 REBUILD_AGAIN_S = 5.0  # until a gained seat is compared again whose fragments could not all be rebuilt
 
 
@@ -234,7 +235,7 @@ class AntiEntropy(Worker):
             self.last_error = str(error)
             failed = self._failures.get(task.member, 0)
             self._failures[task.member] = failed + 1
-            self._postpone(task, epoch, min(RETRY_MOST_S, RETRY_S * 2 ** min(failed, 9)))
+            self._postpone(task, epoch, RETRY.pause_s(failed))
             return
         self.last_error = ""
         self._failures.pop(task.member, None)
@@ -244,7 +245,7 @@ class AntiEntropy(Worker):
             # The member is not to blame, and its other tasks must not starve.
             self._postpone(replace(task, not_before_s=self.env.now() + REBUILD_AGAIN_S), epoch, 0.0)
         elif (task.former or task.gained) and pulled.missing:
-            self._postpone(task, epoch, RETRY_S)
+            self._postpone(task, epoch, RETRY.first_s)
         if not task.former and not any(t.member == task.member and not t.former for t in self._tasks):
             self._note_compared(task.member, task.since_s)
 

@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
+from peer.base.backoff import Backoff
 from peer.errors import AtollError, Corrupt, Full, Unavailable
 from peer.jobs.workers import Worker
 from peer.replication.chunks.coordinator import Chunks
@@ -29,12 +30,11 @@ from peer.replication.quorum import ask
 from peer.replication.replica import Replica
 from ring.epoch import Epoch
 
-ASK_SOON_S, ASK_EVERY_S, ASK_SELDOM_S = 0.25, 5.0, 20.0
-"""Pause between two requests to one member. It begins with the first value when either peer has started or returned, or the
-ring has changed, because hints for the writes of that moment are still to come. It doubles up to the second value while the
-member has hints, and up to the third while it has none."""
+WITH_HINTS, WITHOUT_HINTS = Backoff(0.25, 5.0), Backoff(0.25, 20.0)
+"""The pauses between requests to one member. They begin anew when either peer has started or returned, or the ring has
+changed, because hints for the writes of that moment are still to come."""
 ASK_S = 5.0  # deadline of one request
-RETRY_S, RETRY_MOST_S = 0.5, 30.0  # back-off after failed requests; it doubles up to the second value
+RETRY = Backoff(1.0, 30.0)  # after failed requests
 FULL_BACKOFF_S = 10.0  # back-off while this peer's disk is full
 CHUNKS_AT_ONCE = 4
 PASS_AGAIN_S = 15.0  # until the hints kept here are checked a second time in an epoch
@@ -137,9 +137,10 @@ class Handoff(Worker):
             await self._pull(member)
         except AtollError as error:
             self.last_error = str(error)
-            failed = self._failures[member] = self._failures.get(member, 0) + 1
-            pause_s = FULL_BACKOFF_S if isinstance(error, Full) else RETRY_S * 2 ** min(failed, 9)
-            self._due_s[member] = self.env.now() + min(RETRY_MOST_S, pause_s)
+            failed = self._failures.get(member, 0)
+            self._failures[member] = failed + 1
+            pause_s = FULL_BACKOFF_S if isinstance(error, Full) else RETRY.pause_s(failed)
+            self._due_s[member] = self.env.now() + pause_s
         return True
 
     def _next(self, epoch: Epoch) -> str | None:
@@ -188,8 +189,8 @@ class Handoff(Worker):
         elif len(items) < PAGE:  # the last page; hints that remain wait for the next round
             self._after.pop(member, None)
             self._left[member] = len(items) - len(done)
-            doubled_s = max(ASK_SOON_S, 2 * self._pause_s.get(member, 0.0))
-            self._pause_s[member] = min(doubled_s, ASK_EVERY_S if found else ASK_SELDOM_S)
+            backoff = WITH_HINTS if found else WITHOUT_HINTS
+            self._pause_s[member] = backoff.after(self._pause_s.get(member, 0.0))
             self._due_s[member] = self.env.now() + self._pause_s[member]
         else:
             self._after[member] = items[-1][0] + b"\0"

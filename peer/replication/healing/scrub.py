@@ -27,6 +27,7 @@ from functools import partial
 from itertools import islice
 from typing import Any
 
+from peer.base.backoff import Backoff
 from peer.base.buffers import Buffer, Lease
 from peer.errors import AtollError, Corrupt, NotFound
 from peer.jobs.workers import Worker
@@ -63,7 +64,7 @@ NEWEST = 3  # segments that are searched for records without a row after a start
 CHUNKS_A_STEP = 16
 ROWS_A_STEP = 256
 SETTLED_A_STEP = 16
-AGAIN_S, AGAIN_MOST_S = 5.0, 3600.0
+AGAIN = Backoff(5.0, 3600.0)
 REST_LEAST_S = 0.001  # a shorter timer may fire before the clock has advanced
 BAD_MOST = 10_000  # damaged rows that are noted
 LOOKED_AT_ONCE = 100  # noted rows checked again when they are counted
@@ -387,7 +388,7 @@ class Scrub(Worker):
 
     async def _repair_registers(self) -> None:
         """Have up to SETTLED_A_STEP of the damaged registers accepted anew, unless they are intact by now. Those that
-        stay damaged are noted again, and retried after AGAIN_S; ever later while all owners are alive, as they then
+        stay damaged are noted again, and retried soon; ever later while all owners are alive, as they then
         have no good copy either, and each try writes."""
         self._retries = {key: retry for key, retry in self._retries.items() if key in self._bad_registers}
         due = (key for key in self._bad_registers if self._retries.get(key, (0.0,))[0] <= self.env.now())
@@ -406,9 +407,9 @@ class Scrub(Worker):
             if not good:
                 self._replica.acceptor.found_bad(key)
                 self.on_unrepaired(key)
-                self._settle_not_before_s = self.env.now() + AGAIN_S
+                self._settle_not_before_s = self.env.now() + AGAIN.first_s
                 all_live = all(map(self._replica.may_be_alive, self._replica.owners_of_row(key).everyone))
-                pause_s = min(max(AGAIN_S, 2 * paused_s * all_live), AGAIN_MOST_S)
+                pause_s = AGAIN.after(paused_s) if all_live else AGAIN.first_s
                 self._retries[key] = self.env.now() + pause_s, pause_s
 
     def _is_good(self, key: bytes) -> bool:

@@ -13,7 +13,7 @@ import pytest
 from peer.client import AsyncClient, Client, UnknownOutcome
 from peer.client.attempts import AttemptError, Attempts, Fate
 from peer.client.peers import PeerBook
-from peer.client.pulse import AGAIN_S, PROBE, PROBE_S, SILENT_AGAIN_S, SILENT_MOST_S, SILENT_S, Pulse, Waiting
+from peer.client.pulse import AGAIN_S, PROBE, PROBE_S, SILENT_AGAIN, SILENT_S, Pulse, Waiting
 from peer.client.wire import Repeat, Request
 from tests.support.client_adapter import BlockingAsyncClient
 from tests.support.client_tools import BIG, Clock, open_client
@@ -157,13 +157,13 @@ def test_a_silent_peer_is_probed_with_backoff_and_used_again_once_it_answers() -
     waiting.end()
     assert watched.pulse.idle, "nobody looks while nothing is asked"
     watched.begin(URLS[1]).rest()
-    pause_s = SILENT_AGAIN_S
-    while pause_s < SILENT_MOST_S:
+    pause_s = SILENT_AGAIN.first_s
+    while pause_s < SILENT_AGAIN.most_s:
         assert watched.after(pause_s * 0.9) == []
         assert watched.after(pause_s * 0.2) == [URLS[0]]
         watched.miss(URLS[0])
         pause_s *= 2
-    assert watched.after(SILENT_MOST_S * 1.1) == [URLS[0]]
+    assert watched.after(SILENT_AGAIN.most_s * 1.1) == [URLS[0]]
     watched.pulse.probed(URLS[0], alive=True)
     assert watched.book.promising() == set(URLS)
     assert URLS[0] in {watched.book.pick() for _ in range(3)}
@@ -288,7 +288,7 @@ def test_a_peer_that_left_the_cluster_is_probed_no_more() -> None:
     watched.begin(URLS[1]).rest()
     gone = watched.book._peers
     del gone[URLS[0]]
-    assert watched.after(SILENT_MOST_S) == [] and watched.after(SILENT_MOST_S) == []
+    assert watched.after(SILENT_AGAIN.most_s) == [] and watched.after(SILENT_AGAIN.most_s) == []
     assert list(watched.pulse._peers) == [URLS[1]]
 
 

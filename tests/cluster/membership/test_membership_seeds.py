@@ -11,7 +11,7 @@ import pytest
 from gossip.record import Record
 from peer.errors import Unavailable
 from peer.membership.addressbook import Address, AddressBook
-from peer.membership.service import ADDRESSES_MOST, Membership, Transport
+from peer.membership.service import ADDRESSES_MOST, ALONE, Membership, Transport
 from tests.support.membership_world import CLUSTER, FAST, KEY, Town, address_of, run, state, three
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -69,7 +69,7 @@ def test_a_member_calls_the_addresses_of_a_new_ring_only_once_it_is_alone(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Goal: a member with living contacts does not call the addresses of a new ring. Once it is alone, it does."""
-    monkeypatch.setattr("peer.membership.service.ALONE_FIRST_S", 0.02)
+    monkeypatch.setattr("peer.membership.service.ALONE", ALONE._replace(first_s=0.02))
     monkeypatch.setattr("peer.membership.service.MISSING_S", 1e6)
 
     async def story(town: Town) -> None:
@@ -89,8 +89,7 @@ def test_a_member_calls_the_addresses_of_a_new_ring_only_once_it_is_alone(
 
 def test_members_that_all_start_alone_find_each_other(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: members that reach no other member at first keep trying remembered addresses and seeds."""
-    monkeypatch.setattr("peer.membership.service.ALONE_FIRST_S", 0.02)
-    monkeypatch.setattr("peer.membership.service.ALONE_LAST_S", 0.1)
+    monkeypatch.setattr("peer.membership.service.ALONE", ALONE._replace(first_s=0.02, most_s=0.1))
 
     async def story(town: Town) -> None:
         books = [book_of(), book_of()]
@@ -127,7 +126,7 @@ def test_many_remembered_addresses_are_tried_in_batches_until_one_answers(
         assert await first.join(()) == 0
         assert len(town.asked) == ADDRESSES_MOST
         # set only now, as on a busy machine it would have asked more addresses before the check
-        monkeypatch.setattr("peer.membership.service.ALONE_LAST_S", 0.02)
+        monkeypatch.setattr("peer.membership.service.ALONE", ALONE._replace(most_s=0.02))
         town.cut.clear()
         await until(lambda: state(first, 2) == "alive")
 

@@ -10,7 +10,7 @@ import pytest
 from peer.errors import ReadOnly
 from peer.replication.chunks import put as put_module
 from peer.replication.messages import NO_GATE, PREPARE, READ_ONLY
-from peer.replication.selection import LATE_FOR_S, Preference
+from peer.replication.selection import AVOIDED, Preference
 from tests.support.replication_chunks import (
     LARGE,
     SMALL,
@@ -52,7 +52,7 @@ def test_owners_are_asked_in_the_order_self_prompt_degraded_late_dead() -> None:
         preference.reset()
         assert preference.order("dcba") == list("dbac")
         preference.was_late("b")
-        await asyncio.sleep(LATE_FOR_S)
+        await asyncio.sleep(AVOIDED.first_s)
         assert preference.order("db") == list("db")
 
     simulate(scenario, 1)

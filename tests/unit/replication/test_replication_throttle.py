@@ -7,7 +7,7 @@ import pytest
 
 from peer.errors import Unavailable
 from peer.jobs.throttle import BUSY_PER_S, REST_MOST_S, SAMPLE_S, SHARE, Activity, Throttle
-from peer.replication.selection import LATE_MOST_S, TRIAL_S, Lateness
+from peer.replication.selection import AVOIDED, TRIAL_S, Lateness
 from tests.support.replication_world import Peer, World, error_of, simulate
 
 
@@ -127,7 +127,7 @@ def test_changes_count_as_activity_on_every_owner() -> None:
 
 def test_a_late_peer_is_avoided_with_back_off_and_tried_by_one_request_at_a_time() -> None:
     """Goal: a late peer is avoided for a second, then one request tries it. If it is late again, the time doubles up to
-    LATE_MOST_S. If not, it counts as prompt."""
+    AVOIDED.most_s. If not, it counts as prompt."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
         lateness = Lateness(a.env)
@@ -135,13 +135,13 @@ def test_a_late_peer_is_avoided_with_back_off_and_tried_by_one_request_at_a_time
         lateness.late("b")
         lateness.late("b")  # from a request that began before the first report
         for_s = 1.0
-        while for_s <= LATE_MOST_S:
+        while for_s <= AVOIDED.most_s:
             assert lateness.avoided("b") and not lateness.avoided("c")
             await a.env.sleep(for_s * 1.01)
             assert [lateness.avoided("b") for _ in range(3)] == [False, True, True], "one tries"
             lateness.late("b")
             for_s *= 2
-        await a.env.sleep(LATE_MOST_S * 1.01)
+        await a.env.sleep(AVOIDED.most_s * 1.01)
         assert not lateness.avoided("b")
         await a.env.sleep(TRIAL_S * 1.01)
         assert [lateness.avoided("b") for _ in range(3)] == [False, False, False]
@@ -166,7 +166,7 @@ def test_only_a_few_of_many_reads_wait_for_a_silent_owner() -> None:
         assert 1 <= a.counts["hedges"] - before <= 4
         assert a.replica.prefer([b.id, c.id]) == [c.id, b.id]
         world.join_up()
-        hedges, until_s = a.counts["hedges"], world.now + LATE_MOST_S + 2 * TRIAL_S
+        hedges, until_s = a.counts["hedges"], world.now + AVOIDED.most_s + 2 * TRIAL_S
         while world.now < until_s:
             assert await a.get() == b"x"
             await a.env.sleep(0.1)

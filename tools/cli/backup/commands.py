@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
+from peer.base.backoff import Backoff
 from peer.client.backups import BackupInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, Invalid, NotFound
@@ -30,7 +31,7 @@ from tools.clikit.session import BucketName, confirm, connect, note, store_crede
 if TYPE_CHECKING:
     from peer.reports.records import Backup
 
-FIRST_PAUSE_S, PAUSE_S = 0.1, 1.0
+POLL = Backoff(0.1, 1.0, factor=1.5)
 FAILING_S = 60.0
 """How long a wait goes on while the backup fails, unless --patience is given."""
 FAILED_BEFORE_S = 10.0
@@ -336,7 +337,7 @@ def _follow(
     """Show a backup's progress until it has `reached` the goal, is held back, or keeps failing. `first_s`: the patience
     until it has been seen to work."""
     given, patience_s = current().patience, first_s
-    pause_s, well_s = FIRST_PAUSE_S, time.monotonic()
+    pauses, well_s = POLL.pauses(), time.monotonic()
     with Waiting() as screen:
         while True:
             (found,) = _named(client, name, at_target)
@@ -347,5 +348,4 @@ def _follow(
             if reached(found) or found.state == "held":
                 return found
             screen.show(f"{name}: {found.raw['problem'] or progress(_told(found))}")
-            time.sleep(pause_s)
-            pause_s = min(PAUSE_S, 1.5 * pause_s)
+            time.sleep(next(pauses))
