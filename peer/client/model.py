@@ -7,10 +7,12 @@ fields that this version does not know are kept in `raw`, where a record has tha
 from __future__ import annotations
 
 import email.utils
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping
+from dataclasses import MISSING, dataclass, field, fields
 from datetime import UTC, datetime, timedelta
-from typing import Any
+from functools import cache
+from types import NoneType
+from typing import Any, ClassVar, NamedTuple, Self, get_args, get_origin, get_type_hints
 from urllib.parse import parse_qsl, quote
 
 from peer.errors import AtollError
@@ -27,6 +29,87 @@ SHARE_LIFE = timedelta(days=7)
 """How long a share link is valid by default."""
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
+_LIMITS = {"max_bytes": "bytes", "max_objects": "objects"}
+"""The fields that JSON has under `limits`, and their names there."""
+
+
+class Record:
+    """A dataclass whose JSON follows from the names and types of its fields."""
+
+    __slots__ = ()
+    _IF_SET: ClassVar[tuple[str, ...]] = ()
+    """The fields that `to_json` leaves out while they have their default."""
+    _READ_ONLY: ClassVar[tuple[str, ...]] = ()
+    """The fields that `to_json` always leaves out."""
+    _CALLED: ClassVar[Mapping[str, str]] = {}
+    """The fields that have another name in JSON."""
+
+    @classmethod
+    def from_json(cls, entry: Mapping[str, Any]) -> Self:
+        """Make it from the API's JSON. A missing field has its default, or else is empty; the first raises KeyError."""
+        limits = entry.get("limits") or {}
+        entry = {**entry, **cls._implied(entry), **{name: limits.get(key) for name, key in _LIMITS.items()}}
+        return cls(**{name: one.read(entry) for name, one in cls._described().items()})
+
+    @staticmethod
+    def _implied(entry: Mapping[str, Any]) -> dict[str, Any]:
+        """The fields whose absence means something other than their default."""
+        return {}
+
+    def to_json(self) -> dict[str, Any]:
+        """The fields for JSON, as the API has them."""
+        known, entry = self._described(), dict[str, Any]()
+        always = [name for name in known if name not in (*self._IF_SET, *self._READ_ONLY)]
+        for name in always + [name for name in self._IF_SET if getattr(self, name) != known[name].default]:
+            if name in _LIMITS:
+                entry.setdefault("limits", {})[_LIMITS[name]] = getattr(self, name)
+            else:
+                entry[known[name].key] = _written(getattr(self, name))
+        return entry
+
+    @classmethod
+    @cache
+    def _described(cls: Any) -> dict[str, _Field]:
+        types = get_type_hints(cls)
+        return {
+            one.name: _Field(
+                cls._CALLED.get(one.name, one.name), _converter(types[one.name]), one.default, not at
+            )
+            for at, one in enumerate(fields(cls))
+        }
+
+
+class _Field(NamedTuple):
+    key: str
+    convert: Callable[[Any], Any]
+    default: Any
+    is_first: bool
+
+    def read(self, entry: Mapping[str, Any]) -> Any:
+        value = entry[self.key] if self.is_first and self.default is MISSING else entry.get(self.key)
+        return self.default if value is None and self.default is not MISSING else self.convert(value)
+
+
+def _converter(kind: Any) -> Callable[[Any], Any]:
+    """What makes a value of this type from one of JSON, or from None."""
+    parts = get_args(kind)
+    if NoneType in parts:
+        inner = _converter(parts[0])
+        return lambda value: None if value is None else inner(value)
+    if get_origin(kind) is tuple:
+        each = _converter(parts[0])
+        return lambda value: tuple(map(each, value or ()))
+    if kind in (str, int, bool):
+        return lambda value: kind(value or kind())
+    return parse_time if kind is datetime else getattr(kind, "from_json", dict)
+
+
+def _written(value: Any) -> Any:
+    if isinstance(value, tuple | list):
+        return list(map(_written, value))
+    if isinstance(value, datetime):
+        return format_time(value)
+    return value.to_json() if isinstance(value, Record) else value
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,13 +244,8 @@ class Stored:
 
     def to_json(self) -> dict[str, Any]:
         """Bucket, key, size and ETag for JSON, and the version if there is one."""
-        fields: dict[str, Any] = {
-            "bucket": self.bucket,
-            "key": self.key,
-            "size": self.size,
-            "etag": self.etag,
-        }
-        return fields if self.version is None else fields | {"version": self.version}
+        entry = {"bucket": self.bucket, "key": self.key, "size": self.size, "etag": self.etag}
+        return entry if self.version is None else entry | {"version": self.version}
 
 
 @dataclass(frozen=True, slots=True)
@@ -334,7 +412,7 @@ class UploadInfo:
 
 
 @dataclass(frozen=True, slots=True)
-class ShareInfo:
+class ShareInfo(Record):
     """A share link. Everyone who has `url` can read the object `key`, or all objects whose keys begin with `prefix`."""
 
     id: str
@@ -356,42 +434,15 @@ class ShareInfo:
     """Downloads so far. Without a limit the number may be a few seconds old, and peers before version 0.7 do not tell
     it (None)."""
 
-    @classmethod
-    def from_json(cls, entry: Mapping[str, Any]) -> ShareInfo:
-        """Make it from the API's JSON for a share link."""
-        return cls(
-            id=str(entry["id"]),
-            url=str(entry["url"]),
-            bucket=str(entry["bucket"]),
-            key=entry.get("key"),
-            prefix=entry.get("prefix"),
-            version=entry.get("version"),
-            created=parse_time(entry.get("created")),
-            expires=parse_time(entry["expires"]) if entry.get("expires") else None,
-            password=bool(entry.get("password")),
-            downloads=entry.get("downloads"),
-            used=entry.get("used"),
-        )
-
     def to_json(self) -> dict[str, Any]:
         """The fields for JSON, with either `key` or `prefix`. They include the `url` that opens the link."""
-        what = {"prefix": self.prefix} if self.key is None else {"key": self.key}
-        return {
-            "id": self.id,
-            "url": self.url,
-            "bucket": self.bucket,
-            **what,
-            "version": self.version,
-            "created": format_time(self.created),
-            "expires": None if self.expires is None else format_time(self.expires),
-            "password": self.password,
-            "downloads": self.downloads,
-            "used": self.used,
-        }
+        entry = Record.to_json(self)
+        del entry["key" if self.key is None else "prefix"]
+        return entry
 
 
 @dataclass(frozen=True, slots=True)
-class BucketInfo:
+class BucketInfo(Record):
     """One bucket. `created` is in UTC. `shards` cannot change after the bucket was created."""
 
     name: str
@@ -411,37 +462,7 @@ class BucketInfo:
     title: str = ""
     """The title that the console shows; "" if it has none."""
 
-    @classmethod
-    def from_json(cls, entry: Mapping[str, Any]) -> BucketInfo:
-        """Make it from the API's JSON for a bucket."""
-        limits = entry.get("limits") or {}
-        return cls(
-            str(entry["name"]),
-            parse_time(entry.get("created")),
-            int(entry.get("shards") or 0),
-            str(entry.get("versioning") or "off"),
-            int(limits.get("bytes") or 0),
-            int(limits.get("objects") or 0),
-            str(entry.get("tenant") or ""),
-            bool(entry.get("encrypted")),
-            entry.get("lock"),
-            str(entry.get("title") or ""),
-        )
-
-    def to_json(self) -> dict[str, Any]:
-        """The fields for JSON, with the limits under `limits`. An empty tenant or title is left out."""
-        fields: dict[str, Any] = {
-            "name": self.name,
-            "created": format_time(self.created),
-            "shards": self.shards,
-            "versioning": self.versioning,
-            "limits": {"bytes": self.max_bytes, "objects": self.max_objects},
-            "encrypted": self.encrypted,
-            "lock": self.lock,
-        }
-        return fields | {
-            name: text for name, text in (("tenant", self.tenant), ("title", self.title)) if text
-        }
+    _IF_SET = ("tenant", "title")
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,7 +26,7 @@ from peer.client.calls import (
     send,
 )
 from peer.client.core import Core
-from peer.client.model import Challenge, format_time, parse_time
+from peer.client.model import Challenge, Record, format_time
 from peer.client.operations import Operation
 from peer.client.policies import names
 from peer.client.wire import Repeat, parse_json
@@ -34,7 +34,7 @@ from peer.errors import AtollError, Denied, Invalid
 
 
 @dataclass(frozen=True, slots=True)
-class UserInfo:
+class UserInfo(Record):
     """A user account."""
 
     name: str
@@ -65,55 +65,15 @@ class UserInfo:
     sso: bool = False
     """Whether the user signs in through a provider."""
 
-    @classmethod
-    def from_json(cls, entry: Mapping[str, Any]) -> UserInfo:
-        """Make it from the API's JSON for a user."""
-        limits = entry.get("limits") or {}
-        return cls(
-            name=str(entry["name"]),
-            email=str(entry.get("email") or ""),
-            phone=str(entry.get("phone") or ""),
-            role=str(entry.get("role") or "user"),
-            tenant=str(entry.get("tenant") or ""),
-            state=str(entry.get("state") or ""),
-            created=parse_time(entry.get("created")),
-            max_bytes=int(limits.get("bytes") or 0),
-            max_objects=int(limits.get("objects") or 0),
-            password=bool(entry.get("password")),
-            factors=tuple(entry.get("factors") or ()),
-            signed_in=parse_time(entry["signed_in"]) if entry.get("signed_in") else None,
-            policies=tuple(entry.get("policies") or ()),
-            groups=tuple(entry.get("groups") or ()),
-            confined=bool(entry.get("confined")),
-            sso=bool(entry.get("sso")),
-            warning=str(entry.get("warning") or ""),
-        )
+    _IF_SET = ("policies", "groups", "confined", "sso", "warning")
 
-    def to_json(self) -> dict[str, Any]:
-        """The fields for JSON, with the limits under `limits`."""
-        return {
-            "name": self.name,
-            "email": self.email,
-            "phone": self.phone,
-            "role": self.role,
-            "tenant": self.tenant,
-            "state": self.state,
-            "created": format_time(self.created),
-            "limits": {"bytes": self.max_bytes, "objects": self.max_objects},
-            "password": self.password,
-            "factors": list(self.factors),
-            "signed_in": None if self.signed_in is None else format_time(self.signed_in),
-        } | _filled(
-            policies=list(self.policies),
-            groups=list(self.groups),
-            confined=self.confined,
-            sso=self.sso,
-            warning=self.warning,
-        )
+    @staticmethod
+    def _implied(entry: Mapping[str, Any]) -> dict[str, Any]:
+        return {"role": entry.get("role") or "user"}
 
 
 @dataclass(frozen=True, slots=True)
-class TenantInfo:
+class TenantInfo(Record):
     """A tenant, which owns buckets. Its users share them."""
 
     name: str
@@ -124,30 +84,9 @@ class TenantInfo:
     """The most bytes that all its buckets together may hold; 0: no limit. `max_objects` likewise."""
     max_objects: int = 0
 
-    @classmethod
-    def from_json(cls, entry: Mapping[str, Any]) -> TenantInfo:
-        """Make it from the API's JSON for a tenant."""
-        limits = entry.get("limits") or {}
-        return cls(
-            name=str(entry["name"]),
-            state=str(entry.get("state") or ""),
-            created=parse_time(entry.get("created")),
-            max_bytes=int(limits.get("bytes") or 0),
-            max_objects=int(limits.get("objects") or 0),
-        )
-
-    def to_json(self) -> dict[str, Any]:
-        """The fields for JSON, with the limits under `limits`."""
-        return {
-            "name": self.name,
-            "state": self.state,
-            "created": format_time(self.created),
-            "limits": {"bytes": self.max_bytes, "objects": self.max_objects},
-        }
-
 
 @dataclass(frozen=True, slots=True)
-class Grant:
+class Grant(Record):
     """A right of an access key: to read or write the objects whose keys begin with `prefix`, in one bucket, or in all
     buckets of the tenant (None)."""
 
@@ -156,23 +95,9 @@ class Grant:
     read: bool = False
     write: bool = False
 
-    @classmethod
-    def from_json(cls, entry: Mapping[str, Any]) -> Grant:
-        """Make it from an entry of an access key's `grants`."""
-        return cls(
-            entry.get("bucket"),
-            str(entry.get("prefix") or ""),
-            bool(entry.get("read")),
-            bool(entry.get("write")),
-        )
-
-    def to_json(self) -> dict[str, Any]:
-        """The fields for JSON, as the API takes them."""
-        return {"bucket": self.bucket, "prefix": self.prefix, "read": self.read, "write": self.write}
-
 
 @dataclass(frozen=True, slots=True)
-class KeyInfo:
+class KeyInfo(Record):
     """An access key, with which programs can act for a user."""
 
     access_key: str
@@ -194,37 +119,12 @@ class KeyInfo:
     warning: str = ""
     """Only from `create_access_key`: that some actions in its policy have no effect."""
 
-    @classmethod
-    def from_json(cls, entry: Mapping[str, Any]) -> KeyInfo:
-        """Make it from the API's JSON for an access key."""
-        grants = entry.get("grants")
-        return cls(
-            access_key=str(entry["access_key"]),
-            user=str(entry.get("user") or ""),
-            label=str(entry.get("label") or ""),
-            created=parse_time(entry.get("created")),
-            expires=parse_time(entry["expires"]) if entry.get("expires") else None,
-            grants=None if grants is None else tuple(Grant.from_json(one) for one in grants),
-            secret_key=entry.get("secret_key"),
-            unlock=bool(entry.get("unlock", grants is None)),
-            policies=tuple(entry.get("policies") or ()),
-            policy=str(entry.get("policy") or ""),
-            made_by=str(entry.get("made_by") or ""),
-            warning=str(entry.get("warning") or ""),
-        )
+    _IF_SET = ("policies", "policy", "made_by", "secret_key")
+    _READ_ONLY = ("warning",)
 
-    def to_json(self) -> dict[str, Any]:
-        """The fields for JSON, including the secret key if it is known."""
-        fields = {
-            "access_key": self.access_key,
-            "user": self.user,
-            "label": self.label,
-            "created": format_time(self.created),
-            "expires": None if self.expires is None else format_time(self.expires),
-            "grants": None if self.grants is None else [one.to_json() for one in self.grants],
-            "unlock": self.unlock,
-        } | _filled(policies=list(self.policies), policy=self.policy, made_by=self.made_by)
-        return fields if self.secret_key is None else fields | {"secret_key": self.secret_key}
+    @staticmethod
+    def _implied(entry: Mapping[str, Any]) -> dict[str, Any]:
+        return {"unlock": entry.get("unlock", entry.get("grants") is None)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -250,24 +150,15 @@ class GivenKey:
 
 
 @dataclass(frozen=True, slots=True)
-class SignInLink:
+class SignInLink(Record):
     """A link that signs a user in once."""
 
     url: str
     expires: datetime
 
-    @classmethod
-    def from_json(cls, entry: Mapping[str, Any]) -> SignInLink:
-        """Make it from the API's answer to `make_sign_in_link`."""
-        return cls(str(entry["url"]), parse_time(entry.get("expires")))
-
-    def to_json(self) -> dict[str, Any]:
-        """The fields for JSON, including the `url` that signs the user in."""
-        return {"url": self.url, "expires": format_time(self.expires)}
-
 
 @dataclass(frozen=True, slots=True)
-class TargetInfo:
+class TargetInfo(Record):
     """A webhook that buckets may notify. Only operators get more than its name."""
 
     name: str
@@ -280,28 +171,7 @@ class TargetInfo:
     secret: str | None = None
     """The key with which notifications are signed. Only the result of `create_target` has it."""
 
-    @classmethod
-    def from_json(cls, entry: Mapping[str, Any]) -> TargetInfo:
-        """Make it from the API's JSON for a webhook, which may have only the name."""
-        return cls(
-            name=str(entry["name"]),
-            url=str(entry.get("url") or ""),
-            local=bool(entry.get("local")),
-            tenant=entry.get("tenant"),
-            created=parse_time(entry["created"]) if entry.get("created") else None,
-            secret=entry.get("secret"),
-        )
-
-    def to_json(self) -> dict[str, Any]:
-        """The fields for JSON, including the secret if it is known."""
-        fields = {
-            "name": self.name,
-            "url": self.url,
-            "local": self.local,
-            "tenant": self.tenant,
-            "created": None if self.created is None else format_time(self.created),
-        }
-        return fields if self.secret is None else fields | {"secret": self.secret}
+    _IF_SET = ("secret",)
 
 
 class AccountOperations:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import unicodedata
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, TypeVar
+from typing import Any, ClassVar, TypeVar
 from urllib.parse import quote
 
 from peer.client import wire
 from peer.client.calls import Call, Steps, Trace, every, remove, send
-from peer.client.model import format_time, parse_time
+from peer.client.model import Record
 from peer.client.operations import Operation
 from peer.errors import Invalid
 
@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
-class PolicyInfo:
+class PolicyInfo(Record):
     """A policy, which narrows what users, groups and access keys of its tenant may do."""
 
     name: str
@@ -33,33 +33,12 @@ class PolicyInfo:
     warning: str = ""
     """That parts of it have no effect, or that another tenant's may have been meant."""
 
-    @classmethod
-    def from_json(cls, entry: Mapping[str, Any]) -> PolicyInfo:
-        """Make it from the API's JSON for a policy."""
-        created = parse_time(entry["created"]) if entry.get("created") else None
-        return cls(
-            str(entry["name"]),
-            str(entry["tenant"]),
-            str(entry["policy"]),
-            bool(entry["built_in"]),
-            created,
-            entry.get("new"),
-            str(entry.get("warning") or ""),
-        )
-
-    def to_json(self) -> dict[str, Any]:
-        """The fields for JSON, with the text under `policy`."""
-        return {
-            "name": self.name,
-            "tenant": self.tenant,
-            "policy": self.text,
-            "built_in": self.built_in,
-            "created": None if self.created is None else format_time(self.created),
-        }
+    _READ_ONLY = ("new", "warning")
+    _CALLED: ClassVar = {"text": "policy"}
 
 
 @dataclass(frozen=True, slots=True)
-class GroupInfo:
+class GroupInfo(Record):
     """Users of one tenant who share policies."""
 
     name: str
@@ -72,33 +51,12 @@ class GroupInfo:
     """Only from `set_group`, like the next, and not if its answer was lost: whether it was created."""
     warning: str = ""
 
-    @classmethod
-    def from_json(cls, entry: Mapping[str, Any]) -> GroupInfo:
-        """Make it from the API's JSON for a group."""
-        members = tuple(entry["members"]) if "members" in entry else None
-        return cls(
-            str(entry["name"]),
-            str(entry["tenant"]),
-            tuple(entry["policies"]),
-            parse_time(entry["created"]),
-            members,
-            entry.get("new"),
-            str(entry.get("warning") or ""),
-        )
-
-    def to_json(self) -> dict[str, Any]:
-        """The fields for JSON."""
-        fields = {
-            "name": self.name,
-            "tenant": self.tenant,
-            "policies": list(self.policies),
-            "created": format_time(self.created),
-        }
-        return fields if self.members is None else fields | {"members": list(self.members)}
+    _IF_SET = ("members",)
+    _READ_ONLY = ("new", "warning")
 
 
 @dataclass(frozen=True, slots=True)
-class DecidingStatement:
+class DecidingStatement(Record):
     """A statement that allows or denies a request. `of`: whose policy it is in, "user" or "key"."""
 
     of: str
@@ -110,27 +68,12 @@ class DecidingStatement:
 
 
 @dataclass(frozen=True, slots=True)
-class AccessCheck:
+class AccessCheck(Record):
     """The result of `check_access_key`."""
 
     allowed: bool
     reason: str
     statements: tuple[DecidingStatement, ...]
-
-    @classmethod
-    def from_json(cls, entry: Mapping[str, Any]) -> AccessCheck:
-        """Make it from the API's answer."""
-        statements = (
-            DecidingStatement(
-                one["of"], one["policy"], one["via"], one["statement"], one["sid"], one["effect"]
-            )
-            for one in entry["statements"]
-        )
-        return cls(bool(entry["allowed"]), str(entry["reason"]), tuple(statements))
-
-    def to_json(self) -> dict[str, Any]:
-        """The fields for JSON."""
-        return asdict(self) | {"statements": [asdict(one) for one in self.statements]}
 
 
 class PolicyOperations:
