@@ -10,7 +10,7 @@ from textual.app import ComposeResult, SystemCommand
 from textual.binding import Binding, BindingType
 from textual.widgets import Static
 
-from peer.base.remedies import names
+from peer.base.words import names
 from peer.status.opinions import belief, sides
 from tui import reading
 from tui.clean import clean

@@ -27,8 +27,8 @@ from peer.backup.target import marks as target
 from peer.backup.target.ciphers import PLAIN, for_recipient
 from peer.backup.target.marks import Marks
 from peer.backup.target.store import Address, Credentials, Store, TargetError
-from peer.base.remedies import listed, names
 from peer.base.shapes import about
+from peer.base.words import listed, names
 from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable, UnknownOutcome
 from peer.objects.callers import as_system
 from peer.objects.store import Objects

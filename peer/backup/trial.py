@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from peer.backup.target.marks import TRIAL
 from peer.backup.target.store import Address, Store, TargetError
-from peer.base.remedies import names
+from peer.base.words import names
 from peer.errors import Invalid
 from peer.objects.callers import as_system
 from peer.objects.store import Objects

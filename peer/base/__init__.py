@@ -15,6 +15,7 @@ sigv4                the arithmetic of AWS's signatures
 filetimes            a file's own time, in the metadata of its object
 shapes               types that the API's requests and answers share
 pace, backoff        how long work still takes; pauses that grow
+words                names, counts and durations in sentences
 remedies             what an operator can do about each health code
 rootkey              a new root key, and what root.json says while there is none
 moved                the released names of modules that have moved

@@ -5,8 +5,10 @@ The answer to `GET /v1/cluster` includes these remedies (`peer.status.answers`).
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from typing import Final
+
+from peer.base.words import names
 
 REMEDIES: Final[Mapping[str, str]] = {
     "no_quorum": "Start the peers that are down. They find each other, even at new addresses.",
@@ -45,28 +47,9 @@ REMEDIES: Final[Mapping[str, str]] = {
     "no_failures_tolerated": "Do not stop any peer now. Start those that are down, or add peers.",
 }
 """Remedies by health code, the most urgent first. A fault whose code is missing here heals by itself."""
-NAMED_MOST: Final = 3
 
 
 def remedy(code: str, peers: Collection[str] = ()) -> str:
     """The remedy for a health code, which may name `peers`. "" for a code that is unknown, or whose fault heals by
     itself."""
     return REMEDIES.get(code, "").format(peers=names(peers) or "that peer")
-
-
-def names(peers: Collection[str]) -> str:
-    """Names as a phrase: "peer-1 and peer-2"; from five on, "peer-1, peer-2, peer-3 and 4 others"; "" for none."""
-    some = list(peers)
-    if len(some) > NAMED_MOST + 1:
-        some = [*some[:NAMED_MOST], f"{len(some) - NAMED_MOST} others"]
-    return listed(some)
-
-
-def listed(words: Sequence[str]) -> str:
-    """Words as a phrase: "a", "a and b", "a, b and c"; "" for none."""
-    return " and ".join([", ".join(words[:-1]), words[-1]] if len(words) > 1 else words)
-
-
-def several(phrase: str) -> bool:
-    """Whether a phrase of `names` or `listed` takes a verb in the plural."""
-    return " and " in phrase

@@ -7,9 +7,11 @@ never claims more health than the verdict. Pure: clients use it for the answers 
 from __future__ import annotations
 
 import re
+from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Final, cast
 
-from peer.base.remedies import REMEDIES, names, remedy
+from peer.base.remedies import REMEDIES, remedy
+from peer.base.words import counted, names, with_verb
 from peer.status import standing
 from peer.status.standing import ACT, FINE, MIND
 
@@ -28,8 +30,6 @@ if TYPE_CHECKING:
 
 CALLED_AT: Final = "; its last known address is"
 """Precedes the address of a missing peer, at the end of its reason."""
-HANGS_FOR: Final = "has not answered for"
-"""Tells a disk that hangs from a slow one, in the message of `disk_slow`."""
 PAUSED: Final = "Healing is paused: atoll repair resume"
 BY_ITSELF: Final = "It heals by itself."
 MOVING: Final = frozenset(
@@ -37,16 +37,16 @@ MOVING: Final = frozenset(
 )
 """Health codes of a cluster that is repairing or moving data by itself."""
 TOO_FEW: Final = frozenset({"too_few_peers", "seats_vacant"})
-OF_DISKS: Final = ("disk_failed", "disk_not_mounted", "disk_waiting")
+OF_DISKS: Final = tuple(standing.DISK_CODES.values())
 NO_WRITES: Final = frozenset({"full", "read-only"})
 """Gossip flags of peers that take no new data."""
 
 
-def judged(facts: ClusterFacts, *, paused: bool = False) -> Cluster:
+def judged(facts: ClusterFacts, *, paused: bool = False, hanging: Collection[str] = ()) -> Cluster:
     """The overview with every judgement. Those that it has already are kept, so only an older peer's gaps are filled.
-    `paused`: whether an operator has paused a worker."""
+    `paused`: whether an operator has paused a worker. `hanging`: the peers whose disk does not answer at all."""
     warnings = facts.get("warnings", [])
-    if not _unknown(facts) and all(one["code"] != "no_failures_tolerated" for one in warnings):
+    if not _unknown(facts) and "no_failures_tolerated" not in _codes(warnings):
         warnings = warnings + intolerant(facts["verdict"], facts.get("tolerates"))
     cluster: ClusterFacts = {
         **facts,
@@ -54,18 +54,17 @@ def judged(facts: ClusterFacts, *, paused: bool = False) -> Cluster:
         "nodes": list(map(standing.judged, facts["nodes"])),
     }
     sent = cast("Summary", facts.get("summary", {}))
-    made = answers_of(cluster)
-    made["advice"] = _advice(cluster, sent.get("remedies", made["remedies"]), paused)
+    hangs = [one for one in warnings if one["code"] == "disk_slow" and one.get("node") in hanging]
+    made = answers_of(cluster, hangs)
+    made["advice"] = _advice(cluster, sent.get("remedies", made["remedies"]), paused, hangs)
     return cast("Cluster", {**cluster, "summary": made | sent})
 
 
-def answers_of(cluster: ClusterFacts) -> Summary:
+def answers_of(cluster: ClusterFacts, hangs: Sequence[Reason] = ()) -> Summary:
+    """`hangs`: the warnings about disks that do not answer. No copy is made on them."""
     try:
-        may_fail = _machine(cluster, cluster["machines"]) if "machines" in cluster else _another(cluster)
-        if _unknown(cluster) and not cluster["partitions"]["unavailable"] and not _warned(cluster):
-            may_fail = _answer(may_fail["question"], "Not known", _why_unknown(cluster), MIND)
-        answers = [_work(cluster), _lost(cluster), may_fail, _whole(cluster)]
-        (title, look), told = _title(cluster, answers[0]["look"]), _subtitle(cluster)
+        answers = [_work(cluster), _lost(cluster), _may_fail(cluster), _whole(cluster, hangs)]
+        (title, look), told = _title(cluster, answers[0]["look"], hangs), _subtitle(cluster, hangs)
         if "coding" in cluster and not cluster["partitions"]["unavailable"]:
             told = f"{told} {cluster['coding']['message']}"
     except KeyError:  # a client was sent too little to answer the questions
@@ -79,7 +78,7 @@ def answers_of(cluster: ClusterFacts) -> Summary:
         "remedies": found,
         "todo": found[0] if found else None,
         "tolerance": _tolerance(cluster),
-        "advice": _advice(cluster, found, paused=False),
+        "advice": _advice(cluster, found, False, hangs),
     }
 
 
@@ -87,8 +86,7 @@ def tolerance(failures: int | None) -> str:
     """How many failures a cluster tolerates, in words."""
     if failures is None:
         return "how many failures it tolerates is not known"
-    some = {0: "no further failure", 1: "1 failure"}.get(failures, f"{failures} failures")
-    return f"tolerates {some} now"
+    return f"tolerates {counted(failures, 'failure') if failures else 'no further failure'} now"
 
 
 def _unknown(cluster: ClusterFacts) -> bool:
@@ -96,18 +94,19 @@ def _unknown(cluster: ClusterFacts) -> bool:
     return "coding" in cluster and cluster["coding"].get("survives_disks") is None
 
 
-def _warned(cluster: ClusterFacts) -> bool:
-    """Whether it is known that no peer, or no machine, may fail."""
-    return any(one["code"] in ("no_failures_tolerated", "no_machine_may_fail") for one in cluster["warnings"])
+def _codes(reasons: list[Reason]) -> set[str]:
+    return {one["code"] for one in reasons}
 
 
-def _why_unknown(cluster: ClusterFacts) -> str:
-    moving = any(one["code"] == "fragments_moving" for one in cluster["reasons"])
-    return (
-        "until all fragments are in their places"
-        if moving
-        else "until the peers have compared their fragments"
-    )
+def _may_fail(cluster: ClusterFacts) -> Answer:
+    """The answer about a further failure. While fragments are not counted, only a warning or an outage gives one."""
+    found = _machine(cluster, cluster["machines"]) if "machines" in cluster else _another(cluster)
+    warned = _codes(cluster["warnings"]) & {"no_failures_tolerated", "no_machine_may_fail"}
+    if not _unknown(cluster) or cluster["partitions"]["unavailable"] or warned:
+        return found
+    if "fragments_moving" in _codes(cluster["reasons"]):
+        return _answer(found["question"], "Not known", "until all fragments are in their places", MIND)
+    return _answer(found["question"], "Not known", "until the peers have compared their fragments", MIND)
 
 
 def _tolerance(cluster: ClusterFacts) -> str:
@@ -115,8 +114,8 @@ def _tolerance(cluster: ClusterFacts) -> str:
     if "machines" not in cluster or not peers:
         return tolerance(peers)
     if machines := cluster["machines"].get("tolerates"):
-        return f"tolerates the failure of {machines} machine{'s' * (machines > 1)} now"
-    return f"tolerates the failure of {peers} disk{'s' * (peers > 1)} now, but not of a machine"
+        return f"tolerates the failure of {counted(machines, 'machine')} now"
+    return f"tolerates the failure of {counted(peers, 'disk')} now, but not of a machine"
 
 
 def intolerant(verdict: str, tolerates: int | None) -> list[Reason]:
@@ -127,13 +126,13 @@ def intolerant(verdict: str, tolerates: int | None) -> list[Reason]:
     return [{"code": "no_failures_tolerated", "message": message}]
 
 
-def _advice(cluster: ClusterFacts, remedies: list[Remedy], paused: bool) -> list[str]:
+def _advice(
+    cluster: ClusterFacts, remedies: list[Remedy], paused: bool, hangs: Sequence[Reason]
+) -> list[str]:
     lines, codes = list(dict.fromkeys(one["remedy"] for one in remedies)), {one["code"] for one in remedies}
     if paused:
         return [*lines, PAUSED]
-    if _hanging(cluster):
-        return lines
-    if cluster["reasons"] and codes.isdisjoint(one["code"] for one in cluster["reasons"]):
+    if not hangs and cluster["reasons"] and codes.isdisjoint(_codes(cluster["reasons"])):
         return [BY_ITSELF, *lines]
     return lines
 
@@ -167,8 +166,7 @@ def _remedies(cluster: ClusterFacts) -> list[Remedy]:
 def _remedy(cluster: ClusterFacts, code: str, peers: list[str]) -> str:
     """The remedy for a health code. It is that of REMEDIES, unless that would tell to start peers that may be running."""
     if code == "peer_down" and _may_be_starting(cluster):
-        verb, them = ("is", "it") if len(peers) == 1 else ("are", "them")
-        return f"Wait if {names(peers)} {verb} starting; otherwise start {them}."
+        return f"Wait if {with_verb(peers)} starting; otherwise start {'it' if len(peers) == 1 else 'them'}."
     if code == "no_failures_tolerated" and "machines" in cluster:
         return "Stop nothing else until all copies are there again."
     if code == "no_failures_tolerated" and not _down(cluster):
@@ -185,11 +183,6 @@ def _places(cluster: ClusterFacts, peers: list[str]) -> list[str]:
     """The names of these peers, each with its directory if that is known."""
     paths = {node["name"]: node["disk"]["path"] for node in cluster["nodes"] if "disk" in node}
     return [f"{name} ({paths[name]})" if name in paths else name for name in peers]
-
-
-def _hanging(cluster: ClusterFacts) -> list[Reason]:
-    """The warnings about disks that do not answer at all. No copy is made on them."""
-    return [one for one in cluster["warnings"] if one["code"] == "disk_slow" and HANGS_FOR in one["message"]]
 
 
 def _may_be_starting(cluster: ClusterFacts) -> bool:
@@ -252,6 +245,10 @@ def _stuck(cluster: ClusterFacts) -> list[str]:
     return [node["name"] for node in cluster["nodes"] if NO_WRITES.intersection(node["flags"])]
 
 
+def _no_writes(cluster: ClusterFacts) -> str:
+    return f"{with_verb(_stuck(cluster), 'takes', 'take')} no writes"
+
+
 def _failing(cluster: ClusterFacts) -> list[Reason]:
     """The reasons that say that requests keep failing."""
     return [reason for reason in cluster["reasons"] if reason["code"] == "requests_failing"]
@@ -266,29 +263,29 @@ def _spare(cluster: ClusterFacts) -> int:
     return int((min(cluster["replicas"], len(owners)) - 1) // 2 - len(failed))
 
 
-def _title(cluster: ClusterFacts, work: Look) -> tuple[str, Look]:
+def _title(cluster: ClusterFacts, work: Look, hangs: Sequence[Reason]) -> tuple[str, Look]:
     """The title, and how serious the state is (FINE, MIND or ACT). `work`: how serious the answer to "Can people work?"
     is."""
-    down, codes = len(_down(cluster)), {reason["code"] for reason in cluster["reasons"]}
+    down, codes = len(_down(cluster)), _codes(cluster["reasons"])
     if work == ACT:
         return _outage(cluster), ACT
     if "objects_damaged" in codes:
         return "Some data is lost", ACT
     if down:
         return f"Working, with {_how_many_down(cluster)} {_down_word(cluster)}", MIND
-    if _hanging(cluster):
+    if hangs:
         return "Working, with a disk that hangs", MIND
     for field, verb in (("leaving", "leave"), ("joining", "join")):
         if (some := cast("list[str]", cluster.get(field))) and codes <= {*MOVING, *TOO_FEW, "leaving"}:
             state = "Starting" if "too_few_peers" in codes and field == "joining" else "Working"
-            return f"{state}, while {names(some)} {verb}{'' if some[1:] else 's'}", MIND
+            return f"{state}, while {with_verb(some, f'{verb}s', verb)}", MIND
     if codes and codes <= MOVING:
         return f"Working, while {_being_done(cluster)}", MIND
     if codes and codes <= TOO_FEW:
         return "Working, with too few peers", MIND
     if cluster["verdict"] != "healthy":
         return "Working, but not everything is in order", MIND
-    warned = {warning["code"] for warning in cluster["warnings"]}
+    warned = _codes(cluster["warnings"])
     if not warned.isdisjoint(OF_DISKS):
         return "Working, with a disk out of use", MIND
     if "no_machine_may_fail" in warned:
@@ -307,8 +304,7 @@ def _outage(cluster: ClusterFacts) -> str:
 def _offline(cluster: ClusterFacts) -> bool:
     """Whether no partition answers. Those that only lack fragments still serve small objects."""
     partitions = cluster["partitions"]
-    quorum_lost = any(one["code"] == "no_quorum" for one in cluster["reasons"])
-    return partitions["unavailable"] == partitions["total"] and quorum_lost
+    return partitions["unavailable"] == partitions["total"] and "no_quorum" in _codes(cluster["reasons"])
 
 
 def _read_only(cluster: ClusterFacts) -> bool:
@@ -320,7 +316,7 @@ def _being_done(cluster: ClusterFacts) -> str:
     return "data is being moved or recoded" if "coding" in cluster else "copies are being made"
 
 
-def _subtitle(cluster: ClusterFacts) -> str:
+def _subtitle(cluster: ClusterFacts, hangs: Sequence[Reason]) -> str:
     """The sentence below the title. While every partition has a majority, it says why requests fail, or else names the
     peers that are down. Otherwise it is the first reason, else the first warning, else the state of redundancy."""
     down, majority = _down(cluster), not cluster["partitions"]["unavailable"]
@@ -331,19 +327,15 @@ def _subtitle(cluster: ClusterFacts) -> str:
         others = "the other one" if left == 1 else f"the other {left:,}"
         if "machines" in cluster:
             others = "the others" if len(_dead_machines(cluster)) == len(down) else "the other disks"
-        verb = "is" if len(down) == 1 else "are"
-        return f"{names(down)} {verb} {_down_word(cluster)}. Clients go on through {others}."
+        return f"{with_verb(down)} {_down_word(cluster)}. Clients go on through {others}."
     if down:
-        verb = "is" if len(down) == 1 else "are"
         since = [
             f"{name} (for {_span(for_s) if for_s >= 10 else f'{for_s:.0f} s'})" if for_s else name
             for name, for_s in _silences(cluster).items()
         ]
-        return (
-            f"{names(since)} {verb} {_down_word(cluster)}, and too few {_forms(cluster)} are left to answer."
-        )
-    if majority and (hanging := _hanging(cluster)):
-        told = hanging[0]["message"]
+        return f"{with_verb(since)} {_down_word(cluster)}, and too few {_forms(cluster)} are left to answer."
+    if majority and hangs:
+        told = hangs[0]["message"]
     elif cluster["reasons"]:
         told = cluster["reasons"][0]["message"]
     elif cluster["warnings"]:
@@ -378,10 +370,8 @@ def _work(cluster: ClusterFacts) -> Answer:
     if out:
         answer = "No" if _offline(cluster) else "Not all"
         return _answer(question, answer, f"{out:,} of {total:,} partitions do not answer", ACT)
-    if (stuck := _stuck(cluster)) and _read_only(cluster):
-        return _answer(
-            question, "Only read", f"{names(stuck)} {'takes' if len(stuck) == 1 else 'take'} no writes", ACT
-        )
+    if _read_only(cluster):
+        return _answer(question, "Only read", _no_writes(cluster), ACT)
     if failing := _failing(cluster):
         at = names([reason["node"] for reason in failing])
         return _answer(question, "Not all", f"requests keep failing because of {at}", ACT)
@@ -395,7 +385,7 @@ def _lost(cluster: ClusterFacts) -> Answer:
     question, redundancy = "Is anything lost?", cluster["redundancy"]
     if damaged := _damaged(cluster):
         return _answer(question, "Yes", damaged, ACT)
-    if any(reason["code"] == "chunks_missing" for reason in cluster["reasons"]):
+    if "chunks_missing" in _codes(cluster["reasons"]):
         return _answer(question, "Perhaps", "some data is on no peer that answers", ACT)
     if cluster["partitions"]["unavailable"]:
         return _answer(question, "Not known", "some data may be only on peers that do not answer", MIND)
@@ -424,10 +414,15 @@ def _damaged(cluster: ClusterFacts) -> str:
     """The damaged objects in words; "" if there are none."""
     if "losses" not in cluster or not (count := cluster["losses"]["objects"]):
         return ""
-    told = f"{count:,} object{'s' * (count > 1)} cannot be read"
+    told = f"{counted(count, 'object')} cannot be read"
     if first := cluster["losses"].get("first"):
         told += f": {first['bucket']}/{first['key']}" + (f" and {count - 1:,} more" if count > 1 else "")
     return told
+
+
+def _yes(cluster: ClusterFacts, question: str, some: int, but: str = "") -> Answer:
+    because = "every partition would keep a majority" if _failing(cluster) else "people would go on working"
+    return _answer(question, f"Yes, {'one' if some == 1 else some}", because + but, FINE)
 
 
 def _another(cluster: ClusterFacts) -> Answer:
@@ -435,22 +430,15 @@ def _another(cluster: ClusterFacts) -> Answer:
     question, tolerates = "May another peer fail?", cluster.get("tolerates")
     if tolerates is None:
         return _answer(question, "Not known", "the peer does not say", MIND)
-    if tolerates > 0 and (stuck := _stuck(cluster)):
+    if tolerates > 0 and _stuck(cluster):
         tolerates = min(tolerates, _spare(cluster))
         if tolerates <= 0:
-            takes = "takes" if len(stuck) == 1 else "take"
-            return _answer(question, "Only to read", f"{names(stuck)} {takes} no writes", MIND)
+            return _answer(question, "Only to read", _no_writes(cluster), MIND)
     if tolerates > 0:
-        some = "one" if tolerates == 1 else f"{tolerates}"
-        because = (
-            "every partition would keep a majority" if _failing(cluster) else "people would go on working"
+        together = (
+            len(cluster["nodes"]) > len({one.get("zone") or one["name"] for one in cluster["nodes"]}) == 1
         )
-        if (
-            len(cluster["nodes"]) > 1
-            and len({node.get("zone") or node["name"] for node in cluster["nodes"]}) == 1
-        ):
-            because += "; but all peers are on one machine"
-        return _answer(question, f"Yes, {some}", because, FINE)
+        return _yes(cluster, question, tolerates, "; but all peers are on one machine" * together)
     if len(cluster["nodes"]) == 1:
         return _answer(question, "No", "there is only one peer", MIND)
     return _answer(question, "Not now", "some data would be out of reach", ACT)
@@ -461,14 +449,9 @@ def _machine(cluster: ClusterFacts, machines: Machines) -> Answer:
     question, each, stuck = "May a machine fail?", machines["each"], _stuck(cluster)
     safe = all(one["may_fail"] for one in each)
     if safe and (some := min(machines["tolerates"], machines["tolerates_writing"])) > 0:
-        because = (
-            "every partition would keep a majority" if _failing(cluster) else "people would go on working"
-        )
-        return _answer(question, f"Yes, {'one' if some == 1 else some}", because, FINE)
+        return _yes(cluster, question, some)
     if machines["tolerates"]:
-        return _answer(
-            question, "Only to read", f"{names(stuck)} {'take' if stuck[1:] else 'takes'} no writes", MIND
-        )
+        return _answer(question, "Only to read", _no_writes(cluster), MIND)
     owners = [node for node in cluster["nodes"] if node["partitions"]]
     owning = {node["zone"] for node in owners}
     may = names(
@@ -491,35 +474,28 @@ def _machine(cluster: ClusterFacts, machines: Machines) -> Answer:
     return _answer(question, "Not now", f"some data would be out of reach{only}", ACT)
 
 
-def _whole(cluster: ClusterFacts) -> Answer:
+def _whole(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Answer:
     """The answer to "When is it whole again?": "Now", the estimated time, or "Not yet" with what the cluster waits for."""
     question, redundancy, down = "When is it whole again?", cluster["redundancy"], _down(cluster)
     if redundancy["whole"] and cluster["reasons"] == _failing(cluster):
         return _answer(question, "Now", "nothing waits for repair", FINE)
     if _damaged(cluster):
         return _answer(question, "Not yet", "when the damaged objects are mended, replaced or deleted", MIND)
-    if not down and (hanging := _hanging(cluster)):
-        which = names(_places(cluster, [one["node"] for one in hanging]))
+    if not down and hangs:
+        which = names(_places(cluster, [one["node"] for one in hangs]))
         return _answer(question, "Not yet", f"when the disk of {which} answers again", MIND)
     if redundancy["left_s"] is not None:
         return _answer(question, f"In {_span(redundancy['left_s'])}", _being_done(cluster), MIND)
     if down:
         end = ", replaced or removed" if removable(cluster["reasons"]) else " or replaced"
         end = "" if cluster["partitions"]["unavailable"] else end
-        return _answer(
-            question,
-            "Not yet",
-            f"when {names(down)} {'is' if len(down) == 1 else 'are'} back{end}",
-            MIND,
-        )
+        return _answer(question, "Not yet", f"when {with_verb(down)} back{end}", MIND)
     for some, what in ((cluster.get("leaving"), "left"), (cluster.get("joining"), "joined")):
         if some:
-            return _answer(
-                question, "Not yet", f"when {names(some)} {'have' if some[1:] else 'has'} {what}", MIND
-            )
-    if any(reason["code"] in TOO_FEW for reason in cluster["reasons"]):
+            return _answer(question, "Not yet", f"when {with_verb(some, 'has', 'have')} {what}", MIND)
+    if TOO_FEW & _codes(cluster["reasons"]):
         return _answer(question, "Not yet", "when there are more peers", MIND)
-    if any(reason["code"] == "fragments_moving" for reason in cluster["reasons"]):
+    if "fragments_moving" in _codes(cluster["reasons"]):
         return _answer(question, "Not yet", "when all fragments are in their places", MIND)
     return _answer(question, "Not yet", "peers compare what they hold", MIND)
 

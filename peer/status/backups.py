@@ -10,10 +10,10 @@ from typing import Final
 
 from peer.base.remedies import remedy
 from peer.base.times import SECOND_US, iso_time
+from peer.base.words import counted
 from peer.reports.backups import BackupReport
 from peer.reports.records import BackupState, BackupSummary, Look, Reason
 from peer.reports.report import Report
-from peer.status.reasons import counted
 from peer.status.standing import ACT, FINE, MIND
 
 FAILS_LONG_S: Final = 60

@@ -16,11 +16,11 @@ from peer.replication.replica import Replica
 from peer.reports import records
 from peer.reports.report import Report
 from peer.status import answers, coding, machines, opinions, room, standing
-from peer.status.health import Partitions, count, moves, unhealed, verdict
+from peer.status.health import Partitions, count, moves, verdict
 from peer.status.infos import Infos
 from peer.status.losses import all_answer, losses
 from peer.status.members import Snapshot, flags_of, in_order
-from peer.status.reasons import lacks_master, read_only
+from peer.status.reasons import hanging, lacks_master, read_only
 from peer.status.redundancy import Redundancy
 from peer.status.ringview import RingView, epoch_of
 from peer.status.standing import LIVING
@@ -258,13 +258,9 @@ class ClusterView:
         """The answer of /v1/cluster, from a snapshot. Raises Unavailable if this peer has left the ring, and NotFound
         while a joint epoch has it only as a former member. `named`: with the name of the first damaged object."""
         epoch, me = snapshot.epoch, self.find(self._replica.me)
-        infos = {member.id: snapshot.info(member.id) for member in snapshot.living}
         coded = self._partitions.coded(snapshot)
         health = self.verdict(snapshot)
-        redundancy = Redundancy(
-            epoch, snapshot.dead, snapshot.behind, infos, bool(unhealed(snapshot)), snapshot.silent,
-            snapshot.named if snapshot.by_machine else None, coded, answers.removable(health["reasons"]),
-        )  # fmt: skip
+        redundancy = Redundancy(snapshot, coded, answers.removable(health["reasons"]))
         facts: records.ClusterFacts = {
             "cluster_id": epoch.cluster_id,
             "time": self.time(),
@@ -301,7 +297,7 @@ class ClusterView:
             facts["leaving"] = leaving
         if snapshot.backups:
             facts["backups"] = [one.summary() for one in snapshot.backups]
-        return answers.judged(facts, paused=snapshot.paused)
+        return answers.judged(facts, paused=snapshot.paused, hanging=hanging(snapshot.reports))
 
     def notes(self) -> list[records.Reason]:
         """What operators should know, although it is no fault. It names buckets of all tenants."""

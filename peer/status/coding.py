@@ -10,12 +10,12 @@ from collections.abc import Collection
 from typing import Final, Literal
 
 from peer.base.erasure import PLAIN
-from peer.base.remedies import names
+from peer.base.words import counted, names, with_verb
 from peer.reports.records import Coding, Reason
 from peer.reports.report import WorkerReport
 from peer.status import forecast
 from peer.status.members import Snapshot
-from peer.status.reasons import counted, span
+from peer.status.reasons import span
 from peer.status.seatmap import SeatMap
 from peer.status.spread import Margin, Spread
 from peer.status.standing import ACT, FINE, MIND
@@ -86,7 +86,7 @@ class Coded:
         if vacant := self._vacant():
             message = (
                 f"{self._code} needs {self.seatmap.width} peers, and {len(self.seatmap.spread.owners)} hold fragments:"
-                f" {counted(vacant, 'seat')} {'is' if vacant == 1 else 'are'} vacant"
+                f" {counted(vacant, 'seat is', 'seats are')} vacant"
             )
             found.append({"code": "seats_vacant", "message": message})
         if moving := self.moving():
@@ -101,7 +101,7 @@ class Coded:
             return "the peers have yet to confirm that all fragments are in their places" if waits else ""
         if misplaced := self._sum("misplaced"):
             what = "moved or recoded" if self._code else "turned into copies"
-            return f"{counted(misplaced, 'fragment')} {'is' if misplaced == 1 else 'are'} still to be {what}"
+            return f"{counted(misplaced, 'fragment is', 'fragments are')} still to be {what}"
         if absent := snapshot.with_misplaced & snapshot.non_voting:
             return f"fragments that were still to be moved may be only on {snapshot.named(absent)}"
         return f"misplaced fragments are still being looked for on {snapshot.named(snapshot.with_misplaced)}"
@@ -280,7 +280,7 @@ def afterwards(wanted: Epoch, seats: Seats, dead: Collection[str], by_machine: b
     elif len(holders.machines) > 1 and (most := max(holders.most.values())) > code.m:
         told += f", up to {most} fragments on one machine"
     if down := [one.name for one in wanted.members if one.id in holders.owners and one.id in dead]:
-        return f"{told}. {_may_fail(peers, machines)} while {names(down)} {'are' if down[1:] else 'is'} down."
+        return f"{told}. {_may_fail(peers, machines)} while {with_verb(down)} down."
     return f"{told}. {_may_fail(peers, machines).replace('another', 'a')}."
 
 

@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from typing import Final
 
 from peer.reports.records import Disk, Reason
 from peer.reports.report import DiskReport, Report
-from peer.status.standing import DISKS
+from peer.status.standing import DISK_CODES, DISKS
 from ring.members import Member
-
-CODES: Final = {"failed": "disk_failed", "not_mounted": "disk_not_mounted", "waiting": "disk_waiting"}
-"""The health code of each state of a disk that needs an operator."""
 
 
 class Disks:
@@ -41,7 +37,7 @@ class Disks:
                     self.others.setdefault((teller.zone, told["path"]), _disk(told))
 
     def ails(self, member: str) -> bool:
-        return member in self.of_member and self.of_member[member]["state"] in CODES
+        return member in self.of_member and self.of_member[member]["state"] in DISK_CODES
 
     def reasons(self) -> list[Reason]:
         """For disks whose member is in the ring: its copies are missing."""
@@ -50,7 +46,9 @@ class Disks:
 
     def warnings(self) -> list[Reason]:
         """For disks on which no copy is missing: their member was removed, or they never had one."""
-        ailing = [(machine, disk) for (machine, _), disk in self.others.items() if disk["state"] in CODES]
+        ailing = [
+            (machine, disk) for (machine, _), disk in self.others.items() if disk["state"] in DISK_CODES
+        ]
         return [_fault(machine, _dispensable(disk)) for machine, disk in ailing]
 
 
@@ -69,7 +67,7 @@ def _disk(told: DiskReport) -> Disk:
         "path": told["path"],
         "state": state,
         "word": DISKS.get(state, state),
-        "look": "act" if state == "failed" else "mind" if state in CODES or state == "new" else "fine",
+        "look": "act" if state == "failed" else "mind" if state in DISK_CODES or state == "new" else "fine",
         "problem": told["problem"],
         "remedy": told["remedy"],
     }
@@ -85,7 +83,7 @@ def _dispensable(disk: Disk) -> Disk:
 
 def _fault(machine: str, disk: Disk) -> Reason:
     message = f"{disk['path']} on {machine}: {trouble(disk)}"
-    found: Reason = {"code": CODES[disk["state"]], "message": message, "machine": machine}
+    found: Reason = {"code": DISK_CODES[disk["state"]], "message": message, "machine": machine}
     if remedy := disk["remedy"]:
         found["remedy"] = f"For {disk['path']} on {machine}: {remedy[0].lower()}{remedy[1:]}"
     return found

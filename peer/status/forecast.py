@@ -11,10 +11,10 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
+from peer.base.words import counted
 from peer.reports.records import Gain, Terms
 from peer.reports.report import Report
 from peer.status import room
-from peer.status.reasons import counted
 from ring.changes import ChangeRefused, zones_of
 from ring.epoch import Epoch
 from ring.members import ACTIVE

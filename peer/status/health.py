@@ -11,7 +11,8 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 
 from peer.base.addresses import address_text
-from peer.base.remedies import names, remedy
+from peer.base.remedies import remedy
+from peer.base.words import counted, with_verb
 from peer.replication.quorum import Owners
 from peer.reports import records
 from peer.reports.records import Health, Reason, Verdict
@@ -21,16 +22,14 @@ from peer.status.answers import CALLED_AT, intolerant
 from peer.status.coding import Coded
 from peer.status.losses import losses, with_losses
 from peer.status.members import Snapshot
-from peer.status.reasons import counted, reasons_of, warnings_of
+from peer.status.reasons import reasons_of, warnings_of
 from peer.status.seatmap import SeatMap
 from peer.status.service import failing_requests
 from peer.status.spread import Spread
-from peer.status.standing import LIVING, SKEW_S
+from peer.status.standing import DOWN, LIVING, is_skewed
 from ring.epoch import Epoch
 from ring.eviction import duration_text
 
-WORDS = {"left": "stopped"}
-"""Words for states of gossip whose names say little to an operator."""
 START = (
     "start the peers that are down: they find each other, even at new addresses. If they are running, restart this one"
     " with --join HOST:PEERPORT of one of them"
@@ -152,7 +151,7 @@ def verdict(
     if all(one["code"] != "no_failures_tolerated" for one in warnings):
         warnings += intolerant(word, tolerates)
     if (joining := machines.joining(snapshot)) and machines.absent(snapshot) <= snapshot.epoch.joining:
-        wait = f"Wait until {_with_verb(joining, 'has', 'have')} joined. Stop nothing meanwhile."
+        wait = f"Wait until {with_verb(joining, 'has', 'have')} joined. Stop nothing meanwhile."
         for one in (*reasons, *warnings):
             if one["code"] in OF_GROWTH:
                 one["remedy"] = wait
@@ -186,8 +185,7 @@ def _reasons(snapshot: Snapshot, coded: Coded | None, lost: int, majority: bool)
     epoch = snapshot.epoch
     if epoch.table.width < epoch.replicas:
         missing = epoch.replicas - epoch.table.width
-        needed = "1 more peer is" if missing == 1 else f"{missing} more peers are"
-        message = f"{needed} needed for full replication"
+        message = f"{counted(missing, 'more peer is', 'more peers are')} needed for full replication"
         reasons.append({"code": "too_few_peers", "message": message, "remedy": machines.grow(snapshot)})
     for name in machines.leaving(snapshot):
         message = f"{name} is leaving: it hands over its data, and then stops by itself"
@@ -195,10 +193,6 @@ def _reasons(snapshot: Snapshot, coded: Coded | None, lost: int, majority: bool)
     return with_losses(
         snapshot, reasons + moves(snapshot) + unhealed(snapshot) + reasons_of(snapshot.reports)
     )
-
-
-def _with_verb(some: list[str], one: str, many: str) -> str:
-    return f"{names(some)} {many if some[1:] else one}"
 
 
 def _outlook(snapshot: Snapshot, majority: bool) -> dict[str, str]:
@@ -233,7 +227,7 @@ def _down(snapshot: Snapshot, majority: bool) -> list[Reason]:
         if state in LIVING or snapshot.disks.ails(member.id) or (whole and member is not own[0]):
             continue
         unheard = state == "unknown"
-        words = f"has not been heard of since {me} started" if unheard else f"is {WORDS.get(state, state)}"
+        words = f"has not been heard of since {me} started" if unheard else f"is {DOWN.get(state, state)}"
         subject = member.zone if whole else member.name
         if not whole and (disk := snapshot.disks.of_member.get(member.id)):
             subject += f" ({disk['path']} on {member.zone})"
@@ -275,7 +269,7 @@ def _outdated(snapshot: Snapshot) -> list[Reason]:
 def _no_quorum(snapshot: Snapshot, partitions: int) -> Reason:
     """The reason for partitions without a majority. It names `atoll recover epoch` only if some of the missing peers
     are known to have lost their data already, because that command gives up what only the missing peers have."""
-    which = "1 partition has lost its" if partitions == 1 else f"{partitions:,} partitions have lost their"
+    which = counted(partitions, "partition has lost its", "partitions have lost their")
     todo = machines.regain(snapshot)
     message = f"{which} majority" + ("" if todo and snapshot.by_machine else f"; {START}")
     if forgetful := [member.name for member in snapshot.forgetful]:
@@ -296,7 +290,7 @@ def moves(snapshot: Snapshot) -> list[Reason]:
             f"the ring is being changed; new owners still have to merge {counted(left, 'partition replica')}"
         )
         if queued := machines.queued(snapshot):
-            message += f"; {_with_verb(queued, 'waits for its', 'wait for their')} turn to join"
+            message += f"; {with_verb(queued, 'waits for its', 'wait for their')} turn to join"
         found.append({"code": "ring_changing", "message": message})
     fetching = sum(info.get("fetching", 0) for info in healing)
     if fetching:
@@ -332,7 +326,7 @@ def _clocks(snapshot: Snapshot) -> list[Reason]:
 def _skews(snapshot: Snapshot) -> list[Reason]:
     """Unless most machines agree, any clock may be the wrong one, and the remedy names them all."""
     read = [one for one in snapshot.epoch.members if one.id in snapshot.skews]
-    off = [one for one in read if abs(snapshot.skews[one.id]) > SKEW_S]
+    off = [one for one in read if is_skewed(snapshot.skews[one.id])]
     zones, agreeing = {one.zone for one in read}, {one.zone for one in read if one not in off}
     found: list[Reason] = []
     for one in off:
@@ -393,7 +387,7 @@ def _missed(snapshot: Snapshot, healing: list[HealingReport]) -> list[Reason]:
         count for info in healing for owner, count in info.get("hints", {}).items() if snapshot.lives(owner)
     )
     if waiting:
-        what = "1 change has" if waiting == 1 else f"{waiting:,} changes have"
+        what = counted(waiting, "change has", "changes have")
         message = f"{what} not reached every owner yet; the owners that were away fetch what they missed"
         found.append({"code": "changes_missed", "message": message})
     if snapshot.hints_dropped:

@@ -11,15 +11,16 @@ import logging
 from typing import NoReturn
 
 from peer.base.failures import caught
+from peer.base.words import counted
 from peer.errors import AtollError
 from peer.replication.replica import Replica
 from peer.reports.records import Coding, Health, Level
 from peer.status.cluster import ClusterView
-from peer.status.disks import CODES, trouble
+from peer.status.disks import trouble
 from peer.status.health import skew_of
 from peer.status.journal import CLOCK, DISK, ERROR, INFO, REPAIR, RING, WARNING, Journal
 from peer.status.members import Snapshot
-from peer.status.standing import SKEW_S
+from peer.status.standing import DISK_CODES, is_skewed
 
 log = logging.getLogger(__name__)
 
@@ -79,7 +80,7 @@ class HealthJournal:
             return
         why = [reason["message"] for reason in told["reasons"]]
         left = len(why) - REASONS_MOST
-        more = "" if left <= 0 else "; and 1 more reason" if left == 1 else f"; and {left} more reasons"
+        more = f"; and {counted(left, 'more reason')}" if left > 0 else ""
         message = (
             f"the cluster is {self._word}" + (": " if why else "") + "; ".join(why[:REASONS_MOST]) + more
         )
@@ -109,7 +110,7 @@ class HealthJournal:
         }
         disks |= snapshot.disks.others
         for place, disk in disks.items():
-            where, code = f"{place[1]} on {place[0]}", CODES.get(disk["state"])
+            where, code = f"{place[1]} on {place[0]}", DISK_CODES.get(disk["state"])
             if code and self._ailing.get(place) != code:
                 self._ailing[place] = code
                 level: Level = ERROR if disk["state"] == "failed" else WARNING
@@ -137,10 +138,10 @@ class HealthJournal:
         """Write one entry when a clock's skew begins to exceed SKEW_S, and one when it is measured within SKEW_S again."""
         names = {member.id: member.name for member in snapshot.epoch.members}
         for member, skew_s in snapshot.skews.items():
-            if abs(skew_s) > SKEW_S and member not in self._skewed and member in names:
+            if is_skewed(skew_s) and member not in self._skewed and member in names:
                 self._skewed[member] = names[member]
                 message = f"the clock of {names[member]} is {skew_of(skew_s)}"
                 self._journal.note(WARNING, CLOCK, "clock_skew", message)
-            elif abs(skew_s) <= SKEW_S and (name := self._skewed.pop(member, None)):
+            elif not is_skewed(skew_s) and (name := self._skewed.pop(member, None)):
                 self._journal.note(INFO, CLOCK, "clock_right", f"the clock of {name} is right again")
         self._skewed = {member: name for member, name in self._skewed.items() if member in names}

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
-from peer.base import remedies
 from peer.base.lanes import Lane
+from peer.base.words import counted, names
 from peer.errors import Invalid, NotFound
 from peer.objects.heads import Head
 from peer.objects.layout import Piece, Pieces
@@ -23,7 +23,6 @@ from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from peer.reports import records
 from peer.status.members import Snapshot
-from peer.status.reasons import counted
 from peer.status.standing import ACT, FINE, MIND
 from ring.hashing import partition_of
 
@@ -165,23 +164,23 @@ class Lookup:
                 if self._replica.may_be_alive(member):
                     wanted.setdefault(member, []).append(name)
         polls = []
-        for member, names in wanted.items():
-            poll = Poll(self._replica.env, self._replica.send, (HOLDS, 0, names), [member], ASK_S)
-            polls.append((names, poll, poll.run()))
+        for member, asked in wanted.items():
+            poll = Poll(self._replica.env, self._replica.send, (HOLDS, 0, asked), [member], ASK_S)
+            polls.append((asked, poll, poll.run()))
         held: dict[tuple[str, bytes], bool] = {}
-        for names, poll, ended in polls:
+        for asked, poll, ended in polls:
             await ended
             for member, reply in poll.oks:
-                held |= {(member, name): bool(here) for name, here in zip(names, reply[1], strict=False)}
+                held |= {(member, name): bool(here) for name, here in zip(asked, reply[1], strict=False)}
         return held
 
-    async def _located(self, names: Sequence[bytes]) -> dict[bytes, Located]:
+    async def _located(self, chunks: Sequence[bytes]) -> dict[bytes, Located]:
         """Ask the holders of these chunks for their fragments; all members while fragments may be misplaced. One that is
         silent is not asked again."""
         replica, found, silent = self._replica, dict[bytes, Located](), set[str]()
-        for at in range(0, len(names) if replica.epoch.has_fragments else 0, LOCATED_AT_ONCE):
+        for at in range(0, len(chunks) if replica.epoch.has_fragments else 0, LOCATED_AT_ONCE):
             epoch, polls = replica.epoch, []
-            for name in names[at : at + LOCATED_AT_ONCE]:
+            for name in chunks[at : at + LOCATED_AT_ONCE]:
                 members: Iterable[str] = (member.id for member in epoch.everybody)
                 if epoch.seats is not None and not epoch.unsettled:
                     members = epoch.holders(partition_of(name, epoch.partition_power))
@@ -227,7 +226,7 @@ def with_fragments(chunk: records.Chunk, snapshot: Snapshot, located: Located) -
     if seated and in_seats == len(seated):
         standing = {"word": str(epoch.code), "look": FINE}
     elif copies:
-        word = ("1 copy" if copies == 1 else f"{copies} copies") + (", to be coded" if seated else "")
+        word = counted(copies, "copy", "copies") + (", to be coded" if seated else "")
         word += _stand_ins(chunk, epoch.table.owners(partition))
         standing = {"word": word, "look": FINE if copies >= epoch.table.width else MIND}
     elif not readable:
@@ -247,7 +246,7 @@ def _stand_ins(chunk: records.Chunk, owners: Collection[str]) -> str:
     """Says why more peers are listed than there are copies; "" unless others keep copies for owners."""
     away = [one["name"] for one in chunk["copies"] if one["id"] in owners and not one["holds"]]
     others = sum(one["id"] not in owners for one in chunk["copies"] if one["holds"])
-    return f" ({min(others, len(away))} in place of {remedies.names(away)})" if away and others else ""
+    return f" ({min(others, len(away))} in place of {names(away)})" if away and others else ""
 
 
 def _copy(snapshot: Snapshot, member: str, holds: bool | None) -> records.ChunkCopy:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from peer.base.times import iso_time
+from peer.base.words import counted
 from peer.replication.healing.scrub import Scrub
 from peer.reports.records import Losses, Reason
 from peer.reports.report import LossReport, Report
 from peer.status.members import Snapshot
-from peer.status.reasons import counted
 
 IF_IT_STAYS = 'If this stays although all peers answer, see "A file cannot be read" in docs/troubleshoot.md.'
 

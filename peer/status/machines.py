@@ -12,11 +12,10 @@ from shlex import quote
 from typing import Final
 
 from peer.base.addresses import is_loopback
-from peer.base.remedies import names
+from peer.base.words import counted, with_verb
 from peer.reports.records import Machine, Node, Reason
 from peer.status.coding import Coded
 from peer.status.members import Snapshot
-from peer.status.reasons import counted
 from peer.status.spread import Spread
 from peer.status.standing import ACT, FINE, MIND
 from ring.changes import too_few_for
@@ -314,9 +313,10 @@ def _sharing(spread: Spread, copies: int) -> str:
 def afterwards(wanted: Epoch, dead: Collection[str]) -> str:
     """Where the copies lie once the ring is `wanted`, and what may fail then if `dead` members are still dead."""
     spread, copies = Spread.after(wanted), wanted.table.width
-    some = "1 copy" if copies == 1 else f"{copies} copies"
-    keep = "keeps" if len(spread.machines) == 1 else "keep"
-    told = f"Afterwards {counted(len(spread.machines), 'machine')} {keep} {some} of everything"
+    some = counted(copies, "copy", "copies")
+    told = (
+        f"Afterwards {counted(len(spread.machines), 'machine keeps', 'machines keep')} {some} of everything"
+    )
     if len(spread.machines) > 1 and (most := max(spread.most.values())) > 1:
         told += f", {most} of them on one machine"
     if (machines := spread.margin(dead).machines) > 0:
@@ -324,5 +324,5 @@ def afterwards(wanted: Epoch, dead: Collection[str]) -> str:
     if copies > 2 and (
         down := [one.name for one in wanted.members if one.id in spread.owners and one.id in dead]
     ):
-        return f"{told}. No machine may fail while {names(down)} {'is' if len(down) == 1 else 'are'} down."
+        return f"{told}. No machine may fail while {with_verb(down)} down."
     return f"{told}. {'A disk may fail, but no machine' if copies > 2 else 'Nothing may fail'}."

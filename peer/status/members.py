@@ -15,7 +15,7 @@ from statistics import median_low
 from typing import cast
 
 from peer.base.addresses import address_text
-from peer.base.remedies import names
+from peer.base.words import names
 from peer.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
 from peer.replication.agreement.levels import READS
@@ -258,7 +258,11 @@ class Snapshot:
         return bool(self.disks.of_member) or 1 < len(self.machines) < len(self.epoch.members)
 
     def named(self, ids: Collection[str]) -> str:
-        """These members as a phrase, with a machine in place of all its members, and a path for a member on a disk."""
+        """`subjects` as a phrase."""
+        return names(self.subjects(ids))
+
+    def subjects(self, ids: Collection[str]) -> list[str]:
+        """The names of these members, with a machine in place of all its members, and a path for a member on a disk."""
         words = []
         for machine, members in self.machines.items():
             some = [member for member in members if member.id in ids]
@@ -268,10 +272,8 @@ class Snapshot:
             for member in some:
                 disk = self.disks.of_member.get(member.id)
                 words.append(f"{disk['path']} on {machine}" if disk else member.name)
-        return names(
-            words
-            + [one.name for one in self.epoch.everybody if one.id in ids and one not in self.epoch.members]
-        )
+        former = [one for one in self.epoch.everybody if one.id in ids and one not in self.epoch.members]
+        return words + [one.name for one in former]
 
     # --- all of them
 

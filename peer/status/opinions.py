@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
-from peer.base.remedies import names
+from peer.base.words import names
 from peer.status.standing import DOWN, LIVING
 
 if TYPE_CHECKING:

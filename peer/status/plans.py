@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
+from peer.base.words import counted
+
 if TYPE_CHECKING:
     from peer.reports.records import Node, RingChange
 
@@ -47,6 +49,6 @@ def _afterwards(nodes: Sequence[Node], replicas: int, leaving: Collection[str]) 
         for node in nodes
     )
     copies = min(replicas, staying)
-    some = "1 peer keeps" if staying == 1 else f"{staying:,} peers keep"
-    many = "1 copy" if copies == 1 else f"{copies} copies"
+    some = counted(staying, "peer keeps", "peers keep")
+    many = counted(copies, "copy", "copies")
     return f"Afterwards {some} {many} of everything, of which {max(0, (copies - 1) // 2)} may fail."

@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from peer.base.times import iso_time
+from peer.base.words import counted
 from peer.reports.records import Certificate, Reason
 from peer.reports.report import Backlog, Fault, Report
-from peer.status.answers import HANGS_FOR
 
 Reported = tuple[str, Report, Iterable[str]]
 """A peer's name, what it reports about itself ({} if it did not answer just now), and its flags in gossip."""
@@ -63,7 +63,7 @@ def warnings_of(reports: Iterable[Reported]) -> list[Reason]:
         if slow := condition.get("slow"):
             which = f"disk of {slow['disk']}" if slow.get("disk") else "disk"
             if silent_s := slow.get("silent_s"):
-                how = f"{HANGS_FOR} {silent_s:g} s; writes wait"
+                how = f"has not answered for {silent_s:g} s; writes wait"
             else:
                 how = f"slow ({slow['operation']} {slow['took_s']:g} s)"
             found.append(_sentence("disk_slow", name, f"{name}: {which} {how}"))
@@ -81,6 +81,13 @@ def warnings_of(reports: Iterable[Reported]) -> list[Reason]:
         if why := lacks_master(info):
             found.append(_sentence("encryption_key", name, f"{name}: {why}"))
     return found + _refusing(reports)
+
+
+def hanging(reports: Iterable[Reported]) -> list[str]:
+    """The peers whose disk does not answer at all. Their warning has the code of a disk that is only slow."""
+    return [
+        name for name, info, _ in reports if (info.get("condition", {}).get("slow") or {}).get("silent_s")
+    ]
 
 
 def _refusing(reports: Iterable[Reported]) -> list[Reason]:
@@ -154,11 +161,6 @@ def _gossip(flag: str, flags: Iterable[str]) -> str:
     """Return "reported in gossip" if `flag` is in `flags`, else "". It stands in for the cause of a fault while the
     peer's own report, which may be a second older, does not have it."""
     return "reported in gossip" if flag in flags else ""
-
-
-def counted(number: int, noun: str) -> str:
-    """A number with its noun: "1 chunk", "2,000 chunks"."""
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
 def span(seconds: float) -> str:

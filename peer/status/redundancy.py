@@ -8,16 +8,18 @@ time is given only while data moves. With a code no number is given, because eac
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
-from typing import Literal
+from collections import Counter
+from collections.abc import Collection, Mapping
+from typing import Literal, NamedTuple
 
-from peer.base.remedies import listed, several
+from peer.base.words import counted, listed, names
 from peer.reports import records
-from peer.reports.report import HealingReport, Report, WorkerReport
+from peer.reports.report import WorkerReport
 from peer.status import work
 from peer.status.coding import Coded
+from peer.status.health import unhealed
+from peer.status.members import Snapshot
 from peer.status.reasons import read_only, span
-from ring.epoch import Epoch
 
 CATCHING_UP = ("hints", "anti-entropy", "recovery")
 MOVING = ("transition", "anti-entropy")
@@ -28,37 +30,39 @@ POLL_S = 5.0
 """A peer asks the others at least this often for changes that they keep for it."""
 
 
+class Lack(NamedTuple):
+    """Why copies are missing. `objects` lack one: an estimate, 0 if unknown; after damage it counts chunks or rows."""
+
+    message: str
+    objects: int = 0
+    left_s: float | None = None
+
+
 class Redundancy:
     """Compares the copies that the ring requires with what the living peers report."""
 
-    def __init__(
-        self, epoch: Epoch, dead: Collection[str], behind: Collection[str], infos: Mapping[str, Report], unhealed: bool,
-        silent: Collection[str] = (), named: Callable[[Collection[str]], str] | None = None, coded: Coded | None = None,
-        removable: bool = False,
-    ) -> None:  # fmt: skip
-        """Members are given by id. `behind`: living members that may lack data. `silent`: living members that did not
-        answer just now; only those in `behind` count. `infos`: what each living member last reported. `unhealed`:
-        whether `health.unhealed` finds a reason. `named` puts members into words, if not by their own names.
-        `removable`: whether the cluster can go on without the dead."""
+    def __init__(self, snapshot: Snapshot, coded: Coded | None = None, removable: bool = False) -> None:
+        """`removable`: whether the cluster can go on without the dead."""
+        self._snapshot, self._epoch = snapshot, snapshot.epoch
         self._back = "back or removed" if removable else "back"
-        self._names = named or self._own_names
-        self._epoch = epoch
         self._coded = coded
         self._one = "one of their copies" if coded is None else "a copy or a fragment"
-        self._dead = frozenset(dead)
-        self._behind = frozenset(behind)
-        self._infos = infos
-        self._unhealed = unhealed
-        self._silent = self._behind.intersection(silent)
-        self._told: dict[str, HealingReport] = {
-            member: info.get("healing", {}) for member, info in infos.items()
-        }
-        self._partitions = 1 << epoch.partition_power
-        self._per_partition = self._mean()
+        self._told = {member.id: snapshot.healing(member.id) for member in snapshot.living}
+        self._partitions = 1 << self._epoch.partition_power
+        self._per_partition = self._sum("objects") / some if (some := self._sum("counted")) else 0.0
         self.objects = round(self._per_partition * self._partitions)
 
     def to_map(self) -> records.Redundancy:
-        lacking, left_s, message = self._judge()
+        """Only the worst cause is reported."""
+        message, lacking, left_s = (
+            self._of_the_dead()
+            or self._of_misplaced()
+            or self._of_moves()
+            or self._of_those_behind()
+            or self._of_damage()
+            or self._of_few_peers()
+            or Lack("")
+        )
         copies = "copy" if self._epoch.replicas == 1 else f"{self._epoch.replicas} copies"
         whole = f"is whole: {self._epoch.code}" if self._epoch.code else f"has its {copies}"
         return {
@@ -69,129 +73,82 @@ class Redundancy:
             "message": message or f"Every object {whole}.",
         }
 
-    def _judge(self) -> tuple[int, float | None, str]:
-        """How many objects lack a copy, for how many more seconds (None if unknown), and a sentence about it, "" if all
-        copies are there. Only the worst cause is reported. The number is an estimate, and 0 if it is unknown; for
-        damage it counts chunks or rows."""
-        for look in (
-            self._of_the_dead,
-            self._of_misplaced,
-            self._of_moves,
-            self._of_those_behind,
-            self._of_damage,
-            self._of_few_peers,
-            self._of_vacant_seats,
-        ):
-            found = look()
-            if found is not None:
-                return found
-        return 0, None, ""
-
     # --- reasons why copies are missing, the worst first
 
-    def _of_the_dead(self) -> tuple[int, float | None, str] | None:
-        """(objects that lack a copy, seconds left, sentence) for copies whose owners are dead; None if there are none.
-        While the ring is being changed, a dead member that only the new ring has does not count. The seconds are None
-        unless a change under way removes all the dead."""
-        before = self._epoch.previous
+    def _of_the_dead(self) -> Lack | None:
+        """Copies whose owners are dead. No time is given unless a change under way removes all the dead."""
+        before, dead = self._epoch.previous, self._snapshot.dead
         # A member that only the new ring has is still taking over its first partitions: no copy is missing with it.
-        dead = self._dead if before is None else self._dead.intersection(before.member_ids)
+        dead = dead if before is None else dead.intersection(before.member_ids)
         if not dead:
             return None
         hit = sum(not dead.isdisjoint(self._owners(partition)) for partition in range(self._partitions))
         if not hit:
             return None  # they own nothing
-        merging = self._sum("merging")
         if self._epoch.kind == "joint" and dead.isdisjoint(self._epoch.table.member_ids):
             # the new ring has none of the dead members: others take their places
-            hit = min(hit, merging) if merging else hit
-            return self._lacking(self._objects_in(hit), self._left(MOVING), self._epoch_members())
-        names = self._names(dead)
-        they = "are" if several(names) else "is"
-        lacking = self._objects_in(hit)
-        message = f"{self._subject(lacking)} lack {self._one} until {names} {they} {self._back}."
-        return lacking, None, message
+            hit = min(hit, self._sum("merging") or hit)
+            return self._lacking(self._objects_in(hit), self._left(), self._told)
+        lacking, until = self._objects_in(hit), self._with_verb(dead, "is", "are")
+        return Lack(f"{self._subject(lacking)} lack {self._one} until {until} {self._back}.", lacking)
 
-    def _of_misplaced(self) -> tuple[int, float | None, str] | None:
+    def _of_misplaced(self) -> Lack | None:
         if self._coded is None or not self._coded.moving():
             return None
         message = "Until all fragments are in their places, it is not known whether any are missing."
-        return 0, self._coded.left_s(), message
+        return Lack(message, left_s=self._coded.left_s())
 
-    def _of_moves(self) -> tuple[int, float | None, str] | None:
-        """(objects that lack a copy, seconds left, sentence) for copies that new owners still have to get; None if no
-        data moves and the ring is not being changed."""
+    def _of_moves(self) -> Lack | None:
+        """Copies that new owners still have to get."""
         merging, fetching = self._sum("merging"), self._sum("fetching")
         if not (merging or fetching or self._epoch.kind == "joint"):
             return None
-        lacking, left_s = self._objects_in(max(merging, fetching)), self._left(MOVING)
+        lacking, left_s = self._objects_in(max(merging, fetching)), self._left()
         what = f"{self._subject(lacking)} are still to be copied to their new owners"
-        return lacking, left_s, f"{what}{self._time_left(left_s, self._epoch_members())}."
+        return Lack(f"{what}{self._time_left(left_s, self._told)}.", lacking, left_s)
 
-    def _of_those_behind(self) -> tuple[int, float | None, str] | None:
-        """(objects that lack a copy, seconds left, sentence) for living members that are behind or silent, or for which
-        hints wait; None if there are none. Each hint counts as one object, up to the estimated number of all objects;
-        without hints the number is 0."""
-        waiting = {target: count for target, count in self._waiting().items() if count}
-        if not (self._behind or waiting):
+    def _of_those_behind(self) -> Lack | None:
+        """Living members that are behind or silent, or for which hints wait. Each hint counts as one object, up to the
+        estimated number of all objects; without hints the number is 0."""
+        hints = sum((Counter(told.get("hints", {})) for told in self._told.values()), Counter[str]())
+        waiting = {target: count for target, count in hints.items() if target in self._told}
+        if not (members := self._snapshot.behind.union(waiting)):
             return None
-        members = self._behind | set(waiting)
-        left_s = self._catch_up_s(waiting)
-        if waiting:
-            return self._lacking(
-                min(sum(waiting.values()), self.objects or sum(waiting.values())), left_s, members
-            )
-        if self._silent:
-            they = "do" if several(self._names(self._silent)) else "does"
-            message = f"{self._names(self._silent)} {they} not answer, so it is not known which copies exist."
-            return 0, None, message
-        names = self._names(members)
-        they = "are" if several(names) else "is"
-        return (
-            0,
-            left_s,
-            f"{names} may lack copies, and {they} comparing with the others{self._time_left(left_s, members)}.",
-        )
+        left_s = self._catch_up_s(members, waiting)
+        if changes := sum(waiting.values()):
+            return self._lacking(min(changes, self.objects or changes), left_s, members)
+        if silent := members.intersection(self._snapshot.silent):
+            who = self._with_verb(silent, "does", "do")
+            return Lack(f"{who} not answer, so it is not known which copies exist.")
+        who = self._with_verb(members, "may lack copies, and is", "may lack copies, and are")
+        return Lack(f"{who} comparing with the others{self._time_left(left_s, members)}.", left_s=left_s)
 
-    def _of_damage(self) -> tuple[int, float | None, str] | None:
-        """(count, None, sentence) for faults that need repair; None if `unhealed` is False. The count is that of
-        damaged or missing chunks, or else that of damaged rows. It is 0 for any other fault."""
-        if not self._unhealed:
+    def _of_damage(self) -> Lack | None:
+        """Faults that need repair. It counts damaged or missing chunks, or else damaged rows, and no other fault."""
+        if not unhealed(self._snapshot):
             return None
         chunks, rows = self._sum("missing") + self._sum("damaged"), self._sum("damaged_rows")
-        if rows and not chunks:
-            what = "1 row of metadata is damaged" if rows == 1 else f"{rows:,} rows of metadata are damaged"
-            return rows, None, f"{what}; other peers have good copies{self._pauses(self._epoch_members())}."
-        if not chunks:
-            return 0, None, f"Some objects may lack {self._one}; all peers compare what they hold."
-        mended = "copy; it is fetched" if self._coded is None else "copy or fragment; it is restored"
-        what = "1 chunk lacks" if chunks == 1 else f"{chunks:,} chunks lack"
-        return (
-            chunks,
-            None,
-            f"{what} a good {mended} from the others{self._pauses(self._epoch_members())}.",
-        )
+        if chunks:
+            mended = "copy; it is fetched" if self._coded is None else "copy or fragment; it is restored"
+            what = counted(chunks, "chunk lacks", "chunks lack")
+            return Lack(f"{what} a good {mended} from the others{self._pauses(self._told)}.", chunks)
+        if rows:
+            what = counted(rows, "row of metadata is", "rows of metadata are")
+            return Lack(f"{what} damaged; other peers have good copies{self._pauses(self._told)}.", rows)
+        return Lack(f"Some objects may lack {self._one}; all peers compare what they hold.")
 
-    def _of_few_peers(self) -> tuple[int, float | None, str] | None:
-        """(all objects, None, sentence) if there are fewer owners than replicas; else None."""
-        epoch = self._epoch
-        if epoch.table.width >= epoch.replicas:
-            return None
-        message = f"Every object has {epoch.table.width} of {epoch.replicas} copies: more peers are needed."
-        return self.objects, None, message
-
-    def _of_vacant_seats(self) -> tuple[int, float | None, str] | None:
-        if (seats := self._epoch.seats) is None or not seats.vacant:
-            return None
-        message = f"Large objects have {len(seats.member_ids)} of {seats.code.width} fragments: more peers are needed."
-        return 0, None, message
+    def _of_few_peers(self) -> Lack | None:
+        """Fewer owners than replicas, or vacant seats."""
+        width, replicas, needed = self._epoch.table.width, self._epoch.replicas, "more peers are needed"
+        if width < replicas:
+            return Lack(f"Every object has {width} of {replicas} copies: {needed}.", self.objects)
+        if (seats := self._epoch.seats) is not None and seats.vacant:
+            return Lack(
+                f"Large objects have {len(seats.member_ids)} of {seats.code.width} fragments: {needed}."
+            )
+        return None
 
     # --- numbers
-
-    def _mean(self) -> float:
-        """Mean number of objects in a partition; 0 until a peer has counted its own."""
-        counted = self._sum("counted")
-        return self._sum("objects") / counted if counted else 0.0
 
     def _sum(
         self, what: Literal["merging", "fetching", "missing", "damaged", "damaged_rows", "objects", "counted"]
@@ -209,34 +166,25 @@ class Redundancy:
         """The estimated number of objects in this number of partitions; at most that of all objects."""
         return 0 if self._coded else round(self._per_partition * min(partitions, self._partitions))
 
-    def _waiting(self) -> dict[str, int]:
-        """Living member -> number of hints that living members keep for it."""
-        found: dict[str, int] = {}
-        for told in self._told.values():
-            for target, count in told.get("hints", {}).items():
-                if target in self._infos:
-                    found[target] = found.get(target, 0) + count
-        return found
-
-    def _workers(self, member: str, names: Collection[str]) -> list[WorkerReport]:
+    def _workers(self, member: str, kinds: Collection[str]) -> list[WorkerReport]:
         """The reported status of each of a member's workers that has one of these names."""
-        return [one for one in self._told.get(member, {}).get("workers", ()) if one.get("name") in names]
+        return [one for one in self._told.get(member, {}).get("workers", ()) if one.get("name") in kinds]
 
-    def _left(self, names: Collection[str]) -> float | None:
-        """Seconds until no peer merges or fetches; None if one cannot tell. If a peer is too old to say, the workers with
-        these `names` count, although their queues also hold routine comparisons."""
+    def _left(self) -> float | None:
+        """Seconds until no peer merges or fetches; None if one cannot tell. If a peer is too old to say, the workers in
+        MOVING count, although their queues also hold routine comparisons."""
         moving = [told for told in self._told.values() if told.get("merging") or told.get("fetching")]
         if all("moving_s" in told for told in moving):
             times = [left_s for told in moving if (left_s := told["moving_s"]) is not None]
             return max(times, default=None) if len(times) == len(moving) else None
-        return work.left_s(one for member in self._told for one in self._workers(member, names))
+        return work.left_s(one for member in self._told for one in self._workers(member, MOVING))
 
-    def _catch_up_s(self, waiting: Mapping[str, int]) -> float | None:
-        """Estimated seconds until no member is behind, and all hints in `waiting` (from `_waiting`) are delivered. None
+    def _catch_up_s(self, members: Collection[str], waiting: Mapping[str, int]) -> float | None:
+        """Estimated seconds until none of `members` is behind, and all hints in `waiting` are delivered. None
         if one of these members is blocked (`_stuck`), or has work without an estimate, or if there is no such member.
         Up to FEW_HINTS without an estimate count as POLL_S."""
         left = []
-        for member in self._behind | set(waiting):
+        for member in members:
             if self._stuck(member):
                 return None
             workers = self._workers(member, CATCHING_UP)
@@ -245,22 +193,17 @@ class Redundancy:
             if waiting.get(member) and rate > 0:
                 told.append(waiting[member] / rate)
             unknown = any(one.get("queue") and one.get("left_s") is None for one in workers)
-            if unknown or (not told and (member in self._behind or waiting[member] > FEW_HINTS)):
+            if unknown or (not told and (member in self._snapshot.behind or waiting[member] > FEW_HINTS)):
                 return None
             left.append(max(told, default=POLL_S))
         return max(left, default=None)
 
     # --- words
 
-    def _lacking(
-        self, lacking: int, left_s: float | None, members: Collection[str]
-    ) -> tuple[int, float | None, str]:
-        """(`lacking`, `left_s`, a sentence that so many objects lack a copy). The sentence ends with the time left, or
-        with why some of `members` cannot fetch the copies."""
-        return (
-            lacking,
-            left_s,
-            f"{self._subject(lacking)} lack {self._one}{self._time_left(left_s, members)}.",
+    def _lacking(self, lacking: int, left_s: float | None, members: Collection[str]) -> Lack:
+        """That so many objects lack a copy, with the time left, or with why some of `members` cannot fetch them."""
+        return Lack(
+            f"{self._subject(lacking)} lack {self._one}{self._time_left(left_s, members)}.", lacking, left_s
         )
 
     def _subject(self, lacking: int) -> str:
@@ -287,19 +230,21 @@ class Redundancy:
     def _stuck(self, member: str) -> str:
         """Why a member cannot fetch missing copies, by its report: its disk is read-only or full, or a worker in
         CATCHING_UP or MOVING is paused. Returns "" otherwise."""
-        name = self._names([member])
-        if read_only(self._infos.get(member, {})):
+        name, info = names(self._subjects([member])), self._snapshot.info(member)
+        if read_only(info):
             return f"the disk of {name} takes no writes"
-        if self._infos.get(member, {}).get("full"):
+        if info.get("full"):
             return f"the disk of {name} is full"
         if any(one.get("state") == "paused" for one in self._workers(member, {*CATCHING_UP, *MOVING})):
             return f"healing is paused on {name}"
         return ""
 
-    def _epoch_members(self) -> list[str]:
-        """The ids of the living members of the ring."""
-        return [member.id for member in self._epoch.members if member.id in self._infos]
+    def _subjects(self, ids: Collection[str]) -> list[str]:
+        if self._snapshot.by_machine:
+            return self._snapshot.subjects(ids)
+        return sorted(member.name for member in self._epoch.everybody if member.id in ids)
 
-    def _own_names(self, ids: Collection[str]) -> str:
-        """The sorted names of these members as a phrase: "a, b and c". Ids that the epoch does not know are left out."""
-        return listed(sorted(member.name for member in self._epoch.everybody if member.id in ids))
+    def _with_verb(self, ids: Collection[str], one: str, many: str) -> str:
+        """Peers are all named, unless the cluster is shown by machine."""
+        some = self._subjects(ids)
+        return f"{(names if self._snapshot.by_machine else listed)(some)} {many if some[1:] else one}"

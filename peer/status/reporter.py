@@ -11,11 +11,11 @@ from typing import NoReturn
 
 from peer.base.addresses import address_text
 from peer.base.failures import caught
+from peer.base.words import counted
 from peer.membership.service import MemberView
 from peer.reports.records import Certificate, Condition, Level
 from peer.reports.report import Report, WorkerReport
 from peer.status.journal import DAMAGE, DISK, ERROR, INFO, MEMBERSHIP, PROCESS, REPAIR, RING, WARNING, Journal
-from peer.status.reasons import counted
 from ring.epoch import Epoch
 
 LOOK_S = 1.0
@@ -74,8 +74,7 @@ class Reporter:
         before, self._epoch = self._epoch, epoch
         number = f"epoch {epoch.generation}.{epoch.number}"
         what = [] if before is None else changes(before, epoch)
-        members = "1 member" if len(epoch.members) == 1 else f"{len(epoch.members)} members"
-        settled = f"the ring is settled ({number}, {members})"
+        settled = f"the ring is settled ({number}, {counted(len(epoch.members), 'member')})"
         message = f"the ring is being changed ({number})" if epoch.kind == "joint" else settled
         message += f": {'; '.join(what)}" if what else ""
         self._journal.note(INFO, RING, f"ring_{epoch.kind}", message, what)

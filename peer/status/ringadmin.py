@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
-from peer.base.remedies import names
+from peer.base.words import names
 from peer.errors import Invalid, NotFound
 from peer.replication.agreement.levels import READS
 from peer.replication.agreement.proposals import RingRefused

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from typing import Literal
 
 from peer.base.buffers import BufferStats
-from peer.base.remedies import listed
+from peer.base.words import listed
 from peer.reports.records import Reason
 from peer.reports.report import Report, ServiceReport
 from peer.status.reasons import Reported

@@ -33,6 +33,8 @@ DISKS: Final = {
     "left": "removed",
 }
 """Words for the states of a disk on which no member answers."""
+DISK_CODES: Final = {"failed": "disk_failed", "not_mounted": "disk_not_mounted", "waiting": "disk_waiting"}
+"""The health code of each state of a disk that needs an operator."""
 SKEW_S: Final = 5.0
 """A clock that differs from the others by more than this is reported."""
 FILLING, NEARLY_FULL = 0.85, 0.95
@@ -52,7 +54,7 @@ def standing_of(node: NodeFacts) -> Standing:
         "look": look,
         "down": node.get("state") not in LIVING or ailing(node),
         "space": None if part is None else space_of(part),
-        "clock": None if skew_s is None else MIND if abs(skew_s) > SKEW_S else FINE,
+        "clock": None if skew_s is None else MIND if is_skewed(skew_s) else FINE,
     }
 
 
@@ -71,7 +73,11 @@ def used_part(node: NodeFacts) -> float | None:
 
 def ailing(node: NodeFacts) -> bool:
     """Whether its supervisor says that it cannot run on its disk. Gossip takes some seconds longer to notice."""
-    return "disk" in node and node["disk"]["state"] in ("failed", "not_mounted", "waiting")
+    return "disk" in node and node["disk"]["state"] in DISK_CODES
+
+
+def is_skewed(skew_s: float) -> bool:
+    return abs(skew_s) > SKEW_S
 
 
 def space_of(used_part: float) -> Look:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
-from peer.base.remedies import names
+from peer.base.words import names
 from peer.status.standing import ACT, FINE, MIND
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ BASE = ("peer.errors", "peer.base", "peer.reports")
 
 JUDGES = tuple(f"peer.status.{module}" for module in ("answers", "standing", "opinions", "work", "plans"))
 """Pure judgements of the cluster's state, which clients also apply to the answers of older peers."""
-FOR_CLIENTS = ("peer.reports", "peer.base.rootkey", *JUDGES)
+FOR_CLIENTS = ("peer.reports", "peer.base.words", "peer.base.rootkey", *JUDGES)
 
 BELOW_REPLICATION = ("ring", *BASE, "peer.jobs", "peer.storage.records")
 REPLICATION_BASE = tuple(

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from textual.pilot import Pilot
 from textual.widgets import Static
 
-from peer.base.remedies import names
+from peer.base.words import names
 from peer.client import Event
 from tests.support.tui_canned import JSON, PEERS, TERMINALS, healthy_events, play, screen, tell
 from tui import reading

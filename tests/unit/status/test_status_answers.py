@@ -6,9 +6,10 @@ from typing import Any
 
 import pytest
 
-from peer.base.remedies import REMEDIES, names, remedy
+from peer.base.remedies import REMEDIES, remedy
+from peer.base.words import names
 from peer.status.answers import BY_ITSELF, CALLED_AT, PAUSED, answers_of, judged
-from peer.status.reasons import warnings_of
+from peer.status.reasons import hanging, warnings_of
 
 WHOLE = "Every object has its 3 copies."
 
@@ -233,9 +234,10 @@ def test_no_healing_is_promised_while_a_disk_hangs(silent_s: int) -> None:
     lacking = {"whole": False, "lacking": 1, "objects": 9, "left_s": 10.0, "message": "x"}
     nodes = node(1), node(2), node(3) | {"disk": {"path": "/mnt/disk3", "state": "member"}}
     warnings = warnings_of([("peer-3", slow, ())])
-    told = answers_of(
-        cluster(*nodes, codes=(("catching_up", "peer-3"),), redundancy=lacking, warnings=warnings)
+    facts = cluster(
+        *nodes, codes=(("catching_up", "peer-3"),), redundancy=lacking, warnings=warnings, tolerates=1
     )
+    told = judged(facts, hanging=hanging([("peer-3", slow, ())]))["summary"]
     check = "Check the disk of peer-3 (/mnt/disk3), and what else uses it."
     assert (told["title"], told["answers"][3]["answer"], told["advice"]) == (
         ("Working, with a disk that hangs", "Not yet", [check])

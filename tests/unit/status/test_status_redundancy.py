@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+from peer.status.members import Snapshot
 from peer.status.redundancy import Redundancy
 from ring.changes import completed, drained, joined, joint_of, removed
 from ring.epoch import Epoch
@@ -34,10 +36,14 @@ def infos(epoch: Epoch, *dead: int, per_partition: int = 80, **more: Any) -> dic
 
 
 def judged(
-    epoch: Epoch, told: dict[str, dict[str, Any]], dead: tuple[int, ...] = (), behind: tuple[int, ...] = (),
-    unhealed: bool = False,
-) -> dict[str, Any]:  # fmt: skip
-    return Redundancy(epoch, ids(epoch, *dead), ids(epoch, *behind), told, unhealed).to_map()
+    epoch: Epoch, told: dict[str, Any], dead: tuple[int, ...] = (), behind: tuple[int, ...] = (),
+    silent: tuple[int, ...] = (),
+) -> Any:  # fmt: skip
+    for one in ids(epoch, *behind):
+        told[one]["healing"]["behind"] = True
+    alive: Any = SimpleNamespace(state="alive")
+    views = {one.id: alive for one in epoch.everybody if one.id not in ids(epoch, *dead)}
+    return Redundancy(Snapshot(epoch, member(1).id, views, told, views, ids(epoch, *silent), {})).to_map()
 
 
 def worker(name: str, **facts: Any) -> dict[str, Any]:
@@ -153,17 +159,17 @@ def test_full_redundancy_is_not_claimed_while_a_peer_is_behind_or_silent() -> No
         False,
         "p3 may lack copies, and is comparing with the others.",
     )
-    told = Redundancy(THREE, (), ids(THREE, 3), infos(THREE), False, ids(THREE, 1, 3)).to_map()
+    told = judged(THREE, infos(THREE), silent=(3,))
     assert told["message"] == "p3 does not answer, so it is not known which copies exist."
     assert (told["whole"], told["left_s"]) == (False, None)
 
 
 def test_damaged_chunks_and_dropped_hints_have_their_own_messages() -> None:
     """Goal: damaged chunks and dropped hints each have their own sentence."""
-    assert judged(THREE, infos(THREE, damaged=1), unhealed=True)["message"] == (
+    assert judged(THREE, infos(THREE, damaged=1))["message"] == (
         "1 chunk lacks a good copy; it is fetched from the others."
     )
-    dropped = judged(THREE, infos(THREE), unhealed=True)
+    dropped = judged(THREE, infos(THREE, dropped_s=1.0))
     assert (
         dropped["message"] == "Some objects may lack one of their copies; all peers compare what they hold."
     )

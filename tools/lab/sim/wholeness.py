@@ -15,7 +15,7 @@ from peer.replication.chunks.rows import chunk_key, chunk_partition
 from peer.replication.fragments.names import COPY
 from peer.replication.replica import Replica
 from peer.reports.report import Report
-from peer.status.health import Partitions, unhealed
+from peer.status.health import Partitions
 from peer.status.members import Snapshot
 from peer.status.redundancy import Redundancy
 from tools.lab.sim.cluster import Cluster, SimPeer
@@ -82,10 +82,7 @@ class Wholeness:
         views = {peer.id: _view(peer, replica) for peer, replica in up.items()}
         snapshot = Snapshot(epoch, judge.me, views, infos, infos.keys(), (), {})
         coded = Partitions(judge.owners_of).coded(snapshot)
-        redundancy = Redundancy(
-            epoch, snapshot.dead, snapshot.behind, infos, bool(unhealed(snapshot)), coded=coded
-        )
-        return redundancy.to_map()["whole"]
+        return Redundancy(snapshot, coded).to_map()["whole"]
 
 
 def _report(store: Store, replica: Replica) -> Report:

@@ -1,0 +1,53 @@
+"""Names, counts and durations in sentences, as peers, the command line and the terminal UI all write them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import Final
+
+NAMED_MOST: Final = 3
+
+
+def names(peers: Collection[str]) -> str:
+    """Names as a phrase: "peer-1 and peer-2"; from five on, "peer-1, peer-2, peer-3 and 4 others"; "" for none."""
+    some = list(peers)
+    if len(some) > NAMED_MOST + 1:
+        some = [*some[:NAMED_MOST], f"{len(some) - NAMED_MOST} others"]
+    return listed(some)
+
+
+def listed(words: Sequence[str]) -> str:
+    """Words as a phrase: "a", "a and b", "a, b and c"; "" for none."""
+    return " and ".join([", ".join(words[:-1]), words[-1]] if len(words) > 1 else words)
+
+
+def with_verb(some: Collection[str], one: str = "is", many: str = "are") -> str:
+    """The `names`, followed by the verb that fits their number."""
+    return f"{names(some)} {many if len(some) > 1 else one}"
+
+
+def counted(number: int, noun: str, plural: str = "") -> str:
+    """A number with its noun: "1 chunk", "2,000 chunks"."""
+    return f"{number:,} {noun if number == 1 else plural or f'{noun}s'}"
+
+
+def rate_text(rate: float) -> str:
+    """A rate per second as text: 0.07, 12.5, 4,260."""
+    return f"{rate:,.0f}" if rate >= 99.5 else f"{rate:.3g}"
+
+
+def share_text(share: float | None, unknown: str = "?") -> str:
+    """A fraction as a percentage: "12.5 %" for 0.125."""
+    return unknown if share is None else f"{share * 100:.1f} %"
+
+
+def seconds_text(seconds: float | None, unknown: str = "?") -> str:
+    """A duration for a narrow column: 0.4 s, 12 s, 3 min, 5 h, 2 d. A negative one counts as 0."""
+    if seconds is None:
+        return unknown
+    if seconds < 9.95:
+        return f"{max(seconds, 0.0):.1f} s"
+    for limit, unit, divisor in ((119.5, "s", 1), (7170, "min", 60), (172_000, "h", 3600)):
+        if seconds < limit:
+            return f"{seconds / divisor:.0f} {unit}"
+    return f"{seconds / 86_400:.0f} d"
