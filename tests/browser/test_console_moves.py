@@ -134,7 +134,7 @@ def test_a_move_goes_on_by_itself_after_an_outage_and_can_be_taken_back_if_it_is
         until(page, "Albums", "virtual-list")
         page.get_by_role("button", name="Continue").click()
         until(page, "moved back", ".toasts")
-        page.locator("virtual-list").get_by_text("Films").wait_for(state="detached", timeout=20_000)
+        page.locator("virtual-list").get_by_text("Films").wait_for(state="detached")
         assert list(listed(owner)) == [f"Albums/{name}" for name in PHOTOS]
 
 

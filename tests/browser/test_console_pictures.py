@@ -18,7 +18,6 @@ from tests.support.photos import CAMERA, photo
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
-expect.set_options(timeout=PATIENCE_S * 1000)
 
 
 def store(owner: Owner, key: str, content: bytes) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 from urllib.parse import quote
 
 import pytest
-from playwright.sync_api import Browser, Page, Route
+from playwright.sync_api import Browser, Page, Route, expect
 
 from tests.support.browser import CHROMIUM, MISSING, drop, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
@@ -118,7 +118,7 @@ def test_a_deleted_folder_comes_back_whole_and_deleted_files_make_room(
         page.locator("dialog").get_by_role("button", name="Free up space").click()
         text = until(page, "Largest files", ".sheet")
         assert "372 KB of 400 KB used" in text and "Quotas count" not in text
-        assert page.locator(".kinds b").all_inner_texts() == ["8.0 KB", "2.0 KB", "322 KB", "40 KB"]
+        expect(page.locator(".kinds b")).to_have_text(["8.0 KB", "2.0 KB", "322 KB", "40 KB"])
         ann.counted(372)
         for button, told, left_kb in (
             ("Empty Deleted", "Deleting 2 files frees 322 KB", 50),

@@ -11,11 +11,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from axe_playwright_python.base import AXE_SCRIPT, AxeResults
-from playwright.sync_api import Browser, Page, sync_playwright
+from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 CHROMIUM = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("chromium-browser")
 MISSING = "chromium is not installed; `make test-deps` installs it"
 PATIENCE_S = 120.0
+expect.set_options(timeout=PATIENCE_S * 1000)
 PLAIN_CHOOSER = "delete window.showOpenFilePicker"
 """Playwright can answer only the file dialogs of <input>."""
 QUIET = ("--disable-background-networking", "--disable-component-update", "--disable-sync")
