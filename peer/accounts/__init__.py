@@ -25,6 +25,7 @@ networks      the network from which a request comes
 passes        short-lived credentials, for pages and downloads
 temporary     temporary keys, which no peer stores
 sealing       encrypts secrets that peers must be able to read again
+schema        the fields of users, tenants, keys and groups, from which the API and `atoll apply` derive
 records       what is stored
 tables        where it is stored
 service       creates all of this for one peer

@@ -16,7 +16,7 @@ import secrets
 import string
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from peer.accounts.fresh import Fresh
 from peer.accounts.records import (
@@ -32,6 +32,7 @@ from peer.accounts.records import (
     Reference,
     has_policies,
     key_in,
+    updated,
 )
 from peer.accounts.sealing import Sealer
 from peer.accounts.tables import GIVEN_LEVEL, IDENTITY_LEVEL, READS_AT_ONCE, Page, Tables
@@ -173,10 +174,9 @@ class AccessKeys:
         await self._check_room(user)
         number = secrets.token_bytes(KEY_BYTES)
         secret = "".join(secrets.choice(_LETTERS) for _ in range(SECRET_CHARACTERS))
-        key = AccessKey(
-            user, number, self._sealer.seal(secret.encode(), user + number), label, self._env.wall_us(), until_us,
-            None if grants is None else tuple(grants), narrowing.into({UNLOCK: True} if unlock and grants else None),
-        )  # fmt: skip
+        sealed = self._sealer.seal(secret.encode(), user + number)
+        key = AccessKey(user, number, sealed, label, self._env.wall_us(), until_us)
+        key = updated(key, _rights(grants, unlock) | narrowing.fields)
         stands = await self._table.change(user + number, lambda now: now or key)
         if stands != key:  # the number is taken, which happens once in 2^32
             return await self.create(user, label, until_us, grants, unlock=unlock, narrowing=narrowing)
@@ -339,17 +339,18 @@ def _changed(key: AccessKey, given: Given) -> AccessKey:
     if given.lifetime_s is not None:
         key = key._replace(until_us=key.created_us + round(given.lifetime_s * SECOND_US))
     if given.rights is not None:
-        grants, unlock = given.rights
-        more = {name: value for name, value in (key.more or {}).items() if name != UNLOCK}
-        more |= {UNLOCK: True} if unlock and grants else {}
-        key = key._replace(grants=None if grants is None else tuple(grants), more=more or None)
+        key = updated(key, _rights(*given.rights))
     narrowing = key.narrowing
     if given.policies is not None:
         narrowing = narrowing._replace(policies=given.policies, tenant=given.tenant)
     if given.policy is not None:
         tenant = narrowing.tenant if narrowing.policies else given.tenant  # INHERIT-2
         narrowing = narrowing._replace(policy=given.policy, tenant=tenant)
-    return key._replace(more=narrowing.into(key.more))
+    return updated(key, narrowing.fields)
+
+
+def _rights(grants: Sequence[Grant] | None, unlock: bool | None) -> dict[str, Any]:
+    return {"grants": None if grants is None else tuple(grants), UNLOCK: bool(unlock and grants)}
 
 
 def _differences(old: AccessKey, new: AccessKey) -> list[str]:

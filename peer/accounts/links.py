@@ -31,7 +31,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from peer.accounts.fresh import Fresh
-from peer.accounts.records import ROOT_USER, UNNARROWED, Download, Link, Moving, Narrowing, Reference
+from peer.accounts.records import ROOT_USER, UNNARROWED, Download, Link, Moving, Narrowing, Reference, updated
 from peer.accounts.sealing import Sealer
 from peer.accounts.signin.passwords import Hasher, check_password
 from peer.accounts.signin.throttles import Throttles
@@ -127,8 +127,9 @@ class Links:
         row = row_of(secret)
         link = Link(
             user, row[ID_BYTES:], self._sealer.seal(secret, row), target.bucket.name, target.bucket.id, target.key,
-            target.is_prefix, target.version, self._env.wall_us(), until_us, hashed, most, more=narrowing.into(None),
+            target.is_prefix, target.version, self._env.wall_us(), until_us, hashed, most,
         )  # fmt: skip
+        link = updated(link, narrowing.fields)
         async with self.entering(link):
             await self._table.change(row, lambda _: link)
         return link

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import base64
 import binascii
-from collections.abc import Sequence
+from collections.abc import Mapping
 from typing import Any, Final, NamedTuple, TypeVar
 
 import msgpack
@@ -33,7 +33,9 @@ REVOKED: Final = "revoked"
 MOVING: Final = "moving"
 """The optional field of a share link that holds a `Moving`."""
 POLICIES, GROUPS, CONFINED = "policies", "groups", "confined"
-"""Optional fields of a user; see its properties."""
+"""Optional fields of a user; `peer.accounts.schema` describes them."""
+NARROWING: Final = (POLICIES, GROUPS, CONFINED)
+"""With any of these, a user may only do what policies allow."""
 SSO: Final = "sso"
 """The optional field of a user who signs in through a provider: [issuer, subject]."""
 UNMAPPED: Final = "unmapped"
@@ -109,11 +111,6 @@ class User(NamedTuple):
         return tuple((self.more or {}).get(GROUPS, ()))
 
     @property
-    def confined(self) -> bool:
-        """Whether the user may do nothing, instead of everything, without policies and groups."""
-        return bool(self.more and self.more.get(CONFINED))
-
-    @property
     def sso(self) -> bool:
         """Whether the user signs in through a provider, and so has no password."""
         return SSO in (self.more or {})
@@ -121,19 +118,7 @@ class User(NamedTuple):
     @property
     def is_limited(self) -> bool:
         """Whether the user may only do what policies allow. Its role then gives it no rights."""
-        more = self.more
-        return bool(more and (more.get(POLICIES) or more.get(GROUPS) or more.get(CONFINED)))
-
-    def limited(
-        self, policies: Sequence[str] | None = None, groups: Sequence[str] | None = None, confined: bool | None = None
-    ) -> User:  # fmt: skip
-        """The record with these fields; None leaves one as it is."""
-        fields = {
-            POLICIES: list(self.policies if policies is None else policies),
-            GROUPS: list(self.groups if groups is None else groups),
-            CONFINED: self.confined if confined is None else confined,
-        }
-        return self._replace(more=_with(self.more, fields))
+        return self.more is not None and any(map(self.more.get, NARROWING))
 
 
 class Policy(NamedTuple):
@@ -179,24 +164,43 @@ class Narrowing(NamedTuple):
         makers = tuple(Maker(*one) for one in more.get(MAKERS, ()))
         return cls(tuple(more.get(POLICIES, ())), more.get(POLICY, ""), makers, more.get(MADE_IN, b""))
 
-    def into(self, more: dict[str, Any] | None) -> dict[str, Any] | None:
+    @property
+    def fields(self) -> dict[str, Any]:
         """The further fields of a record with this narrowing."""
-        fields = {
-            POLICIES: list(self.policies),
+        return {
+            POLICIES: self.policies,
             POLICY: self.policy,
             MAKERS: [list(one) for one in self.makers],
             MADE_IN: self.tenant if self.policies or self.policy else b"",
         }
-        return _with(more, fields)
 
 
 UNNARROWED: Final = Narrowing()
 
 
-def _with(more: dict[str, Any] | None, fields: dict[str, Any]) -> dict[str, Any] | None:
-    """`more` with these fields, of which empty ones are left out."""
-    merged = (more or {}) | fields
-    return {name: value for name, value in merged.items() if value or name not in fields} or None
+def value_of(record: Any, name: str) -> Any:
+    """A field of a record, wherever it is stored; None for a further field that the record lacks."""
+    return getattr(record, name) if hasattr(record, name) else (record.more or {}).get(name)
+
+
+def updated(record: R, fields: Mapping[str, Any]) -> R:
+    """The record with these fields. Those that its array lacks are in `more`, unless they are empty."""
+    named: Any = record
+    own, more = {}, dict(named.more or {})
+    for name, value in fields.items():
+        if name in named._fields:
+            own[name] = value
+        elif value:
+            more[name] = list(value) if isinstance(value, tuple) else value  # as it is decoded
+        else:
+            more.pop(name, None)
+    changed: R = named._replace(**own, more=more or None)
+    return changed
+
+
+def differing(record: Any, fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Those of the fields that the record lacks. Changing only these keeps what another request has changed meanwhile."""
+    return {name: value for name, value in fields.items() if value != value_of(record, name)}
 
 
 class Reference(NamedTuple):
@@ -407,8 +411,7 @@ class Link(NamedTuple):
         return self.moving is not None and self.moving.has_ended
 
     def noting(self, moving: Moving | None) -> Link:
-        more = {name: value for name, value in (self.more or {}).items() if name != MOVING}
-        return self._replace(more=(more if moving is None else more | {MOVING: list(moving)}) or None)
+        return updated(self, {MOVING: moving})
 
     def ended(self, now_us: int) -> Link:
         """The link once its files are gone. It also expires, which is what earlier peers and the sweep go by."""

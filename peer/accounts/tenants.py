@@ -16,7 +16,14 @@ from typing import Any, Final
 from peer.accounts.finding import Index, find
 from peer.accounts.fresh import Fresh
 from peer.accounts.names import check_name, claim, folded, release
-from peer.accounts.records import ACTIVE, DELETING, FOUNDERS, NO_USER, UNLIMITED, Limits, Tenant, User
+from peer.accounts.records import (
+    DELETING,
+    FOUNDERS,
+    NO_USER,
+    Tenant,
+    User,
+    updated,
+)
 from peer.accounts.tables import Page, Tables, read_records
 from peer.errors import AtollError, Conflict, NotFound
 from peer.objects.buckets import DEFAULT_SHARDS, Buckets
@@ -91,22 +98,16 @@ class Tenants:
                 raise
         return bucket, created
 
-    async def create(self, name: str, limits: Limits = UNLIMITED, *, user: User | None = None) -> Tenant:
-        """Create a tenant, and return it. With `user`, it gets the id `user.tenant`, and is marked as made for this
-        user (MADE_FOR).
+    async def create(self, name: str, *, user: User | None = None, **fields: Any) -> Tenant:
+        """Create a tenant with these `fields`, and return it. With `user`, it gets the id `user.tenant`, and is marked as
+        made for this user (MADE_FOR).
 
         Raises Invalid for a name that is not allowed, and Conflict for one that is taken. Raises Conflict or NotFound
         if the sweep deletes the unfinished tenant.
         """
         name = check_name(name)
-        tenant = Tenant(
-            secrets.token_bytes(ID_BYTES) if user is None else user.tenant,
-            name,
-            self._env.wall_us(),
-            ACTIVE,
-            limits,
-            {MADE_FOR: NO_USER if user is None else user.id},
-        )
+        id, made_for = (secrets.token_bytes(ID_BYTES), NO_USER) if user is None else (user.tenant, user.id)
+        tenant = updated(Tenant(id, name, self._env.wall_us()), fields | {MADE_FOR: made_for})
         await self._tables.tenants.change(tenant.id, lambda _: tenant)
         try:
             claimed = folded(name) != folded(FOUNDERS.name) and await self._claim(tenant)
@@ -127,7 +128,7 @@ class Tenants:
                 return Conflict(
                     "the tenant was removed during its creation; try again", code="TenantChanged", status=409
                 )
-            return now._replace(more=None)
+            return updated(now, {MADE_FOR: None})
 
         return tenant if user else await self.change(tenant.id, finish)
 

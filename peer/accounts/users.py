@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import contextlib
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -27,14 +27,16 @@ from peer.accounts.principal import ROOT
 from peer.accounts.records import (
     ACTIVE,
     DISABLED,
+    NARROWING,
     NEW,
     NO_USER,
     OPERATOR,
     ROLES,
     UNMAPPED,
     USER,
-    Limits,
     User,
+    updated,
+    value_of,
 )
 from peer.accounts.signin.passwords import Hasher, check_password
 from peer.accounts.tables import Page, Tables, read_records
@@ -83,12 +85,10 @@ class NewUser(NamedTuple):
     password: str = ""
     role: str = USER
     tenant: bytes | None = None
-    limits: Limits = Limits()
     operation: bytes = b""
     """A random id of the request. If the request is sent again, through any peer, it creates no second user."""
-    policies: tuple[str, ...] = ()
-    groups: tuple[str, ...] = ()
-    confined: bool = False
+    fields: Mapping[str, Any] = {}
+    """Any other fields, such as `limits` and `policies`."""
 
 
 class Users:
@@ -176,9 +176,9 @@ class Users:
         has_own = new.tenant is None and new.role != OPERATOR
         tenant = secrets.token_bytes(ID_BYTES) if has_own else new.tenant or OPERATORS
         user = User(
-            secrets.token_bytes(ID_BYTES), name, email, phone, hashed, new.role, tenant, self._env.wall_us(),
-            limits=new.limits, more={MADE_BY: new.operation} if new.operation else None,
-        ).limited(new.policies, new.groups, new.confined)  # fmt: skip
+            secrets.token_bytes(ID_BYTES), name, email, phone, hashed, new.role, tenant, self._env.wall_us()
+        )
+        user = updated(user, {MADE_BY: new.operation, **new.fields})
         await self._tables.users.change(user.id, lambda _: user)
         try:
             await self._reserve_name(user)
@@ -273,8 +273,7 @@ class Users:
             return changed if isinstance(changed, AtollError) else changed._replace(tenant=tenant)
 
         def undo(now: User) -> User:
-            back = now._replace(tenant=user.tenant, role=user.role)
-            return back.limited(user.policies, user.groups, user.confined)
+            return updated(now, {name: value_of(user, name) for name in ("tenant", "role", *NARROWING)})
 
         moved = await self.change(user.id, move)
         try:
@@ -316,8 +315,7 @@ class Users:
                     status=409,
                 )
             ended = state == DISABLED and now.state != DISABLED
-            more = {name: value for name, value in (now.more or {}).items() if name != UNMAPPED}
-            return now._replace(state=state, generation=now.generation + ended, more=more or None)
+            return updated(now, {"state": state, "generation": now.generation + ended, UNMAPPED: False})
 
         return await self.change(user, judge)
 
@@ -330,8 +328,8 @@ class Users:
         def begin(now: User) -> User:
             """Note the address as wanted. Set it at once if it needs no claim: it is "", or the user has it already."""
             if not email or folded(email) == folded(now.email):
-                return _with_wanted(now, None)._replace(email=email)
-            return _with_wanted(now, wanted)
+                return updated(now, {"email": email, WANTED: None})
+            return updated(now, {WANTED: wanted})
 
         def end(now: User) -> User | Conflict:
             """Set the claimed address; Conflict if the record no longer notes it as wanted by this call."""
@@ -339,7 +337,7 @@ class Users:
                 return Conflict(
                     "the e-mail address was changed meanwhile; check it, and try again", status=409
                 )
-            return _with_wanted(now, None)._replace(email=email)
+            return updated(now, {"email": email, WANTED: None})
 
         stands = await self.change(user.id, begin)
         if email and folded(email) != folded(stands.email):
@@ -350,7 +348,8 @@ class Users:
             except AtollError:
                 with contextlib.suppress(AtollError):
                     await self.change(
-                        user.id, lambda now: _with_wanted(now, None) if _wanted_email(now) == wanted else now
+                        user.id,
+                        lambda now: updated(now, {WANTED: None}) if _wanted_email(now) == wanted else now,
                     )
                     await self._release_email(user.id, email)
                 raise
@@ -417,7 +416,7 @@ class Users:
                 return None
             wanted = _wanted_email(now)
             late = wanted is not None and self._env.wall_us() > wanted[1] + WANTED_FOR_S * SECOND_US
-            return _with_wanted(now, None) if late else now
+            return updated(now, {WANTED: None}) if late else now
 
         found = await self._tables.users.get(user)
         if found is not None and has(found, name) and judge(found) != found:
@@ -452,12 +451,6 @@ def _has_email(user: User, email: bytes) -> bool:
 def _wanted_email(user: User) -> list[Any] | None:
     """The address that a user is about to get, and since when in µs; None if there is none."""
     return (user.more or {}).get(WANTED)
-
-
-def _with_wanted(user: User, wanted: list[Any] | None) -> User:
-    """The user's record with this wanted address, or without any."""
-    more = {name: value for name, value in (user.more or {}).items() if name != WANTED}
-    return user._replace(more=(more if wanted is None else more | {WANTED: wanted}) or None)
 
 
 def _no_user(login: str) -> NotFound:

@@ -21,7 +21,6 @@ copies        /v1/buckets/{bucket}/copy and /move
 uploads       /v1/buckets/{bucket}/uploads: objects that arrive in parts
 buckets       /v1/buckets
 settings      /v1/buckets/{bucket}/NAME for each setting of a bucket
-limits        limits of users, tenants and buckets in requests and answers
 users         /v1/users
 tenants       /v1/tenants
 policies      /v1/policies, /v1/groups

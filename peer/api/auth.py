@@ -11,13 +11,13 @@ from msgspec import UNSET, Struct, UnsetType
 from peer.access.actions import Action
 from peer.accounts import records
 from peer.accounts.records import ACTIVE, DISABLED, NEW
+from peer.accounts.schema import Factors, NewPassword
 from peer.accounts.signin.factors import EMAIL, HOOK, KINDS, SecondFactorRequired
 from peer.accounts.signin.proofs import RECOVERY
 from peer.accounts.signin.sessions import NewSession
 from peer.api.context import Call
 from peer.api.declare import JSON, OPERATION, Answer, Reply, as_json, route
 from peer.api.objects import operation_of
-from peer.api.users import Factors, NewPassword
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 from peer.errors import NotFound

@@ -14,10 +14,10 @@ from peer.access.gate import Sight
 from peer.access.public import Public, public_of
 from peer.access.rules import OWNERSHIP
 from peer.accounts.records import limits_of
+from peer.accounts.schema import Limits
 from peer.accounts.tables import READS_AT_ONCE
 from peer.api.context import Call
 from peer.api.declare import OPERATION, Answer, Reply, route
-from peer.api.limits import Limits
 from peer.api.objects import operation_of
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time

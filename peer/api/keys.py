@@ -2,68 +2,27 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Any, TypeAlias, TypeVar
 
-from msgspec import UNSET, Meta, Struct, UnsetType, structs
+from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
 from peer.access.identity import check_policy, warning_about
 from peer.accounts import records
-from peer.accounts.keys import GRANTS_MOST, ID, SECRET_LEAST, SECRET_MOST, Given
+from peer.accounts.keys import Given
 from peer.accounts.policies import is_within, narrowing, need_within
+from peer.accounts.schema import AccessKey, GivenKey, Grant, IssuedKey, KeyToCreate, KeyToGive, shown
 from peer.accounts.tables import read_records
 from peer.api.arguments import time_us
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
-from peer.api.policies import Names, Text
-from peer.base.shapes import Time, about
+from peer.base.shapes import about
 from peer.base.times import iso_time
 from peer.errors import Conflict, Denied, Invalid, NotFound
 
-LIFETIME_MOST_S: Final = 100 * 366 * 86_400
 Named: TypeAlias = Annotated[str, about("The access key, without its secret.")]
-
-
-class Grant(Struct):
-    """What an access key allows: to read keys, to write them, or both."""
-
-    bucket: str | None = None
-    """null: all buckets of the tenant."""
-    prefix: str = ""
-    """What the keys begin with."""
-    read: bool = False
-    write: bool = False
-
-
-class AccessKey(Struct, kw_only=True):
-    """An access key, without its secret."""
-
-    access_key: Annotated[str, about(pattern=f"^{ID.pattern}$")]
-    """20 characters of A-Z and 2-7, unless it was given."""
-    user: str
-    label: str
-    created: Time
-    expires: Time | None
-    grants: list[Grant] | None
-    """null: whatever the user may."""
-    unlock: bool
-    """Whether it may lift legal holds and bypass governance where it may write."""
-    policies: list[str] | UnsetType = UNSET
-    """One of these or `policy` must allow what it does. Missing if it has none, like the next two."""
-    policy: str | UnsetType = UNSET
-    """The text of a policy of its own."""
-    made_by: str | UnsetType = UNSET
-    """The key with policies that made it. It has the present limits of that key as well, and ends with it."""
-
-
-class IssuedKey(AccessKey):
-    """A new access key."""
-
-    secret_key: str
-    """Told only here."""
-    warning: str | UnsetType = UNSET
-    """That actions in its policy have no effect."""
+K = TypeVar("K", bound=AccessKey)
 
 
 class AccessKeys(Struct):
@@ -71,51 +30,6 @@ class AccessKeys(Struct):
 
     keys: list[AccessKey]
     next: Next
-
-
-class KeyToCreate(Struct):
-    user: str = ""
-    """For operators: whose key it is to be."""
-    label: Annotated[str, about(maxLength=100)] = ""
-    expires: Annotated[str, about(format="date-time")] | None = None
-    """With a time zone. Without it the key does not expire; one that is made by a key which does expires with that."""
-    grants: Annotated[list[Grant], Meta(min_length=1, max_length=GRANTS_MOST)] | None = None
-    """All that the key allows. Without it: whatever the user may."""
-    unlock: bool | None = None
-    """Lets a key with grants lift legal holds and bypass governance where it may write. Other keys always may."""
-    policies: Names = []
-    """Narrow the key to what one of these, or `policy`, allows. A key with policies that makes it binds it, too."""
-    policy: Text | None = None
-
-
-class KeyToGive(Struct):
-    user: str
-    secret_key: Annotated[str, about("Printable ASCII.", minLength=SECRET_LEAST, maxLength=SECRET_MOST)]
-    label: Annotated[str, about(maxLength=100)] | None = None
-    lifetime_s: Annotated[float, Meta(ge=1, le=LIFETIME_MOST_S)] | None = None
-    """Counted from the key's creation."""
-    grants: Annotated[list[Grant], Meta(min_length=1, max_length=GRANTS_MOST)] | UnsetType | None = UNSET
-    """All that the key allows. null: whatever the user may, as for a new key without it."""
-    unlock: bool | None = None
-    """With `grants`: lets the key lift legal holds and bypass governance where it may write."""
-    policies: Names | None = None
-    """Narrow the key to what one of these, or `policy`, allows."""
-    policy: str | None = None
-    """The text of a policy of its own; empty for none."""
-    replace: bool = False
-    """Change a key that exists and differs. What the body leaves out stays as it is."""
-    plan: bool = False
-    """Change nothing, and answer what would be."""
-
-
-class GivenKey(AccessKey):
-    """A key that was given."""
-
-    new: bool
-    changed: list[str]
-    """The fields in which a key that existed was changed."""
-    warning: str | UnsetType = UNSET
-    """That the key has lost its last policy, or that actions in its own have no effect."""
 
 
 @route("GET /v1/keys", "view_account", Action.Authenticated, errors=[404])
@@ -134,14 +48,14 @@ async def list_keys(
     if not all_:
         owner = await _owner(call, user or "")
         keys = [key for key in await accounts.keys.of(owner.id) if is_within(key, call.principal)]
-        return AccessKeys([_entry(key, owner.name) for key in keys], None)
+        return AccessKeys([_entry(AccessKey, key, owner.name) for key in keys], None)
     if user is not None:
         raise Invalid("give all or user, not both", code="InvalidArgument")
     call.context.gate.check(call.principal, Action.Operate)
     page = await accounts.keys.page(start_of(after), limit)
     users = await read_records(accounts.users.fresh.get, sorted({key.user for key in page.records}))
     names = {one.id: one.name for one in users if one is not None}
-    found = [_entry(key, names[key.user]) for key in page.records if key.user in names]
+    found = [_entry(AccessKey, key, names[key.user]) for key in page.records if key.user in names]
     return AccessKeys(found, next_of(page.next))
 
 
@@ -154,7 +68,6 @@ async def create_key(call: Call, body: KeyToCreate) -> IssuedKey:
     accounts = call.context.accounts
     until_us = 0 if body.expires is None else time_us(body.expires, "the key: expires")
     call.audit("key.create", body.user or call.principal.name)
-    narrowed = None if body.grants is None else [_grant(one) for one in body.grants]
     owner = await _owner(call, body.user)
     if call.principal.access_key:
         mine = await accounts.keys.get(call.principal.access_key)
@@ -168,11 +81,10 @@ async def create_key(call: Call, body: KeyToCreate) -> IssuedKey:
     policies = await accounts.policies.checked(owner.tenant, body.policies)
     limits = narrowing(call.principal, owner.tenant, policies, body.policy or "")
     issued = await accounts.keys.create(
-        owner.id, body.label, until_us, narrowed, unlock=body.unlock, narrowing=limits
+        owner.id, body.label, until_us, _grants(body.grants), unlock=body.unlock, narrowing=limits
     )
     call.audit("key.create", f"{issued.key.id} of {owner.name}")
-    fields = structs.asdict(_entry(issued.key, owner.name))
-    return IssuedKey(**fields, secret_key=issued.secret, warning=_warning(body.policy))
+    return _entry(IssuedKey, issued.key, owner.name, secret_key=issued.secret, warning=_warning(body.policy))
 
 
 @route(
@@ -189,7 +101,7 @@ async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
         call.audit("key.create", f"{access_key} of {body.user}")
     rights = None
     if body.grants is not UNSET:
-        rights = None if body.grants is None else [_grant(one) for one in body.grants], body.unlock
+        rights = _grants(body.grants), body.unlock
     elif body.unlock is not None:
         raise Invalid("the key: unlock belongs to grants; give them, too", code="InvalidArgument")
     given = Given(
@@ -215,9 +127,7 @@ async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
     )
     if not body.plan and not is_new:
         call.audit("key.change", f"{access_key} of {owner.name}")
-    answer = GivenKey(
-        **structs.asdict(_entry(key, owner.name)), new=is_new, changed=changed, warning=_warning(body.policy)
-    )
+    answer = _entry(GivenKey, key, owner.name, new=is_new, changed=changed, warning=_warning(body.policy))
     if freed and key.grants is None:
         answer.warning = f"access key {key.id} has no policy any more, and may do whatever {owner.name} may"
     return answer
@@ -226,7 +136,7 @@ async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
 @route("GET /v1/keys/{key}", "view_account", Action.Authenticated)
 async def get_key(call: Call, access_key: Named) -> AccessKey:
     """One access key. Only operators find those of others."""
-    return _entry(*await find_key(call, access_key))
+    return _entry(AccessKey, *await find_key(call, access_key))
 
 
 @route("DELETE /v1/keys/{key}", "change_account", Action.Authenticated, audit="key.revoke")
@@ -269,22 +179,13 @@ def _warning(policy: str | None) -> str | UnsetType:
     return (warning_about(policy) if policy else "") or UNSET
 
 
-def _grant(asked: Grant) -> records.Grant:
-    return records.Grant(asked.bucket or "", asked.prefix, asked.read, asked.write)
+def _grants(asked: list[Grant] | None) -> list[records.Grant] | None:
+    if asked is None:
+        return None
+    return [records.Grant(one.bucket or "", one.prefix, one.read, one.write) for one in asked]
 
 
-def _entry(key: records.AccessKey, user: str) -> AccessKey:
-    grants = [Grant(one.bucket or None, one.prefix, one.read, one.write) for one in key.grants or ()]
-    limits = key.narrowing
-    return AccessKey(
-        access_key=key.id,
-        user=user,
-        label=key.label,
-        created=iso_time(key.created_us),
-        expires=iso_time(key.until_us) if key.until_us else None,
-        grants=None if key.grants is None else grants,
-        unlock=key.unlock,
-        policies=list(limits.policies) or UNSET,
-        policy=limits.policy or UNSET,
-        made_by=key.made_by or UNSET,
-    )
+def _entry(kind: type[K], key: records.AccessKey, user: str, **own: Any) -> K:
+    grants = key.grants and [Grant(one.bucket or None, one.prefix, one.read, one.write) for one in key.grants]
+    expires = iso_time(key.until_us) if key.until_us else None
+    return shown(kind, key, access_key=key.id, user=user, expires=expires, grants=grants, **own)

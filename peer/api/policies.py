@@ -12,7 +12,8 @@ from peer.access.actions import Action
 from peer.access.identity import check_policy, warning_about
 from peer.accounts import records
 from peer.accounts.builtin import BUILT_IN
-from peer.accounts.shelf import ATTACHED_MOST, NAME_BYTES, R, Shelf
+from peer.accounts.schema import Group, GroupToSet, Text, shown
+from peer.accounts.shelf import NAME_BYTES, R, Shelf
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.base.shapes import Time, about
@@ -21,10 +22,6 @@ from peer.errors import AtollError, NotFound
 
 MEMBERS_SHOWN: Final = 1000
 Named: TypeAlias = Annotated[str, about("Capitals count.", maxLength=NAME_BYTES)]
-Names: TypeAlias = Annotated[list[str], about(maxItems=ATTACHED_MOST)]
-Text: TypeAlias = Annotated[
-    str, about("A policy in IAM's language, without principals: its JSON, as a text.")
-]
 InTenant: TypeAlias = Annotated[str | None, about("For operators: this tenant instead of your own.")]
 
 
@@ -53,30 +50,10 @@ class PolicyToSet(Struct):
     policy: Text
 
 
-class Group(Struct):
-    """Users who share policies."""
-
-    name: str
-    tenant: str
-    policies: list[str]
-    created: Time
-    members: list[str] | UnsetType = UNSET
-    """Only in lists; at most 1,000."""
-    new: bool | UnsetType = UNSET
-    """Only when it is set, like the next."""
-    warning: str | UnsetType = UNSET
-    """That another tenant's may have been meant."""
-
-
 class Groups(Struct):
     """The groups of a tenant, by name."""
 
     groups: list[Group]
-
-
-class GroupToSet(Struct):
-    policies: Names = []
-    """Without any, being a member allows nothing."""
 
 
 @route("GET /v1/policies", "view_account", Action.Authenticated, errors=[404])
@@ -128,7 +105,7 @@ async def list_groups(call: Call, *, tenant: InTenant = None) -> Groups:
             for name in user.groups:
                 if name in members and len(members[name]) < MEMBERS_SHOWN:
                     members[name].append(user.name)
-    return Groups([_group(one, owner, sorted(members[one.name])) for one in found])
+    return Groups([shown(Group, one, tenant=owner.name, members=sorted(members[one.name])) for one in found])
 
 
 @route(
@@ -142,9 +119,7 @@ async def set_group(call: Call, name: Named, body: GroupToSet, *, tenant: InTena
     is_new = not await accounts.groups.has(owner.id, name)
     group = await accounts.groups.set(owner.id, name, policies)
     twin = await _twin(accounts.groups, group) if is_new and tenant is None else ""
-    answer = _group(group, owner)
-    answer.new, answer.warning = is_new, twin or UNSET
-    return answer
+    return shown(Group, group, tenant=owner.name, new=is_new, warning=twin or UNSET)
 
 
 @route(
@@ -186,7 +161,3 @@ async def _owner(call: Call, tenant: str | None) -> records.Tenant:
 
 def _policy(policy: records.Policy, tenant: records.Tenant) -> Policy:
     return Policy(policy.name, tenant.name, policy.text, False, iso_time(policy.created_us))
-
-
-def _group(group: records.Group, tenant: records.Tenant, members: list[str] | UnsetType = UNSET) -> Group:
-    return Group(group.name, tenant.name, list(group.policies), iso_time(group.created_us), members)

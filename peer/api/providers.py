@@ -10,12 +10,13 @@ from msgspec import UNSET, Meta, Struct, UnsetType, field
 from peer.access.actions import Action
 from peer.accounts import providers as stored
 from peer.accounts.records import FOUNDERS, NO_USER, OPERATOR, SSO, USER, encode
+from peer.accounts.schema import Role
 from peer.accounts.tables import IDENTITY_LEVEL
 from peer.accounts.users import check_role
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.api.sso import redirect_urls
-from peer.api.users import Role, locked_out
+from peer.api.users import locked_out
 from peer.base.shapes import about
 from peer.errors import Invalid
 from peer.objects.levels import need

@@ -2,34 +2,22 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, TypeAlias
+from typing import Annotated, TypeAlias
 
 from msgspec import Struct
 
 from peer.access.actions import Action
-from peer.accounts import records
-from peer.accounts.records import ACTIVE, DELETING, DISABLED, FOUNDERS
+from peer.accounts.records import ACTIVE, DISABLED, FOUNDERS, differing, updated
 from peer.accounts.removal import delete_tenant as remove
+from peer.accounts.schema import TENANT_FIELDS, Tenant, TenantChange, TenantToCreate, requested, shown
 from peer.api.context import Call
 from peer.api.declare import route
-from peer.api.limits import Limits
 from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
-from peer.api.users import NewName
-from peer.base.shapes import Time, about
-from peer.base.times import iso_time
+from peer.base.shapes import about
 from peer.errors import Conflict, Invalid
 from peer.objects.callers import OPERATORS
 
 Named: TypeAlias = Annotated[str, about("A tenant's name.")]
-
-
-class Tenant(Struct):
-    """A tenant."""
-
-    name: str
-    state: Annotated[str, about(enum=[ACTIVE, DISABLED, DELETING])]
-    created: Time
-    limits: Limits
 
 
 class Tenants(Struct):
@@ -37,16 +25,6 @@ class Tenants(Struct):
 
     tenants: list[Tenant]
     next: Next
-
-
-class TenantToCreate(Struct):
-    name: NewName
-    limits: Limits = Limits()
-
-
-class TenantChange(Struct):
-    state: Annotated[str, about(enum=[ACTIVE, DISABLED])] | None = None
-    limits: Limits = Limits()
 
 
 @route("GET /v1/tenants", "view_account", Action.Operate)
@@ -65,7 +43,7 @@ async def list_tenants(
     found = [tenant for tenant in page.records if tenant.id != OPERATORS]
     if not start and (search or "").strip().casefold() in FOUNDERS.name:
         found.insert(0, await tenants.get(OPERATORS) or FOUNDERS)
-    return Tenants([_entry(one) for one in found], next_of(page.next))
+    return Tenants([shown(Tenant, one) for one in found], next_of(page.next))
 
 
 @route(
@@ -75,13 +53,14 @@ async def list_tenants(
 async def create_tenant(call: Call, body: TenantToCreate) -> Tenant:
     """Create a tenant."""
     call.audit("tenant.create", body.name)
-    return _entry(await call.context.accounts.tenants.create(body.name, body.limits.over()))
+    made = await call.context.accounts.tenants.create(body.name, **requested(body, TENANT_FIELDS))
+    return shown(Tenant, made)
 
 
 @route("GET /v1/tenants/{tenant}", "view_account", Action.Operate)
 async def get_tenant(call: Call, name: Named) -> Tenant:
     """One tenant."""
-    return _entry(await call.context.accounts.tenants.find(name))
+    return shown(Tenant, await call.context.accounts.tenants.find(name))
 
 
 @route(
@@ -92,16 +71,14 @@ async def change_tenant(call: Call, name: Named, body: TenantChange) -> Tenant:
     """Change what the body names. Users of a disabled tenant are refused within 5 s; its buckets stay."""
     tenants = call.context.accounts.tenants
     tenant = await tenants.find(name)
-    state, limits = body.state or tenant.state, body.limits.over(tenant.limits)
+    state = body.state or tenant.state
     if state != tenant.state and state not in (ACTIVE, DISABLED):
         raise Invalid(f"the state is {ACTIVE} or {DISABLED}, not {state[:80]!r}", code="InvalidArgument")
     if state != ACTIVE and tenant.id == call.principal.caller.tenant:
         raise Conflict("this is your own tenant; you would lock yourself out", code="OwnAccount", status=409)
-    wanted: dict[str, Any] = {"state": state, "limits": limits}
-    changes = {name: value for name, value in wanted.items() if value != getattr(tenant, name)}
     # Change only these fields: since the record was read, a deletion may have marked the tenant (TENANT-1).
-    tenant = await tenants.change(tenant.id, lambda now: now._replace(**changes))
-    return _entry(tenant)
+    changes = differing(tenant, requested(body, TENANT_FIELDS, tenant.limits) | {"state": state})
+    return shown(Tenant, await tenants.change(tenant.id, lambda now: updated(now, changes)))
 
 
 @route(
@@ -112,7 +89,3 @@ async def delete_tenant(call: Call, name: Named) -> None:
     """Delete a tenant that has neither users nor buckets. That of the operators cannot be deleted."""
     accounts = call.context.accounts
     await remove(accounts, call.objects.buckets, await accounts.tenants.find(name))
-
-
-def _entry(tenant: records.Tenant) -> Tenant:
-    return Tenant(tenant.name, tenant.state, iso_time(tenant.created_us), Limits(*tenant.limits))

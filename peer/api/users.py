@@ -4,28 +4,47 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Annotated, Any, Literal, TypeAlias
+from typing import Annotated, Any, Final, TypeAlias
 from urllib.parse import quote
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, Struct
 
 from peer.access.actions import Action
 from peer.accounts import records
 from peer.accounts.builtin import BUILT_IN
-from peer.accounts.names import check_email, check_phone
-from peer.accounts.records import ACTIVE, DISABLED, NEW, OPERATOR, ROLES, USER
+from peer.accounts.names import check_email
+from peer.accounts.records import (
+    ACTIVE,
+    DISABLED,
+    GROUPS,
+    NARROWING,
+    NEW,
+    OPERATOR,
+    POLICIES,
+    USER,
+    differing,
+    updated,
+)
 from peer.accounts.removal import delete_user as remove
 from peer.accounts.removal import leave
+from peer.accounts.schema import (
+    USER_FIELDS,
+    NewPassword,
+    Used,
+    User,
+    UserChange,
+    UserToCreate,
+    requested,
+    shown,
+)
 from peer.accounts.signin.flow import INVITED_S, LINK_S
 from peer.accounts.signin.throttles import signed_in_us
 from peer.accounts.tables import IDENTITY_LEVEL, read_records
 from peer.accounts.users import NewUser, check_role
 from peer.api.context import Call, links_url
 from peer.api.declare import OPERATION, route
-from peer.api.limits import Limits
 from peer.api.objects import operation_of
 from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
-from peer.api.policies import Names
 from peer.base.shapes import Time, about
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import AtollError, Conflict, Invalid
@@ -34,54 +53,8 @@ from peer.objects.levels import need
 from peer.objects.weights import user_label
 
 Named: TypeAlias = Annotated[str, about("A name, or an e-mail address.")]
-Role: TypeAlias = Annotated[str, about(enum=ROLES)]
-NewName: TypeAlias = Annotated[
-    str,
-    about(
-        "Letters, digits, and . - _ or blanks between them. Capitals do not count.", minLength=1, maxLength=64
-    ),
-]
-NewPassword: TypeAlias = Annotated[str, about(minLength=8, maxLength=1024)]
-Factors: TypeAlias = Annotated[
-    list[str], about("Kinds of second factors, of which one is needed to sign in.")
-]
-
-
-class Used(Struct):
-    """What a user has stored in all buckets, with old versions and unfinished uploads."""
-
-    bytes: int
-    objects: int
-
-
-class User(Struct):
-    """A user."""
-
-    name: str
-    email: str
-    phone: str
-    role: Role
-    tenant: str
-    """Whose buckets the user shares."""
-    state: Annotated[str, about(enum=[NEW, ACTIVE, DISABLED])]
-    """new: the e-mail address is not confirmed yet."""
-    created: Time
-    signed_in: Time | None
-    """The last time, to a minute; null: never."""
-    limits: Limits
-    password: bool
-    """Whether there is one."""
-    sso: bool
-    """Whether the user signs in through a provider, whose rules set tenant, role and policies each time."""
-    factors: Factors
-    used: Used | UnsetType = UNSET
-    """Only in lists; missing while it cannot be counted."""
-    policies: list[str] | UnsetType = UNSET
-    """Missing if there are none, like the next two. With any of the three, the user may only do what a policy allows."""
-    groups: list[str] | UnsetType = UNSET
-    confined: bool | UnsetType = UNSET
-    warning: str | UnsetType = UNSET
-    """Only after a change: that no policy limits the user any more, or that a provider's rules will undo it."""
+_PLAIN: Final = tuple(name for name in USER_FIELDS if name not in ("email", "role", "tenant"))
+"""The fields that need no steps of their own."""
 
 
 class Users(Struct):
@@ -89,41 +62,6 @@ class Users(Struct):
 
     users: list[User]
     next: Next
-
-
-class UserToCreate(Struct):
-    name: NewName
-    tenant: str | None = None
-    """Without it a user gets a new tenant, and an operator belongs to the operators'."""
-    email: str = ""
-    phone: str = ""
-    password: NewPassword | None = None
-    """Without one the user cannot sign in, but access keys work."""
-    role: Role = USER
-    limits: Limits = Limits()
-    policies: Names = []
-    """With policies or groups, the user may only do what one of their policies allows, and its role gives no rights."""
-    groups: Names = []
-    confined: bool = False
-    """Without policies and groups the user may do nothing, instead of everything in its tenant."""
-
-
-class UserChange(Struct):
-    email: str | None = None
-    phone: str | None = None
-    role: Role | None = None
-    state: Literal["active", "disabled"] | None = None
-    tenant: str | None = None
-    """The buckets stay in the former tenant, which is deleted if it was made for this user and is empty."""
-    limits: Limits = Limits()
-    reset_factors: bool = False
-    """Remove the second factors of a user who has lost them."""
-    end_sessions: bool = False
-    """Sign the user out everywhere. Access keys go on."""
-    policies: Names | None = None
-    """All that the user is to have, like `groups`. A user who moves to another tenant needs both anew."""
-    groups: Names | None = None
-    confined: bool | None = None
 
 
 class Password(Struct):
@@ -175,20 +113,12 @@ async def list_users(
 )  # fmt: skip
 async def create_user(call: Call, body: UserToCreate) -> User:
     """Create a user, who can sign in at once if there is a password."""
-    accounts = call.context.accounts
-    new = NewUser(
-        body.name, body.email, body.phone, body.password or "", body.role or USER,
-        limits=body.limits.over(), operation=operation_of(call.request.headers),
-    )  # fmt: skip
+    accounts, operation, role = call.context.accounts, operation_of(call.request.headers), body.role or USER
     call.audit("user.create", body.name)
-    if body.tenant is not None:
-        new = new._replace(tenant=(await accounts.tenants.find(body.tenant)).id)
-    home = OPERATORS if new.tenant is None and new.role == OPERATOR else new.tenant  # OPERATORS is empty
-    new = new._replace(
-        policies=await accounts.policies.checked(home, body.policies),
-        groups=await accounts.groups.checked(home, body.groups),
-        confined=body.confined,
-    )
+    tenant = None if body.tenant is None else (await accounts.tenants.find(body.tenant)).id
+    home = OPERATORS if tenant is None and role == OPERATOR else tenant  # OPERATORS is empty
+    fields = await _attached(call, home, requested(body, _PLAIN))
+    new = NewUser(body.name, body.email, body.phone, body.password or "", role, tenant, operation, fields)
     return await _answer(call, await accounts.users.create(new))
 
 
@@ -212,15 +142,15 @@ async def change_user(call: Call, name: Named, body: UserChange) -> User:
     user = await accounts.users.find(name)
     # Check everything before anything changes.
     email = None if body.email is None else check_email(body.email)
-    phone = user.phone if body.phone is None else check_phone(body.phone)
-    role, state, limits = check_role(body.role or user.role), body.state, body.limits.over(user.limits)
-    factors = () if body.reset_factors else user.factors
-    if role != OPERATOR or state == DISABLED or body.policies or body.groups or body.confined:
+    wanted, role, state = requested(body, _PLAIN, user.limits), check_role(body.role or user.role), body.state
+    narrowing = {name: wanted.pop(name) for name in NARROWING if name in wanted}
+    wanted |= {"role": role, "factors": () if body.reset_factors else user.factors}
+    if role != OPERATOR or state == DISABLED or any(narrowing.values()):
         _check_other(call, user)
     target = None if body.tenant is None else (await accounts.tenants.find(body.tenant)).id
     demoted = role != OPERATOR and (user.role, user.tenant, target) == (OPERATOR, OPERATORS, None)
     home = user.tenant if target is None else target
-    limit = await _limiting(call, user, body, None if demoted else home)
+    limit = await _limiting(call, user, narrowing, None if demoted else home)
     was = user
     if email is not None:
         user = await accounts.users.set_email(user, email)
@@ -228,17 +158,15 @@ async def change_user(call: Call, name: Named, body: UserChange) -> User:
         user = await accounts.users.set_state(user.id, state)
     if demoted:
         user = await accounts.users.demote(user)
-    wanted: dict[str, Any] = {"phone": phone, "role": role, "limits": limits, "factors": factors}
-    changes = {name: value for name, value in wanted.items() if value != getattr(user, name)}
-    before = user
+    changes, before = differing(user, wanted), user
 
     def change(now: records.User) -> records.User | AtollError:
         """One write for role, tenant and policies, so that no moment has more rights than before and after."""
-        return limit(now._replace(**changes))  # only these: other fields may have changed meanwhile
+        return limit(updated(now, changes))
 
     if target is not None and target != user.tenant:
         user = await accounts.users.set_tenant(user, target, change)
-    elif changes or (body.policies, body.groups, body.confined) != (None, None, None):
+    elif changes or narrowing:
         user = await accounts.users.change(user.id, change)
     if state == ACTIVE and user.state == NEW:
         user = await accounts.users.activate(user.id)
@@ -262,14 +190,21 @@ async def change_user(call: Call, name: Named, body: UserChange) -> User:
     return answer
 
 
+async def _attached(call: Call, tenant: bytes | None, fields: dict[str, Any]) -> dict[str, Any]:
+    """The fields, with the names of policies and groups as `Shelf.checked` returns them."""
+    shelves = (POLICIES, call.context.accounts.policies), (GROUPS, call.context.accounts.groups)
+    return fields | {
+        name: await shelf.checked(tenant, fields[name]) for name, shelf in shelves if name in fields
+    }
+
+
 async def _limiting(
-    call: Call, user: records.User, body: UserChange, tenant: bytes | None
+    call: Call, user: records.User, narrowing: dict[str, Any], tenant: bytes | None
 ) -> Callable[[records.User], records.User | AtollError]:
     """Check the policies and groups of a user who is to be in `tenant` (None: a new one), and return their change."""
-    accounts = call.context.accounts
-    policies = None if body.policies is None else await accounts.policies.checked(tenant, body.policies)
-    groups = None if body.groups is None else await accounts.groups.checked(tenant, body.groups)
-    if policies or groups or body.confined:
+    narrowing = await _attached(call, tenant, narrowing)
+    policies, groups = narrowing.get(POLICIES), narrowing.get(GROUPS)
+    if any(narrowing.values()):
         need(call.context.replica.epoch, IDENTITY_LEVEL)
 
     def limit(now: records.User) -> records.User | AtollError:
@@ -283,7 +218,7 @@ async def _limiting(
                 " that it is to have in the new one",
                 code="PoliciesStay", status=409,
             )  # fmt: skip
-        return now.limited(policies, groups, body.confined)
+        return updated(now, narrowing)
 
     if isinstance(refusal := limit(user), AtollError):
         raise refusal
@@ -335,26 +270,12 @@ async def _entries(call: Call, users: Sequence[records.User]) -> list[User]:
     ids = sorted({user.tenant for user in users})
     tenants = await read_records(call.context.accounts.tenants.fresh.get, ids)
     names = {one.id: one.name for one in tenants if one is not None}
-    return [
-        User(
-            name=user.name,
-            email=user.email,
-            phone=user.phone,
-            role=user.role,
-            tenant=names.get(user.tenant, ""),
-            state=user.state,
-            created=iso_time(user.created_us),
-            signed_in=iso_time(at_us) if (at_us := signed_in_us(user)) else None,
-            limits=Limits(*user.limits),
-            password=bool(user.password),
-            sso=user.sso,
-            factors=list(user.factors),
-            policies=list(user.policies) or UNSET,
-            groups=list(user.groups) or UNSET,
-            confined=user.confined or UNSET,
-        )
-        for user in users
-    ]
+    return [_entry(user, names.get(user.tenant, "")) for user in users]
+
+
+def _entry(user: records.User, tenant: str) -> User:
+    signed_in = iso_time(at_us) if (at_us := signed_in_us(user)) else None
+    return shown(User, user, tenant=tenant, password=bool(user.password), signed_in=signed_in)
 
 
 async def _with_use(call: Call, users: Sequence[records.User]) -> list[User]:

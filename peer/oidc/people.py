@@ -11,11 +11,22 @@ import secrets
 import unicodedata
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 from peer.accounts.names import check_name
 from peer.accounts.providers import Rights, subject_key
-from peer.accounts.records import ACTIVE, DISABLED, NEW, SSO, UNMAPPED, Reference, User
+from peer.accounts.records import (
+    ACTIVE,
+    DISABLED,
+    GROUPS,
+    NEW,
+    POLICIES,
+    SSO,
+    UNMAPPED,
+    Reference,
+    User,
+    updated,
+)
 from peer.accounts.service import Accounts
 from peer.accounts.tenants import MADE_FOR
 from peer.accounts.users import NewUser
@@ -65,13 +76,12 @@ class People:
         tenant = await self._own_tenant(user) if rights.tenant is None else rights.tenant
 
         def judge(now: User) -> User | Denied:
-            more: dict[str, Any] = dict(now.more or {})
-            if now.state == DISABLED and not more.pop(UNMAPPED, False):
+            if now.state == DISABLED and not (now.more or {}).get(UNMAPPED):
                 return Denied("an operator has disabled the account", code="AccountDisabled")
-            more |= {OWN_TENANT: tenant} if rights.tenant is None else {}
-            groups = None if now.tenant == tenant else ()  # they are those of the former tenant
-            now = now._replace(state=ACTIVE, role=rights.role, tenant=tenant, more=more)
-            return now.limited(rights.policies, groups)
+            fields = {"state": ACTIVE, UNMAPPED: False, "role": rights.role, "tenant": tenant}
+            fields |= {OWN_TENANT: tenant} if rights.tenant is None else {}
+            fields |= {} if now.tenant == tenant else {GROUPS: ()}  # they are those of the former tenant
+            return updated(now, fields | {POLICIES: rights.policies})
 
         if judge(user) == user:
             return user
@@ -85,8 +95,7 @@ class People:
         def judge(now: User) -> User:
             if now.state != ACTIVE:
                 return now
-            more = (now.more or {}) | {UNMAPPED: True}
-            return now._replace(state=DISABLED, generation=now.generation + 1, more=more)
+            return updated(now, {"state": DISABLED, "generation": now.generation + 1, UNMAPPED: True})
 
         await self._users.change(user.id, judge)
 
@@ -97,10 +106,8 @@ class People:
         if (other := await self._user(seen)) is not None:
             return other
         made = await self._named(wishes, key, rights)
-        tie = {SSO: [issuer, subject]}
-        made = await self._users.change(
-            made.id, lambda now: now._replace(more=(now.more or {}) | tie).limited(rights.policies)
-        )
+        tie = {SSO: [issuer, subject], POLICIES: rights.policies}
+        made = await self._users.change(made.id, lambda now: updated(now, tie))
         mine = Reference(made.id)
         stands = await self._subjects.change(key, lambda now: mine if now in (None, seen) else now)
         if stands is None or stands.id == made.id:

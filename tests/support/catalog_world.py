@@ -140,12 +140,14 @@ def statement(effect: str, principal: str, action: str) -> dict[str, Any]:
 async def fill(it: Cluster) -> SimpleNamespace:
     """Make the accounts and buckets. Return what their users know."""
     accounts, known = it.accounts, SimpleNamespace()
-    known.team = await accounts.tenants.create("team", Limits(10**12, 0))
+    known.team = await accounts.tenants.create("team", limits=Limits(10**12, 0))
     known.admin = await accounts.users.create(
         NewUser("admin", "boss@example.org", password=PASSWORD, role=OPERATOR)
     )
     known.ann = ann = await accounts.users.create(
-        NewUser("Änn", "ann@example.org", password=PASSWORD, tenant=known.team.id, limits=Limits(5, 6))
+        NewUser(
+            "Änn", "ann@example.org", password=PASSWORD, tenant=known.team.id, fields={"limits": Limits(5, 6)}
+        )
     )
     known.ben = await accounts.users.create(NewUser("ben", password=PASSWORD))
     await accounts.users.set_state(

@@ -26,6 +26,7 @@ from peer.accounts.records import (
     User,
     decode,
     encode,
+    updated,
 )
 from peer.accounts.removal import delete_tenant
 from peer.accounts.service import Accounts
@@ -45,7 +46,7 @@ async def team(accounts: Accounts) -> SimpleNamespace:
         await accounts.policies.set(tenant.id, name, name.upper())
     await accounts.groups.set(tenant.id, "staff", ("b", "readonly"))
     ann = await accounts.users.create(
-        NewUser("ann", role=OPERATOR, tenant=tenant.id, policies=("a",), groups=("staff",))
+        NewUser("ann", role=OPERATOR, tenant=tenant.id, fields={"policies": ["a"], "groups": ["staff"]})
     )
     issued = await accounts.keys.create(ann.id, narrowing=narrowing(ROOT, tenant.id, ("c",), "TEXT"))
     return SimpleNamespace(tenant=tenant, id=tenant.id, ann=ann, key=issued.key.id)
@@ -84,7 +85,9 @@ def test_keys_sessions_and_links_have_their_layers_and_follow_every_change() -> 
             lambda: here.policies.set(it.id, "a", "A2"),
             lambda: here.policies.set(it.id, "b", "B2"),
             lambda: here.groups.set(it.id, "staff", ()),
-            lambda: here.users.change(it.ann.id, lambda now: now.limited([], [], True)),
+            lambda: here.users.change(
+                it.ann.id, lambda now: updated(now, {"policies": [], "groups": [], "confined": True})
+            ),
         ):
             who = await sender(there, it.key)
             assert await sender(here, it.key) == who
@@ -134,7 +137,9 @@ def test_a_key_hands_on_its_layers_and_they_gain_no_meaning_in_another_tenant() 
         assert (await sender(here, who.access_key)).limits[1].policies[0] == Named("c", "narrower")
 
         await here.policies.set(OPERATORS, "c", "wide")
-        await here.users.set_tenant(it.ann, OPERATORS, lambda now: now.limited([], []))
+        await here.users.set_tenant(
+            it.ann, OPERATORS, lambda now: updated(now, {"policies": [], "groups": []})
+        )
         moved = await sender(here, it.key)
         assert moved.limits == (Layer("key", (Named("c", ""), Named(OWN, "TEXT"))),)
         assert (await sender(here, who.access_key)).limits[0] == moved.limits[0]
@@ -249,8 +254,8 @@ def test_names_counts_and_the_format_level_are_checked(monkeypatch: pytest.Monke
         for write in (
             here.policies.set(bob.tenant, "a", "T"),
             here.groups.set(bob.tenant, "g", ()),
-            here.users.create(NewUser("cid", confined=True)),
-            here.users.change(bob.id, lambda now: now.limited(["readonly"])),
+            here.users.create(NewUser("cid", fields={"confined": True})),
+            here.users.change(bob.id, lambda now: updated(now, {"policies": ["readonly"]})),
             here.keys.create(bob.id, narrowing=Narrowing(("readonly",))),
             here.keys.give(Given("loki", bob.id, "a long secret", policy="T"), plan=True),
         ):
@@ -310,10 +315,10 @@ STORED: dict[str, Any] = {
         Group(b"t", "g", ("a",), 1),
     "9e01c40175a3616e6ea0a0a0a475736572c4017401a36e6577009092000083a8706f6c696369657391a161a667726f75707391a1"
     "67a8636f6e66696e6564c3":
-        User(b"u", "ann", "", "", "", "user", b"t", 1).limited(["a"], ["g"], True),
+        updated(User(b"u", "ann", "", "", "", "user", b"t", 1), {"policies": ("a",), "groups": ("g",), "confined": True}),
     "9901c40175c4016ec400a00100c084a8706f6c696369657391a161a6706f6c696379a154a66d616b6572739192c4016dc40123"
     "a76d61646520696ec40174":
-        AccessKey(b"u", b"n", b"", "", 1, more=NARROWED.into(None)),
+        updated(AccessKey(b"u", b"n", b"", "", 1), NARROWED.fields),
 }  # fmt: skip
 """Rows as format level 6 has them."""
 

@@ -203,7 +203,7 @@ def test_tenants_and_users_have_limits_of_their_own() -> None:
     async def scenario(world: World, a: Limited, b: Limited, c: Limited) -> None:
         users = a.accounts.users
         ann = await users.create(NewUser("ann"))
-        bob = await users.create(NewUser("bob", tenant=ann.tenant, limits=Limits(bytes=100)))
+        bob = await users.create(NewUser("bob", tenant=ann.tenant, fields={"limits": Limits(bytes=100)}))
         tenant = await a.accounts.tenants.get(ann.tenant)
         assert tenant is not None
         await a.accounts.tenants.change(tenant.id, lambda now: now._replace(limits=Limits(bytes=1100)))
@@ -230,8 +230,10 @@ def test_a_rename_needs_room_only_in_a_bucket_that_it_enters_or_out_of_one_with_
     """Goal (RENAME-3, RENAME-5): bucket, tenant and the renaming user are full. The file stays that of its user."""
 
     async def scenario(world: World, a: Limited, b: Limited, c: Limited) -> None:
-        ann = await a.accounts.users.create(NewUser("ann", limits=Limits(bytes=100)))
-        bob = await a.accounts.users.create(NewUser("bob", tenant=ann.tenant, limits=Limits(bytes=1)))
+        ann = await a.accounts.users.create(NewUser("ann", fields={"limits": Limits(bytes=100)}))
+        bob = await a.accounts.users.create(
+            NewUser("bob", tenant=ann.tenant, fields={"limits": Limits(bytes=1)})
+        )
         await a.accounts.tenants.change(ann.tenant, lambda now: now._replace(limits=Limits(100, 1)))
         CALLER.set(Caller(ann.tenant, ann.id))
         buckets = a.objects.buckets

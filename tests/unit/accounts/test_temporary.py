@@ -13,7 +13,7 @@ from peer.accounts.fresh import TRUSTED_S
 from peer.accounts.keys import Given
 from peer.accounts.principal import Layer, Named
 from peer.accounts.providers import WebIdentity
-from peer.accounts.records import DISABLED
+from peer.accounts.records import DISABLED, updated
 from peer.accounts.service import Accounts
 from peer.accounts.temporary import Issued, ParentKey
 from peer.accounts.users import NewUser
@@ -88,7 +88,9 @@ def test_a_temporary_key_has_the_present_policies_of_its_parent_and_waits_for_no
         for _ in range(10):
             await a.env.sleep(1)
             assert there.temporary.known(issued.principal.access_key, issued.token) is first
-        await here.users.change(ann.id, lambda now: now.limited((), (), True))
+        await here.users.change(
+            ann.id, lambda now: updated(now, {"policies": [], "groups": [], "confined": True})
+        )
         await a.env.sleep(TRUSTED_S)
         assert (await use(there, issued)).principal.limits == (Layer("user", ()), session)
 

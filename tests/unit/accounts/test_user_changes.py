@@ -11,9 +11,10 @@ import pytest
 
 from peer.accounts.principal import ROOT
 from peer.accounts.records import ACTIVE, DISABLED, SSO, User
+from peer.accounts.schema import UserChange
 from peer.accounts.service import Accounts
 from peer.accounts.users import NewUser
-from peer.api.users import UserChange, change_user
+from peer.api.users import change_user
 from peer.client.people import UserInfo
 from peer.errors import Conflict
 from tests.support.accounts_world import accounts_of
@@ -32,7 +33,7 @@ async def patch(peer: Peer, accounts: Accounts, **fields: Any) -> Any:
 def test_a_user_is_disabled_before_it_gains_rights(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
         accounts = accounts_of(a)
-        await accounts.users.create(NewUser("ann", policies=("readonly",)))
+        await accounts.users.create(NewUser("ann", fields={"policies": ["readonly"]}))
         written, change = list[User](), accounts.users.change
 
         async def noted(*arguments: Any) -> User:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import datetime
+from typing import Any
 
 import click
 
@@ -36,10 +37,10 @@ def tenant() -> None:
 @limits
 @lists
 @connects
-def create(name: str, max_bytes: int | None, max_objects: int | None) -> None:
+def create(name: str, **fields: Any) -> None:
     """Create a tenant."""
     with connect() as client:
-        _show(client.create_tenant(name, max_bytes=max_bytes, max_objects=max_objects))
+        _show(client.create_tenant(name, **fields))
 
 
 @tenant.command("list")
@@ -80,11 +81,11 @@ def show(name: str) -> None:
 @limits
 @lists
 @connects
-def set_(name: str, enabled: bool | None, max_bytes: int | None, max_objects: int | None) -> None:
+def set_(name: str, enabled: bool | None, **fields: Any) -> None:
     """Change a tenant's limits, or enable or disable it."""
     state = {None: None, True: "active", False: "disabled"}[enabled]
     with connect() as client:
-        _show(client.change_tenant(name, state=state, max_bytes=max_bytes, max_objects=max_objects))
+        _show(client.change_tenant(name, state=state, **fields))
 
 
 @tenant.command()

@@ -54,22 +54,16 @@ def user() -> None:
 @confirms
 @lists
 @connects
-def create(
-    name: str, email: str | None, phone: str | None, role: str, tenant: str | None, password_file: str | None,
-    no_password: bool, policies: tuple[str, ...], groups: tuple[str, ...], max_bytes: int | None, max_objects: int | None,
-) -> None:  # fmt: skip
+def create(name: str, password_file: str | None, no_password: bool, **fields: Any) -> None:
     """Create a user. The password is asked for, or read from --password-file or ATOLL_PASSWORD.
 
     Without --tenant, an operator joins the operators' tenant, and any other user gets a new tenant.
     """
-    own, shared = at_creation("--policy", policies), at_creation("--group", groups)
+    fields["policies"] = at_creation("--policy", fields["policies"])
+    fields["groups"] = at_creation("--group", fields["groups"])
     password = None if no_password else _password(password_file, f"Password of {name}")
     with connect() as client:
-        made = client.create_user(
-            name, password=password, email=email, phone=phone, role=role, tenant=tenant, max_bytes=max_bytes,
-            max_objects=max_objects, policies=own, groups=shared,
-        )  # fmt: skip
-    _show(made)
+        _show(client.create_user(name, password=password, **fields))
 
 
 @user.command("list")
@@ -135,23 +129,15 @@ def show(name: str) -> None:
 @limits
 @lists
 @connects
-def set_(
-    name: str, email: str | None, phone: str | None, role: str | None, tenant: str | None, reset_factors: bool,
-    end_sessions: bool, max_bytes: int | None, max_objects: int | None, policies: tuple[str, ...],
-    groups: tuple[str, ...], confined: bool | None,
-) -> None:  # fmt: skip
+def set_(name: str, **fields: Any) -> None:
     """Change a user.
 
     A user of the operators' tenant who loses the role of operator moves to a new tenant, unless you give --tenant. A
     tenant that was created for the user is deleted if the user leaves it empty.
     """
-    asked: dict[str, Any] = {
-        "email": email, "phone": phone, "role": role, "tenant": tenant, "max_bytes": max_bytes, "max_objects": max_objects,
-        "policies": names_in(policies) if policies else None, "groups": names_in(groups) if groups else None,
-        "confined": confined,
-    }  # fmt: skip
+    fields |= {one: names_in(fields[one]) if fields[one] else None for one in ("policies", "groups")}
     with connect() as client:
-        changed = client.change_user(name, **asked, reset_factors=reset_factors, end_sessions=end_sessions)
+        changed = client.change_user(name, **fields)
     _show(changed)
     if changed.warning:
         note(clean(f"warning: {changed.warning}"))

@@ -20,7 +20,7 @@ from peer.access.identity import warning_about
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.fresh import TRUSTED_S
 from peer.accounts.names import folded
-from peer.accounts.records import ACTIVE, DISABLED, FOUNDERS, NEW, OPERATOR
+from peer.accounts.records import ACTIVE, DISABLED, FOUNDERS, NARROWING, NEW, OPERATOR
 from peer.accounts.tables import IDENTITY_LEVEL
 from peer.bucketsettings import policies
 from peer.bucketsettings.table import BLOCK, ENCRYPTION, LOCK, NOTIFICATIONS, POLICY, VERSIONING
@@ -30,7 +30,7 @@ from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Denied, NotFound, Unavailable, UnknownArgument
 from peer.objects.levels import need
 from tools.cli.apply.providers import FIELDS
-from tools.cli.apply.rights import OF_USERS, Rights, found_by
+from tools.cli.apply.rights import Rights, found_by
 from tools.cli.apply.settings import DOCUMENTS
 from tools.cli.apply.tables import about, heading
 from tools.cli.apply.wishes import BUCKETS, GROUPS, KEYS, POLICIES, PROVIDERS, TENANTS, USERS, Wish, Wishes
@@ -127,12 +127,12 @@ class Comparison:
             raise AtollError(f"{error}; {advice}", code="NotImplemented", status=501) from None
 
     def _tenant(self, wish: Wish) -> Iterator[Change]:
-        client, limits = self._client, _picked(wish, *_LIMITS)
+        client, wanted = self._client, _settings(wish)
         found = found_by(client.tenant, wish.name)
         if found is None:
-            yield Change(_creation(limits), partial(client.create_tenant, wish.name, **limits))
-            found = TenantInfo(wish.name, ACTIVE, _LONG_AGO, **limits)
-        yield from _fields(found, limits | _state(wish), partial(client.change_tenant, wish.name))
+            yield Change(_creation(wanted), partial(client.create_tenant, wish.name, **wanted))
+            found = TenantInfo(wish.name, ACTIVE, _LONG_AGO, **wanted)
+        yield from _fields(found, wanted | _state(wish), partial(client.change_tenant, wish.name))
 
     def _policy(self, wish: Wish) -> Iterator[Change]:
         tenant, text = self._tenant_name(wish.values["tenant"], before_users=True), wish.values["text"]
@@ -154,7 +154,7 @@ class Comparison:
             yield from _fields(found, wanted, change)
 
     def _user(self, wish: Wish) -> Iterator[Change]:
-        client, wanted = self._client, _picked(wish, "email", "phone", "role", "tenant", *_LIMITS, *OF_USERS)
+        client, wanted = self._client, _settings(wish)
         if "tenant" in wanted:
             wanted["tenant"] = self._tenant_name(wanted["tenant"])
         # The tenant first, because a user is written before its own tenant.
@@ -171,7 +171,7 @@ class Comparison:
             )
         moves = self._check_rights(wish, found)
         if found is None:
-            wanted = {name: value for name, value in wanted.items() if value or name not in OF_USERS}
+            wanted = {name: value for name, value in wanted.items() if value or name not in NARROWING}
             needs_own = "tenant" not in wanted and wanted.get("role") != OPERATOR
             if needs_own and self._wishes.find(TENANTS, wish.name) is not None:
                 wanted["tenant"] = self._tenant_name(wish.name)
@@ -192,7 +192,7 @@ class Comparison:
                     f"user {found.name} has not confirmed the address {found.email}; `atoll user enable` or"
                     " `atoll user delete` decides whether this account is meant"
                 )
-            limits = _picked(wish, "tenant", *OF_USERS) if wanted.keys() & OF_USERS else {}
+            limits = _picked(wish, "tenant", *NARROWING) if wanted.keys() & NARROWING else {}
             yield Change("creation finished", partial(client.change_user, wish.name, state=ACTIVE, **limits))
         state = {} if found.state == NEW and wish.values.get("enabled") else _state(wish)
         again = _picked(wish, POLICIES, GROUPS) if moves else {}  # the same names, of another tenant
@@ -200,7 +200,7 @@ class Comparison:
 
     def _check_rights(self, wish: Wish, found: UserInfo | None) -> bool:
         """Check the policies and groups of a user. Return whether the user takes some to another tenant."""
-        if not (wish.values.keys() & OF_USERS or (found and (found.policies or found.groups))):
+        if not (wish.values.keys() & NARROWING or (found and (found.policies or found.groups))):
             return False
         tenant = self._rights.tenant_of(wish.name)
         for kind in (POLICIES, GROUPS):
@@ -402,6 +402,11 @@ def _planned(give: Callable[..., GivenKey]) -> GivenKey:
 
 def _picked(wish: Wish, *names: str) -> dict[str, Any]:
     return {name: wish.values[name] for name in names if name in wish.values}
+
+
+def _settings(wish: Wish) -> dict[str, Any]:
+    """What the entry of a user or tenant gives besides its state."""
+    return {name: value for name, value in wish.values.items() if name != "enabled"}
 
 
 def _state(wish: Wish) -> dict[str, str]:

@@ -11,13 +11,12 @@ from typing import Any, Final, TypeVar
 
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.names import folded
-from peer.accounts.records import FOUNDERS, OPERATOR
+from peer.accounts.records import FOUNDERS, NARROWING, OPERATOR
 from peer.client.sync import Client
 from peer.errors import NotFound, UnknownArgument
 from tools.cli.apply.tables import heading
 from tools.cli.apply.wishes import KEYS, ONE, POLICIES, USERS, Wish, Wishes
 
-OF_USERS: Final = ("policies", "groups", "confined")
 OF_KEYS: Final = ("policies", "policy", "grants")
 T = TypeVar("T")
 
@@ -68,7 +67,7 @@ class Rights:
 
     def lifts(self, wish: Wish) -> bool:
         """Whether an entry lifts a last limit (APPLY-1). A group cannot: one without policies allows nothing."""
-        limits = {USERS: OF_USERS, KEYS: OF_KEYS}.get(wish.kind, ())
+        limits = {USERS: NARROWING, KEYS: OF_KEYS}.get(wish.kind, ())
         given = [wish.values[name] for name in limits if name in wish.values]
         if not given or any(given) or (wish.kind == KEYS and not self._wishes.needs_policies):
             return False

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -17,13 +17,13 @@ from peer.accounts.applied import ENTRIES_MOST
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.groups import Groups
 from peer.accounts.keys import check_given, check_key
-from peer.accounts.names import check_email, check_name, check_phone, folded
+from peer.accounts.names import check_name, folded
 from peer.accounts.policies import Policies
 from peer.accounts.principal import ROOT
+from peer.accounts.schema import TENANT_FIELDS, USER_FIELDS, Limits, checked
 from peer.accounts.shelf import ATTACHED_MOST
 from peer.accounts.signin.passwords import check_password
 from peer.api.arguments import decode
-from peer.api.limits import Limits
 from peer.bucketsettings.table import checked_title
 from peer.client.people import Grant
 from peer.errors import Invalid
@@ -83,9 +83,7 @@ class Wishes(NamedTuple):
         """Whether an entry needs the format level that has policies."""
         return any(
             one.kind in (POLICIES, GROUPS, PROVIDERS)
-            or (
-                one.kind != BUCKETS and any(map(one.values.get, ("policies", "policy", "groups", "confined")))
-            )
+            or (one.kind != BUCKETS and any(map(one.values.get, (*records.NARROWING, records.POLICY))))
             for one in self.entries
         )
 
@@ -110,10 +108,19 @@ def _options(command: click.Command, *names: str) -> dict[str, click.Option]:
     return {name: option_keys(command)[name.replace("-", "_")] for name in names}
 
 
+def _options_of(command: click.Command, fields: Iterable[str]) -> dict[str, click.Option]:
+    """The options that set these fields of the schema, by their keys in the file."""
+    known = {str(option.name): option for option in option_keys(command).values()}
+    found: dict[str, click.Option] = {}
+    for name in fields:
+        found |= _LIMITS if name == "limits" else {name.replace("_", "-"): known[name]}
+    return found
+
+
 def _tenant(name: str, table: Table, values: dict[str, Any]) -> Wish:
     if folded(name) == folded(records.FOUNDERS.name) and values.get("enabled") is False:
         raise Invalid("this is the tenant of the root key, which cannot be disabled")
-    return Wish(TENANTS, check_name(name), values)
+    return Wish(TENANTS, check_name(name), checked(values))
 
 
 def _policy(name: str, table: Table, values: dict[str, Any]) -> Wish:
@@ -170,9 +177,7 @@ def _names(values: dict[str, Any]) -> dict[str, Any]:
 def _user(name: str, table: Table, values: dict[str, Any]) -> Wish:
     if folded(name) == folded(ROOT.name):
         raise Invalid(f"the name {name!r} is the root key's; choose another one")
-    for key, check in (("email", check_email), ("phone", check_phone)):
-        if key in values:
-            values[key] = check(values[key])
+    values = checked(values)
     password = table.secret("password")
     if password is not None:
         check_password(password)
@@ -219,17 +224,12 @@ class Kind(NamedTuple):
 
 _LIMITS: Final = _options(tenants.set_, "quota", "quota-objects")
 _ENABLED: Final = {"enabled": option_keys(tenants.set_)["enable"]}
-_POLICIES: Final = {"policies": option_keys(policies.set_group)["policy"]}
-_GROUPS: Final = {"groups": option_keys(users.create)["group"]}
+_POLICIES: Final = _options_of(policies.set_group, ["policies"])
 KINDS: Final = {
-    TENANTS: Kind(_LIMITS | _ENABLED, (), _tenant),
+    TENANTS: Kind(_options_of(tenants.set_, TENANT_FIELDS) | _ENABLED, (), _tenant),
     POLICIES: Kind(_options(policies.set_policy, "tenant"), ("file", "text"), _policy),
     GROUPS: Kind(_options(policies.set_group, "tenant") | _POLICIES, (), _group),
-    USERS: Kind(
-        _options(users.create, "email", "phone", "role", "tenant") | _LIMITS | _ENABLED | _POLICIES | _GROUPS
-        | _options(users.set_, "confined"),
-        ("password-file", "password-env"), _user,
-    ),
+    USERS: Kind(_options_of(users.set_, USER_FIELDS) | _ENABLED, ("password-file", "password-env"), _user),
     PROVIDERS: Kind({}, providers.KEYS, _provider),
     BUCKETS: Kind(
         _options(bucket_settings.set_, "tenant", "title", "encrypt") | _options(buckets.mb, "shards") | _LIMITS,
