@@ -70,27 +70,15 @@ if TYPE_CHECKING:
         UnknownOutcome,
     )
 
-_HOMES = {
-    "peer.client.aio": ("AsyncClient",),
-    "peer.client.aio_download": ("AsyncDownload",),
-    "peer.client.backups": ("BackupInfo",),
-    "peer.client.download": ("Download",),
-    "peer.client.following": ("Event",),
-    "peer.client.model": (
-        *("BucketInfo", "ClusterInfo", "Deleted", "Moved", "NodeInfo", "ObjectInfo", "Page", "Prefix"),
-        *("ShareInfo", "Stored", "UploadInfo", "UsageInfo", "VersionInfo", "name_of"),
+_HOMES = (
+    "peer.errors",
+    *(
+        f"peer.client.{name}"
+        for name in ("profile", "model", "sync", "download", "past", "backups", "people", "policies")
     ),
-    "peer.client.past": ("Change", "RewindPage"),
-    "peer.client.people": ("Grant", "KeyInfo", "SignInLink", "TargetInfo", "TenantInfo", "UserInfo"),
-    "peer.client.policies": ("GroupInfo", "PolicyInfo"),
-    "peer.client.profile": ("Profile", "load_profile", "load_profiles"),
-    "peer.client.sync": ("Client",),
-    "peer.errors": (
-        *("AtollError", "Conflict", "Corrupt", "Denied", "Full", "Invalid", "NotFound", "Unavailable"),
-        "UnknownOutcome",
-    ),
-}
-_HOME_OF = {name: module for module, names in _HOMES.items() for name in names}
+    *(f"peer.client.{name}" for name in ("following", "aio")),
+)
+"""The modules that have the public names, those that are quick to import first."""
 
 __all__ = [
     "AsyncClient",
@@ -140,8 +128,9 @@ __all__ = [
 
 def __getattr__(name: str) -> Any:
     """Import a public name when it is used, so that importing the package stays fast."""
-    if name not in _HOME_OF:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from importlib import import_module
 
-    return getattr(import_module(_HOME_OF[name]), name)
+    for home in map(import_module, _HOMES if name in __all__ else ()):
+        if hasattr(home, name):
+            return getattr(home, name)
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

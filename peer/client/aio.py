@@ -33,13 +33,11 @@ from peer.client.bodies import AsyncData, AsyncSource, Data, MemorySource, Progr
 from peer.client.buckets import BucketOperations
 from peer.client.calls import Call, Steps
 from peer.client.cluster import ClusterOperations
-from peer.client.core import PROGRESS_BYTES, SIDE_PATIENCE_S, Core
+from peer.client.core import PROGRESS_BYTES
 from peer.client.following import Event, Following, events_request
 from peer.client.forks import in_child
 from peer.client.model import (
-    ClusterInfo,
     ObjectInfo,
-    Page,
     Prefix,
     Stored,
     VersionInfo,
@@ -55,8 +53,8 @@ from peer.client.pulse import Waiting
 from peer.client.slots import most_connections
 from peer.client.transfer import Incoming, check_put, same_bytes
 from peer.client.trust import for_aiohttp, refusal
-from peer.client.wire import STREAM_SILENCE_S, Repeat, Request, is_unknown
-from peer.errors import AtollError, Denied, Unavailable
+from peer.client.wire import STREAM_SILENCE_S, Repeat, Request
+from peer.errors import AtollError, Unavailable
 
 T = TypeVar("T")
 
@@ -202,23 +200,15 @@ class AsyncClient(
             await self._run(objects.check(bucket, key, given))
             kept = objects.kept_headers(content_type, metadata, described, tags)
             assembly = Assembly(bucket, key, kept, given, self._core.chunk_bytes)
-            tell = self._core.on_trouble
             done = await AsyncUploading(
-                self._run,
-                self._run_steps,
-                assembly,
-                source,
-                at_once=parts,
-                resume=resume,
-                progress=progress,
-                tell=tell,
+                self, assembly, source, at_once=parts, resume=resume, progress=progress
             ).run()
             if isinstance(done, Stored):
                 return done
             source = done
         body = AsyncMetered(source, self._core.chunk_bytes, progress)
         preferred = await self._owners(bucket, key, body.size, prefer_owner)
-        stored = await self._run(call, body, preferred, learn=False)
+        stored = await self._run(call, body, preferred)
         check_put(body.hasher, stored.etag, stored.size if stored.size >= 0 else None, call.request.what)
         return stored
 
@@ -253,10 +243,6 @@ class AsyncClient(
         await download.open()
         return download
 
-    async def stat(self, bucket: str, key: str, *, version: str | None = None) -> ObjectInfo:
-        """Size, ETag, metadata and so on of an object, or of one of its versions. Raises NotFound."""
-        return await self._run(objects.stat(bucket, key, version))
-
     async def same_bytes(self, data: Data, info: ObjectInfo) -> bool | None:
         """Whether `data` has the same bytes as an object, by size and ETag; None if the ETag cannot be compared, as
         after an upload in parts through S3. Downloads nothing. `data` is read in a thread, which consumes a stream."""
@@ -276,33 +262,6 @@ class AsyncClient(
             if page.next is None:
                 return
             after = page.next
-
-    async def list_page(
-        self,
-        bucket: str,
-        prefix: str = "",
-        *,
-        delimiter: str | None = None,
-        after: str | None = None,
-        limit: int | None = None,
-        metadata: bool = False,
-        at: datetime | None = None,
-    ) -> Page:
-        """One page of a listing, sorted by the keys' bytes. For the next page, pass the `next` of this one as `after`.
-        A page may be short or empty although more follow.
-
-        With `metadata`, objects have their user metadata. Peers of older versions leave it out.
-
-        With `at`, the objects are those of that time, in a bucket that keeps versions. To read one, `get` its `version`,
-        from the name in `now` if it has that. Peers of version 0.10.0 and earlier refuse it (Invalid).
-        """
-        if metadata:
-            try:
-                return await self._run(objects.list_page(bucket, prefix, delimiter, after, limit, True, at))
-            except AtollError as refused:
-                if not is_unknown(refused):
-                    raise
-        return await self._run(objects.list_page(bucket, prefix, delimiter, after, limit, False, at))
 
     async def list(
         self,
@@ -332,21 +291,6 @@ class AsyncClient(
             raise missing
 
     # cluster
-
-    async def cluster(self) -> ClusterInfo:
-        """The state of the cluster, as one peer sees it. For operators and viewers. Also updates the client's list of
-        peers."""
-        info = await self._run(cluster.cluster(), learn=False)
-        self._core.learn(info)
-        return info
-
-    async def health(self) -> str:
-        """The verdict about the cluster: "healthy", "degraded" or "unavailable". Needs no credentials."""
-        return await self._run(cluster.health(), learn=False)
-
-    async def ready(self) -> Sequence[str]:
-        """The reasons why the peer that answers is not ready for clients; [] if it is ready. Needs no credentials."""
-        return await self._run(cluster.ready(), learn=False)
 
     def events(self, types: Collection[str] = ()) -> AsyncIterator[Event]:
         """Follow the events of the cluster, without end. For operators and viewers.
@@ -378,16 +322,7 @@ class AsyncClient(
         if self._learning.locked() and (self._core.knows_cluster or not transfer):
             return
         async with self._learning:
-            if not self._core.time_to_learn():
-                return  # another task has asked meanwhile
-            try:
-                try:
-                    info = await self._run(cluster.cluster(SIDE_PATIENCE_S), learn=False)
-                except Denied:
-                    info = await self._run(cluster.members(SIDE_PATIENCE_S), learn=False)
-                self._core.learn(info)
-            except AtollError:
-                self._core.learned_nothing()
+            await self._run_steps(cluster.refresh(self._core))
 
     async def _owners(
         self, bucket: str, key: str, size: int | None, prefer_owner: bool | None
@@ -396,10 +331,7 @@ class AsyncClient(
         fails."""
         if not self._core.wants_owners(size, prefer_owner):
             return ()
-        try:
-            return Core.owners_in(await self._run(cluster.lookup(bucket, key, SIDE_PATIENCE_S), learn=False))
-        except AtollError:
-            return ()  # any peer will do
+        return await self._run_steps(cluster.owners(bucket, key))
 
     async def send(
         self, url: str, request: Request, waiting: Waiting, body: AsyncMetered | None = None
@@ -476,23 +408,16 @@ class AsyncClient(
             self._ending = close_with_loop(self._session)
         return self._session
 
-    async def _run(
-        self,
-        call: Call[T],
-        body: AsyncMetered | None = None,
-        preferred: Sequence[str] = (),
-        *,
-        learn: bool = True,
-    ) -> T:
+    async def _run(self, call: Call[T], body: AsyncMetered | None = None, preferred: Sequence[str] = ()) -> T:
         """Run one call, with retries at other peers, and return its parsed answer.
 
-        `body`: the bytes of a put. `preferred`: the peers to try first. `learn`: first refresh the list of peers if
-        that is due. Raises the final AtollError (`attempts`), or the body's own error if reading it fails.
+        `body`: the bytes of a put. `preferred`: the peers to try first. Raises the final AtollError (`attempts`), or
+        the body's own error if reading it fails.
         """
         if call.request.repeat is Repeat.ONCE:
             return await self._run_steps(once(call, self._core.book))
         self._settle()
-        if learn:
+        if call.learns:
             await self._learn(transfer=False)
         attempts = self._core.attempts(call.request, preferred)
         while True:
@@ -506,12 +431,8 @@ class AsyncClient(
                 if self._core.failed(failure, call.request, body):
                     await self._learn(transfer=True)
                 pause_s = attempts.failed(failure, can_repeat=body is None or body.can_repeat())
-            except AtollError as error:
-                attempts.answered()
-                attempts.raise_if_in_doubt(error)
-                raise
-            except BaseException:
-                attempts.abandoned()
+            except BaseException as error:
+                attempts.ended_by(error)
                 raise
             else:
                 attempts.answered()

@@ -14,7 +14,7 @@ import aiohttp
 
 from peer.client.attempts import AttemptError, Attempts, Fate
 from peer.client.bodies import AsyncSource, Bytes, IterableSource, MemorySource, Progress, Source
-from peer.client.core import PROGRESS_BYTES, Metered
+from peer.client.core import Meter
 from peer.client.files import output_file, write_all
 from peer.client.pulse import Waiting
 from peer.client.transfer import DownloadBase, Incoming
@@ -35,15 +35,11 @@ class AsyncDownload(DownloadBase):
         self, send: Send, wait: Wait, incoming: Incoming, attempts: Attempts, progress: Progress | None
     ) -> None:
         """`send` is `AsyncClient.send`, `wait` is `Core.waiting`. No request is sent before `open`."""
+        super().__init__(incoming, attempts, progress)
         self._send = send
         self._wait = wait
-        self._waiting: Waiting | None = None
-        self._incoming = incoming
-        self._attempts = attempts
-        self._progress = progress
         self._response: aiohttp.ClientResponse | None = None
         self._loop = asyncio.get_running_loop()
-        self._moved = 0  # by the present attempt
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
         """Yield the remaining bytes in blocks. Closes the download at the end, or after an error."""
@@ -102,21 +98,11 @@ class AsyncDownload(DownloadBase):
         the AtollError of a final refusal, or when the retries are used up."""
         while self._response is None:
             url = self._attempts.pick()
-            self._moved = 0
             waiting = self._waiting = self._wait(url, self._attempts)
             try:
                 await self._accept(await self._send(url, self._incoming.request(), waiting))
-            except AttemptError as failure:
-                self._end_wait()
-                await asyncio.sleep(self._attempts.failed(failure))
-            except AtollError:
-                self._end_wait()
-                self._attempts.answered()
-                raise
-            except BaseException:
-                self._end_wait()
-                self._attempts.abandoned()
-                raise
+            except BaseException as error:  # noqa: BLE001  # raised again unless a retry follows
+                await asyncio.sleep(self._pause_after(error))
 
     async def _accept(self, response: aiohttp.ClientResponse) -> None:
         """Keep a 200 or 206 answer as the source of the next bytes, unless `Incoming.accept` raises. For any other
@@ -154,16 +140,11 @@ class AsyncDownload(DownloadBase):
             except BROKEN as problem:
                 self._response.close()
                 self._response = None
-                self._end_wait()
-                failure = AttemptError(Fate.LOST, problem, moved=self._moved >= PROGRESS_BYTES)
-                await asyncio.sleep(self._attempts.failed(failure))
+                await asyncio.sleep(self._pause_after(AttemptError(Fate.LOST, problem)))
                 await self.open()
                 continue
             self._waiting.rest()
-            self._moved += len(block)
-            self._incoming.take(block)
-            if self._progress is not None:
-                self._progress(len(block))
+            self._take(block)
             if self._incoming.complete:
                 self._finish()
             return block
@@ -181,14 +162,13 @@ class AsyncDownload(DownloadBase):
         self._incoming.finish()
 
 
-class AsyncMetered(Metered):
+class AsyncMetered(Meter[Source | AsyncSource]):
     """The body of a put for aiohttp. `stream` yields the bytes of a source, and counts and hashes them anew with each
     attempt."""
 
     def __init__(self, source: Source | AsyncSource, chunk_bytes: int, progress: Progress | None) -> None:
         """`chunk_bytes` is the cluster's chunk size, from which the ETag is computed."""
-        super().__init__(_Never() if isinstance(source, AsyncSource) else source, chunk_bytes, progress)
-        self._any = source
+        super().__init__(source, chunk_bytes, progress)
         self._reading = False
         """Whether a read of a stream has begun and not returned. If it is cancelled, bytes are lost: a generator ends,
         and a thread goes on to take the next block from a pipe."""
@@ -197,7 +177,7 @@ class AsyncMetered(Metered):
 
     def can_repeat(self) -> bool:
         """Whether the body can be sent again in full; False while a read of a source of unknown size is unfinished."""
-        return not self._reading and self._any.can_repeat()
+        return not self._reading and self._source.can_repeat()
 
     async def stream(self, alive: Any) -> AsyncIterator[Bytes]:
         """Begin a new attempt, and yield the blocks of the body, counted and hashed. Calls `alive()` after the
@@ -208,7 +188,8 @@ class AsyncMetered(Metered):
             if not self.can_repeat():  # the last attempt may have read on after the retry was decided
                 raise Unavailable("the connection broke, and the body cannot be read again; put it again")
             self._reading = self.size is None
-            async for block in self._blocks():
+            inline = isinstance(self._source, MemorySource | IterableSource)  # other sources read from a disk
+            async for block in blocks_of(self._source, inline=inline):
                 self._reading = False
                 self.passed(block)
                 # A copy: aiohttp may still hold the block when the source fills its buffer again.
@@ -221,30 +202,16 @@ class AsyncMetered(Metered):
             self.error = problem
             raise
 
-    async def _blocks(self) -> AsyncIterator[Bytes]:
-        """The blocks of the source. Those of a file are read in threads."""
-        if isinstance(self._any, AsyncSource):
-            async for block in self._any.blocks():
-                yield block
-            return
-        blocks = self._any.blocks()
-        inline = isinstance(self._any, MemorySource | IterableSource)  # other sources read from a disk
-        while (block := next(blocks, b"") if inline else await asyncio.to_thread(next, blocks, b"")) != b"":
+
+async def blocks_of(source: Source | AsyncSource, *, inline: bool) -> AsyncIterator[Bytes]:
+    """The blocks of a source. One that is not asynchronous is read in threads, unless `inline`."""
+    if isinstance(source, AsyncSource):
+        async for block in source.blocks():
             yield block
-
-
-class _Never:
-    """Takes the place of the blocking source that `Metered` needs, if the source is asynchronous."""
-
-    size: int | None = None
-
-    def can_repeat(self) -> bool:
-        """Always False; `AsyncMetered` asks the asynchronous source instead."""
-        return False
-
-    def blocks(self) -> Any:
-        """Must not be called: raises AssertionError."""
-        raise AssertionError("an asynchronous body was read as a blocking one")
+        return
+    blocks = source.blocks()
+    while (block := next(blocks, b"") if inline else await asyncio.to_thread(next, blocks, b"")) != b"":
+        yield block
 
 
 def lower(headers: Mapping[str, str]) -> dict[str, str]:

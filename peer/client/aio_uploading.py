@@ -4,45 +4,23 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from typing import Any, Protocol, TypeVar
+from typing import TYPE_CHECKING
 
-from peer.client.aio_download import AsyncMetered
-from peer.client.assembly import Assembly, is_whole, joined
+from peer.client.aio_download import AsyncMetered, blocks_of
+from peer.client.assembly import is_whole, joined
 from peer.client.bodies import AsyncSource, Bytes, MemorySource, Source
-from peer.client.calls import Call, Steps
 from peer.client.model import Stored
 from peer.client.pieces import Cutter, Piece
 from peer.client.transfer import check_put
 from peer.client.uploading import UploadBase
 from peer.errors import AtollError
 
-T = TypeVar("T")
+if TYPE_CHECKING:
+    from peer.client.aio import AsyncClient  # noqa: F401
 
 
-class Run(Protocol):
-    """`AsyncClient._run`: runs one call, with retries at other peers."""
-
-    async def __call__(self, call: Call[T], body: AsyncMetered | None = None) -> T:
-        """Run `call`, and return its parsed answer. `body`: the bytes of a part."""
-
-
-class RunSteps(Protocol):
-    """`AsyncClient._run_steps`."""
-
-    async def __call__(self, steps: Steps[T]) -> T:
-        """Run the steps of an operation one after the other, and return its result."""
-
-
-class AsyncUploading(UploadBase):
+class AsyncUploading(UploadBase["AsyncClient"]):
     """One upload of an AsyncClient, with a task for each part that is being sent."""
-
-    def __init__(
-        self, run: Run, run_steps: RunSteps, assembly: Assembly, source: Source | AsyncSource, **options: Any
-    ) -> None:
-        """`options`: the keyword arguments of `UploadBase`."""
-        super().__init__(assembly, source, **options)
-        self._run = run
-        self._run_steps = run_steps
 
     async def run(self) -> Stored | Source | AsyncSource:
         """Send the body in parts, and return what was stored. If the upload cannot be used any more (`is_gone`), it is
@@ -57,12 +35,12 @@ class AsyncUploading(UploadBase):
             return MemorySource(b"")
         if self._streams and is_whole(first):
             return first.source
-        if not await self._run_steps(self._begin(first)):
+        if not await self._client._run_steps(self._begin(first)):
             return AsyncSource(_joined(first, pieces)) if self._streams else self._source
         try:
             return await self._send(first, pieces)
         except AtollError as problem:
-            await self._run_steps(self._begin_again(problem))
+            await self._client._run_steps(self._begin_again(problem))
         pieces = self._every()
         return await self._send(await anext(pieces), pieces)
 
@@ -74,22 +52,12 @@ class AsyncUploading(UploadBase):
                 yield piece
             return
         cutter = Cutter()
-        async for block in self._blocks():
+        async for block in blocks_of(self._source, inline=False):
             for piece in cutter.take(block):
                 yield piece
         last = cutter.end()
         if last is not None:
             yield last
-
-    async def _blocks(self) -> AsyncIterator[Bytes]:
-        """The blocks of a stream. If it is not asynchronous, it is read in threads."""
-        if isinstance(self._source, AsyncSource):
-            async for block in self._source.blocks():
-                yield block
-            return
-        blocks = self._source.blocks()
-        while (block := await asyncio.to_thread(next, blocks, b"")) != b"":
-            yield block
 
     async def _send(self, first: Piece, pieces: AsyncIterator[Piece]) -> Stored:
         """Send the parts that the peers do not have, then complete the upload. `pieces`: the parts after `first`. If a
@@ -104,7 +72,7 @@ class AsyncUploading(UploadBase):
                     piece = await anext(pieces, None)
         except BaseExceptionGroup as failed:
             raise failed.exceptions[0] from None
-        return await self._run_steps(self._complete())
+        return await self._client._run_steps(self._complete())
 
     async def _send_one(self, piece: Piece, turns: asyncio.Semaphore) -> None:
         """Send one part, unless the peers have it already, and record it for the completion. Raises Corrupt if the peer
@@ -114,7 +82,7 @@ class AsyncUploading(UploadBase):
                 self._note(piece.size)
                 return
             body = AsyncMetered(piece.source, self._assembly.chunk_bytes, self._note)
-            part = await self._run(self._assembly.put(piece.number), body)
+            part = await self._client._run(self._assembly.put(piece.number), body)
             check_put(body.hasher, part.etag, part.size, self._assembly.what)
             self._assembly.stored(part)
         finally:

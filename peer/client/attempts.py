@@ -159,6 +159,15 @@ class Attempts:
         if peer is not None:
             self._book.abandoned(peer)
 
+    def ended_by(self, error: BaseException) -> None:
+        """End the attempt with an error that no retry follows. An AtollError is a final answer (`raise_if_in_doubt`);
+        with any other, the attempt is `abandoned`."""
+        if isinstance(error, AtollError):
+            self.answered()
+            self.raise_if_in_doubt(error)
+        else:
+            self.abandoned()
+
     def failed(self, failure: AttemptError, *, can_repeat: bool = True) -> float:
         """End the attempt with a failure. Returns the seconds to wait before the next `pick`.
 

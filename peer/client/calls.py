@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Generator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Generic, TypeVar
 
 from peer.client import wire
@@ -56,6 +56,8 @@ class Call(Generic[T]):
     on_doubt: Callable[[], None] | None = None
     """Called before `parse` if an earlier attempt may have been applied. For answers that report errors among results."""
     trace: Trace | None = None
+    learns: bool = True
+    """Whether the client first refreshes its list of peers, if that is due."""
 
 
 Steps = Generator[Call[Any] | float | Callable[[], Any], Any, T]
@@ -145,6 +147,11 @@ def revoke(path: str, what: str) -> Call[None]:
 def nothing(status: int, headers: Headers, body: bytes) -> None:
     """The `parse` of a call without a result: it ignores the answer."""
     return None
+
+
+def directly(call: Call[T]) -> Call[T]:
+    """The same call, without a refresh of the list of peers before it."""
+    return replace(call, learns=False)
 
 
 def given(**fields: Any) -> dict[str, Any]:

@@ -3,19 +3,60 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
 from peer.client import wire
-from peer.client.calls import Call, Headers, Steps, given, having, read, send
+from peer.client.calls import Call, Headers, Steps, directly, given, having, read, send
+from peer.client.core import SIDE_PATIENCE_S, Core
 from peer.client.model import ClusterInfo, NodeInfo
 from peer.client.operations import Operation
+from peer.client.peers import normal_url
 from peer.client.wire import Repeat, Request, parse_json
-from peer.errors import AtollError, Conflict
+from peer.errors import AtollError, Conflict, Denied, Invalid
 
 
 class ClusterOperations:
     """What a client can ask about the cluster, and change in it."""
+
+    _core: Core
+
+    @Operation
+    def cluster(self) -> Steps[ClusterInfo]:
+        """The state of the cluster, as one peer sees it. For operators and viewers. Also updates the client's list of
+        peers, unless it is pinned."""
+        info: ClusterInfo = yield cluster()
+        self._core.learn(info)
+        return info
+
+    @Operation
+    def health(self) -> Call[str]:
+        """The verdict about the cluster: "healthy", "degraded" or "unavailable". Needs no credentials."""
+
+        def parse(status: int, headers: Headers, body: bytes) -> str:
+            """Read the verdict. If the answer has none, status 503 means "unavailable", and 200 "healthy"."""
+            answer = parse_json(body, "health")
+            return str(answer.get("verdict") or ("unavailable" if status == 503 else "healthy"))
+
+        return Call(
+            Request("GET", "/health/cluster", "health", Repeat.FREELY), parse, ok=(200, 503), learns=False
+        )
+
+    @Operation
+    def ready(self) -> Call[Sequence[str]]:
+        """The reasons why the peer that answers is not ready for clients; [] if it is ready. Needs no credentials."""
+
+        def parse(status: int, headers: Headers, body: bytes) -> list[str]:
+            """Return [] for status 200, else the peer's reasons, or a placeholder if it gives none."""
+            answer = parse_json(body, "ready")
+            return (
+                []
+                if status == 200
+                else [str(why) for why in answer.get("reasons") or ["it does not say why"]]
+            )
+
+        return Call(Request("GET", "/ready", "ready", Repeat.FREELY), parse, ok=(200, 503), learns=False)
 
     @Operation
     def members(self, *, brief: bool = False) -> Steps[Sequence[NodeInfo]]:
@@ -217,7 +258,7 @@ class ClusterOperations:
 def cluster(patience_s: float | None = None) -> Call[ClusterInfo]:
     """The call for the state of the cluster, for operators and viewers. `patience_s`: how long it is retried; None: the
     client's default."""
-    return read("/v1/cluster", "cluster", ClusterInfo.from_json, patience_s)
+    return directly(read("/v1/cluster", "cluster", ClusterInfo.from_json, patience_s))
 
 
 def members(patience_s: float | None = None) -> Call[ClusterInfo]:
@@ -258,27 +299,30 @@ def lookup(
     return read(path, what, dict[str, Any], patience_s)
 
 
-def health() -> Call[str]:
-    """The call for the verdict about the cluster. It needs no credentials."""
+def refresh(core: Core) -> Steps[None]:
+    """Refresh the list of peers and the chunk size, unless another request has done so meanwhile. An AtollError is
+    swallowed: the request that follows would fail for the same reason."""
+    if not core.time_to_learn():
+        return
+    try:
+        try:
+            info = yield cluster(SIDE_PATIENCE_S)
+        except Denied:
+            info = yield directly(members(SIDE_PATIENCE_S))
+        core.learn(info)
+    except AtollError:
+        core.learned_nothing()
 
-    def parse(status: int, headers: Headers, body: bytes) -> str:
-        """Read the verdict. If the answer has none, status 503 means "unavailable", and 200 "healthy"."""
-        answer = parse_json(body, "health")
-        return str(answer.get("verdict") or ("unavailable" if status == 503 else "healthy"))
 
-    return Call(Request("GET", "/health/cluster", "health", Repeat.FREELY), parse, ok=(200, 503))
-
-
-def ready() -> Call[list[str]]:
-    """The call for the reasons why the peer that answers is not ready for clients. Its result is [] if the peer is
-    ready."""
-
-    def parse(status: int, headers: Headers, body: bytes) -> list[str]:
-        """Return [] for status 200, else the peer's reasons, or a placeholder if it gives none."""
-        answer = parse_json(body, "ready")
-        return [] if status == 200 else [str(why) for why in answer.get("reasons") or ["it does not say why"]]
-
-    return Call(Request("GET", "/ready", "ready", Repeat.FREELY), parse, ok=(200, 503))
+def owners(bucket: str, key: str) -> Steps[list[str]]:
+    """The API addresses of the peers that own a key, as far as they are known; [] if the lookup fails, as any peer
+    will do."""
+    found = []
+    with suppress(AtollError):
+        for owner in (yield directly(lookup(bucket, key, SIDE_PATIENCE_S))).get("owners", ()):
+            with suppress(Invalid):
+                found.append(normal_url(str(owner.get("api_url") or "")))
+    return found
 
 
 def _change_ring(

@@ -5,20 +5,21 @@ from __future__ import annotations
 import random
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any, Generic, TypeVar
 
 from peer.base.etag import DEFAULT_CHUNK_BYTES, EtagHasher
 from peer.client.attempts import PATIENCE_S, AttemptError, Attempts, Fate
-from peer.client.bodies import Bytes, Progress, Source
+from peer.client.bodies import AsyncSource, Bytes, Progress, Source
 from peer.client.calls import Call
 from peer.client.forks import in_child
 from peer.client.model import ClusterInfo
-from peer.client.peers import PeerBook, normal_url
+from peer.client.peers import PeerBook
 from peer.client.pulse import Pulse, Waiting
 from peer.client.wire import PROXY, Request, error_of, retry_after_s
 from peer.errors import AtollError, Invalid, Unavailable
 
 T = TypeVar("T")
+SourceT_co = TypeVar("SourceT_co", bound=Source | AsyncSource, covariant=True)
 
 OWNER_LOOKUP_BYTES = 1024 * 1024
 """Larger objects are sent to one of their owners, and read from one. For smaller ones, asking for the owners takes longer
@@ -107,7 +108,7 @@ class Core:
         """Whether it is time to ask for the peers of the cluster again."""
         return self._clock() >= self._learn_at
 
-    def failed(self, failure: AttemptError, request: Request, body: Metered | None) -> bool:
+    def failed(self, failure: AttemptError, request: Request, body: Meter[Any] | None) -> bool:
         """Note on `failure` how much of `body` was sent (`moved`, `whole`). Returns whether to refresh the list of
         peers now.
 
@@ -177,18 +178,6 @@ class Core:
             return False
         return prefer_owner if prefer_owner is not None else (size or 0) > OWNER_LOOKUP_BYTES
 
-    @staticmethod
-    def owners_in(lookup: dict[str, Any]) -> list[str]:
-        """The API addresses of the owners in an answer of /v1/cluster/ring/lookup. Owners without a valid address are
-        left out."""
-        found = []
-        for owner in lookup.get("owners", ()):
-            try:
-                found.append(normal_url(str(owner.get("api_url") or "")))
-            except Invalid:
-                continue  # an owner whose address is not known (yet)
-        return found
-
     # requests
 
     def attempts(self, request: Request, preferred: Collection[str] = ()) -> Attempts:
@@ -202,7 +191,7 @@ class Core:
             preferred=preferred,
         )
 
-    def waiting(self, url: str, attempts: Attempts, body: Metered | None = None) -> Waiting:
+    def waiting(self, url: str, attempts: Attempts, body: Meter[Any] | None = None) -> Waiting:
         """Start watching the present attempt, in case the peer at `url` falls silent (`Pulse.begin`). The attempt may
         be given up only if `attempts` allows it and `body` can be sent again. Call `end` of the result afterwards."""
         return self.pulse.begin(
@@ -257,10 +246,10 @@ def retryable(error: AtollError, headers: Mapping[str, str]) -> AttemptError | N
     return AttemptError(Fate.ANSWERED, error, pause_s=retry_after_s(headers)) if error.retry else None
 
 
-class Metered:
-    """A source that counts and hashes the bytes that are read from it, beginning anew with each attempt."""
+class Meter(Generic[SourceT_co]):
+    """Counts and hashes the bytes that are read from a source, beginning anew with each attempt."""
 
-    def __init__(self, source: Source, chunk_bytes: int, progress: Progress | None) -> None:
+    def __init__(self, source: SourceT_co, chunk_bytes: int, progress: Progress | None) -> None:
         """`chunk_bytes`: the cluster's chunk size, for the ETag. `progress` gets the size of each block that is read."""
         self._source = source
         self._chunk_bytes = chunk_bytes
@@ -290,6 +279,10 @@ class Metered:
         """Count and hash a block that was read, and report it as progress."""
         self.hasher.update(block)
         self._progress(len(block))
+
+
+class Metered(Meter[Source]):
+    """The body of a put for the blocking client."""
 
     def blocks(self) -> Iterator[Bytes]:
         """Begin a new attempt (`restart`), and yield the source's blocks. Each is counted, hashed and reported as

@@ -11,9 +11,8 @@ from typing import BinaryIO, Self
 from peer.client.attempts import AttemptError, Attempts
 from peer.client.bodies import Progress
 from peer.client.connections import Answer, Connections
-from peer.client.core import PROGRESS_BYTES, Core
+from peer.client.core import Core
 from peer.client.files import output_file, write_all
-from peer.client.pulse import Waiting
 from peer.client.transfer import DownloadBase, Incoming
 from peer.client.wire import MAX_ERROR_BYTES
 from peer.errors import AtollError
@@ -46,14 +45,10 @@ class Download(DownloadBase):
     ) -> None:
         """Send the first request, with retries, and wait for the head of its answer. Raises the AtollError of a
         refusal, or when the retries are used up."""
+        super().__init__(incoming, attempts, progress)
         self._core = core
         self._connections = connections
         self._sleep = sleep
-        self._incoming = incoming
-        self._attempts = attempts
-        self._progress = progress
-        self._waiting: Waiting | None = None
-        self._moved = 0  # by the present attempt
         self._closed = False
         self._open()
 
@@ -64,12 +59,8 @@ class Download(DownloadBase):
 
     def __iter__(self) -> Iterator[bytes]:
         """Yield the remaining bytes in blocks of at most BLOCK_BYTES. The download is closed when the iteration ends."""
-        room = memoryview(bytearray(min(BLOCK_BYTES, max(1, self.length))))
-        try:
-            while got := self._read_into(room):
-                yield bytes(room[:got])
-        finally:
-            self.close()
+        with self:
+            yield from map(bytes, self._blocks())
 
     def read(self) -> bytes:
         """Return all remaining bytes, which must fit in memory, and close the download."""
@@ -78,14 +69,11 @@ class Download(DownloadBase):
     def write_to(self, file: BinaryIO) -> int:
         """Write all remaining bytes to an open binary file, and close the download, but not the file. Returns their
         number."""
-        room = memoryview(bytearray(min(BLOCK_BYTES, max(1, self.length))))
         total = 0
-        try:
-            while got := self._read_into(room):
-                write_all(file, room[:got])
-                total += got
-        finally:
-            self.close()
+        with self:
+            for block in self._blocks():
+                write_all(file, block)
+                total += len(block)
         return total
 
     def save(self, path: str | os.PathLike[str], *, overwrite: bool = True) -> int:
@@ -96,11 +84,8 @@ class Download(DownloadBase):
         ETag. Links are followed; a device or a pipe gets the bytes at once. With `overwrite` False, raises
         FileExistsError if something is at `path` by then, and changes nothing.
         """
-        try:
-            with output_file(Path(path), overwrite=overwrite) as file:
-                return self.write_to(file)
-        finally:
-            self.close()
+        with self, output_file(Path(path), overwrite=overwrite) as file:
+            return self.write_to(file)
 
     def close(self) -> None:
         """End the download. Bytes that were not read are dropped. Idempotent."""
@@ -130,23 +115,13 @@ class Download(DownloadBase):
         the AtollError of a final refusal, or when the retries are used up."""
         while self._answer is None:
             url = self._attempts.pick()
-            self._moved = 0
             request = self._incoming.request()
             waiting = self._waiting = self._core.waiting(url, self._attempts)
             headers, connect_s = self._core.headers(request), self._core.connect_s()
             try:
                 self._accept(self._connections.send(url, request, headers, None, waiting, connect_s))
-            except AttemptError as failure:
-                self._end_wait()
-                self._sleep(self._attempts.failed(failure))
-            except AtollError:
-                self._end_wait()
-                self._attempts.answered()
-                raise
-            except BaseException:
-                self._end_wait()
-                self._attempts.abandoned()
-                raise
+            except BaseException as error:  # noqa: BLE001  # raised again unless a retry follows
+                self._sleep(self._pause_after(error))
 
     def _accept(self, answer: Answer) -> None:
         """Keep a 200 or 206 answer as the source of the next bytes, unless `Incoming.accept` raises. For any other
@@ -160,6 +135,12 @@ class Download(DownloadBase):
             self._answer = answer
             return
         raise self._incoming.refusal(answer.status, answer.headers, answer.read(MAX_ERROR_BYTES))
+
+    def _blocks(self) -> Iterator[memoryview]:
+        """The remaining bytes, in blocks that reuse one buffer."""
+        room = memoryview(bytearray(min(BLOCK_BYTES, max(1, self.length))))
+        while got := self._read_into(room):
+            yield room[:got]
 
     def _read_into(self, room: memoryview) -> int:
         """Read the next bytes into `room`. Returns their number, 0 after the last one. Reports progress, and goes on at
@@ -178,15 +159,10 @@ class Download(DownloadBase):
                     raise AssertionError("an answer of known length ended early without an error")
             except AttemptError as failure:
                 self._answer = None
-                self._end_wait()
-                failure.moved = self._moved >= PROGRESS_BYTES
-                self._sleep(self._attempts.failed(failure))
+                self._sleep(self._pause_after(failure))
                 self._open()
                 continue
-            self._moved += got
-            self._incoming.take(room[:got])
-            if self._progress is not None:
-                self._progress(got)
+            self._take(room[:got])
             if self._incoming.complete:
                 self._finish()
             return got

@@ -1,6 +1,6 @@
 """Objects, their versions, tags and share links: the operations of both clients. No I/O.
 
-The functions make the calls for what each client does in its own way: to put, to describe and to list objects.
+The functions make the calls for what each client does in its own way: to put objects, and to list versions.
 """
 
 from __future__ import annotations
@@ -43,7 +43,56 @@ Conditions = tuple[str | None, str | None]
 
 
 class ObjectOperations:
-    """What a client can do with objects, apart from transfers and listings."""
+    """What a client can do with objects, apart from transfers and whole listings."""
+
+    @Operation
+    def stat(self, bucket: str, key: str, *, version: str | None = None) -> Call[ObjectInfo]:
+        """Size, ETag, metadata and so on of an object, or of one of its versions. Raises NotFound."""
+
+        def parse(status: int, headers: Headers, body: bytes) -> ObjectInfo:
+            """Make the ObjectInfo from the answer's headers."""
+            return ObjectInfo.from_headers(bucket, key, headers, int(headers.get("content-length", "0")))
+
+        path = wire.object_path(bucket, key, version)
+        return Call(Request("HEAD", path, f"stat {bucket}/{key}", Repeat.FREELY), parse)
+
+    @Operation
+    def list_page(
+        self,
+        bucket: str,
+        prefix: str = "",
+        *,
+        delimiter: str | None = None,
+        after: str | None = None,
+        limit: int | None = None,
+        metadata: bool = False,
+        at: datetime | None = None,
+    ) -> Steps[Page]:
+        """One page of a listing, sorted by the keys' bytes. For the next page, pass the `next` of this one as `after`.
+        A page may be short or empty although more follow. `limit`: the most entries, from 1 to 1,000.
+
+        With `metadata`, objects have their user metadata. Peers of older versions leave it out.
+
+        With `at`, the objects are those of that time, in a bucket that keeps versions. To read one, `get` its `version`,
+        from the name in `now` if it has that. Peers of version 0.10.0 and earlier refuse it (Invalid).
+        """
+        if limit is not None and limit < 1:
+            raise Invalid(f"limit {limit}: a page has room for at least one name", code="InvalidArgument")
+
+        def ask(metadata: bool) -> Call[dict[str, Any]]:
+            when = format_time(at) if at else None
+            path = wire.list_path(bucket, prefix, delimiter, after, limit, metadata, when)
+            return read(path, f"list {bucket}/{prefix}", dict[str, Any])
+
+        try:
+            answer = yield ask(metadata)
+        except AtollError as refused:
+            if not (metadata and is_unknown(refused)):
+                raise
+            answer = yield ask(False)
+        errors = ((one["key"], one["error"]) for one in answer.get("missing", ()))
+        missing = {key: wire.error_of_one(error, f"{bucket}/{key}") for key, error in errors}
+        return replace(Page.from_json(bucket, answer), missing=missing)
 
     @Operation
     def delete(
@@ -328,7 +377,7 @@ def put(
     path = wire.object_path(name, key)
     silence_s = wire.STREAM_SILENCE_S if conditions else wire.UPLOAD_SILENCE_S
     request = Request("PUT", path, what, repeat, headers, silence_s=silence_s)
-    return Call(request, parse, ok=(200, 201))
+    return Call(request, parse, ok=(200, 201), learns=False)
 
 
 def check(name: str, key: str, given: Conditions) -> Call[None]:
@@ -362,39 +411,6 @@ def kept_headers(
     names = [name.replace("_", "-").title() for name in ("content_type", *DESCRIBED)]
     kept = wire.metadata_headers(metadata, dict(zip(names, (content_type, *described), strict=False)))
     return kept | wire.tags_header(tags)
-
-
-def stat(name: str, key: str, version: str | None = None) -> Call[ObjectInfo]:
-    """The call that describes an object in the bucket `name`, with a HEAD request."""
-
-    def parse(status: int, headers: Headers, body: bytes) -> ObjectInfo:
-        """Make the ObjectInfo from the answer's headers."""
-        return ObjectInfo.from_headers(name, key, headers, int(headers.get("content-length", "0")))
-
-    path = wire.object_path(name, key, version)
-    return Call(Request("HEAD", path, f"stat {name}/{key}", Repeat.FREELY), parse)
-
-
-def list_page(
-    name: str,
-    prefix: str,
-    delimiter: str | None,
-    after: str | None,
-    limit: int | None,
-    metadata: bool,
-    at: datetime | None = None,
-) -> Call[Page]:
-    """The call for one page of the listing of the bucket `name`. Raises Invalid if `limit` is below 1."""
-    if limit is not None and limit < 1:
-        raise Invalid(f"limit {limit}: a page has room for at least one name", code="InvalidArgument")
-    path = wire.list_path(name, prefix, delimiter, after, limit, metadata, format_time(at) if at else None)
-
-    def parse(answer: dict[str, Any]) -> Page:
-        errors = ((one["key"], one["error"]) for one in answer.get("missing", ()))
-        missing = {key: wire.error_of_one(error, f"{name}/{key}") for key, error in errors}
-        return replace(Page.from_json(name, answer), missing=missing)
-
-    return read(path, f"list {name}/{prefix}", parse)
 
 
 def versions_page(

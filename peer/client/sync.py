@@ -19,13 +19,11 @@ from peer.client.buckets import BucketOperations
 from peer.client.calls import Call, Steps
 from peer.client.cluster import ClusterOperations
 from peer.client.connections import Connections
-from peer.client.core import PROGRESS_BYTES, SIDE_PATIENCE_S, Core, Metered
+from peer.client.core import PROGRESS_BYTES, Metered
 from peer.client.download import Download
 from peer.client.forks import in_child
 from peer.client.model import (
-    ClusterInfo,
     ObjectInfo,
-    Page,
     Prefix,
     Stored,
     VersionInfo,
@@ -39,8 +37,8 @@ from peer.client.policies import PolicyOperations
 from peer.client.providers import ProviderOperations
 from peer.client.transfer import Incoming, check_put, same_bytes
 from peer.client.watching import Watcher
-from peer.client.wire import Repeat, is_unknown
-from peer.errors import AtollError, Denied
+from peer.client.wire import Repeat
+from peer.errors import AtollError
 
 T = TypeVar("T")
 
@@ -180,22 +178,12 @@ class Client(
             self._run(objects.check(bucket, key, given))
             kept = objects.kept_headers(content_type, metadata, described, tags)
             assembly = Assembly(bucket, key, kept, given, self._core.chunk_bytes)
-            tell = self._core.on_trouble
-            done = Uploading(
-                self._run,
-                self._run_steps,
-                assembly,
-                source,
-                at_once=parts,
-                resume=resume,
-                progress=progress,
-                tell=tell,
-            ).run()
+            done = Uploading(self, assembly, source, at_once=parts, resume=resume, progress=progress).run()
             if isinstance(done, Stored):
                 return done
             source = done
         body = Metered(source, self._core.chunk_bytes, progress)
-        stored = self._run(call, body, self._owners(bucket, key, body.size, prefer_owner), learn=False)
+        stored = self._run(call, body, self._owners(bucket, key, body.size, prefer_owner))
         check_put(body.hasher, stored.etag, stored.size if stored.size >= 0 else None, call.request.what)
         return stored
 
@@ -236,10 +224,6 @@ class Client(
         attempts = self._core.attempts(incoming.request(), self._owners(bucket, key, size_hint, prefer_owner))
         return Download(self._core, self._connections, self._sleep, incoming, attempts, progress)
 
-    def stat(self, bucket: str, key: str, *, version: str | None = None) -> ObjectInfo:
-        """Size, ETag, metadata and so on of an object, or of one of its versions. Raises NotFound."""
-        return self._run(objects.stat(bucket, key, version))
-
     def same_bytes(self, data: Data, info: ObjectInfo) -> bool | None:
         """Whether `data` has the same bytes as an object. Compares size and ETag, and downloads nothing. Reading `data`
         consumes a stream.
@@ -262,33 +246,6 @@ class Client(
             if page.next is None:
                 return
             after = page.next
-
-    def list_page(
-        self,
-        bucket: str,
-        prefix: str = "",
-        *,
-        delimiter: str | None = None,
-        after: str | None = None,
-        limit: int | None = None,
-        metadata: bool = False,
-        at: datetime | None = None,
-    ) -> Page:
-        """One page of a listing, sorted by the keys' bytes. For the next page, pass the `next` of this one as `after`.
-        A page may be short or empty although more follow. `limit`: the most entries, from 1 to 1,000.
-
-        With `metadata`, objects have their user metadata. Peers of older versions leave it out.
-
-        With `at`, the objects are those of that time, in a bucket that keeps versions. To read one, `get` its `version`,
-        from the name in `now` if it has that. Peers of version 0.10.0 and earlier refuse it (Invalid).
-        """
-        if metadata:
-            try:
-                return self._run(objects.list_page(bucket, prefix, delimiter, after, limit, True, at))
-            except AtollError as refused:
-                if not is_unknown(refused):
-                    raise
-        return self._run(objects.list_page(bucket, prefix, delimiter, after, limit, False, at))
 
     def list(
         self,
@@ -338,29 +295,13 @@ class Client(
         call, source = restoring.step(step, entries, dry, note, content)
         return self._run(call, Metered(source, self._core.chunk_bytes, None) if source else None)
 
-    def cluster(self) -> ClusterInfo:
-        """The state of the cluster, as one peer sees it. For operators and viewers. Also updates the client's list of
-        peers, unless it is pinned."""
-        info = self._run(cluster.cluster(), learn=False)
-        self._core.learn(info)
-        return info
-
-    def health(self) -> str:
-        """The verdict about the cluster: "healthy", "degraded" or "unavailable". Needs no credentials."""
-        return self._run(cluster.health(), learn=False)
-
-    def ready(self) -> Sequence[str]:
-        """The reasons why the peer that answers is not ready for clients; [] if it is ready. Needs no credentials."""
-        return self._run(cluster.ready(), learn=False)
-
     # inside
 
     def _learn(self, *, transfer: bool) -> None:
-        """Refresh the list of peers and the chunk size if that is due. An AtollError is swallowed: the request that
-        follows would fail for the same reason.
+        """Refresh the list of peers and the chunk size if that is due.
 
-        `transfer`: that request transfers an object (`Core.should_learn`). If another thread is refreshing already,
-        only a transfer waits for it, and only while the cluster is still unknown.
+        `transfer`: the request that follows transfers an object (`Core.should_learn`). If another thread is refreshing
+        already, only a transfer waits for it, and only while the cluster is still unknown.
         """
         if not self._core.should_learn(transfer=transfer):
             return
@@ -368,15 +309,7 @@ class Client(
         if not self._learning.acquire(blocking=first):
             return
         try:
-            if not self._core.time_to_learn():
-                return  # another thread has asked meanwhile
-            try:
-                info = self._run(cluster.cluster(SIDE_PATIENCE_S), learn=False)
-            except Denied:
-                info = self._run(cluster.members(SIDE_PATIENCE_S), learn=False)
-            self._core.learn(info)
-        except AtollError:
-            self._core.learned_nothing()
+            self._run_steps(cluster.refresh(self._core))
         finally:
             self._learning.release()
 
@@ -385,22 +318,17 @@ class Client(
         fails."""
         if not self._core.wants_owners(size, prefer_owner):
             return ()
-        try:
-            return Core.owners_in(self._run(cluster.lookup(bucket, key, SIDE_PATIENCE_S), learn=False))
-        except AtollError:
-            return ()  # any peer will do
+        return self._run_steps(cluster.owners(bucket, key))
 
-    def _run(
-        self, call: Call[T], body: Metered | None = None, preferred: Sequence[str] = (), *, learn: bool = True
-    ) -> T:
+    def _run(self, call: Call[T], body: Metered | None = None, preferred: Sequence[str] = ()) -> T:
         """Run one call, with retries at other peers, and return its parsed answer.
 
-        `body`: the bytes of a put. `preferred`: the peers to try first. `learn`: first refresh the list of peers if
-        that is due. Raises the final AtollError (`attempts`), or the body's own error if reading it fails.
+        `body`: the bytes of a put. `preferred`: the peers to try first. Raises the final AtollError (`attempts`), or
+        the body's own error if reading it fails.
         """
         if call.request.repeat is Repeat.ONCE:
             return self._run_steps(once(call, self._core.book))
-        if learn:
+        if call.learns:
             self._learn(transfer=False)
         attempts = self._core.attempts(call.request, preferred)
         headers = self._core.headers(call.request)
@@ -417,16 +345,12 @@ class Client(
                 if self._core.failed(failure, call.request, body):
                     self._learn(transfer=True)
                 pause_s = attempts.failed(failure, can_repeat=body is None or body.can_repeat())
-            except AtollError as error:
-                attempts.answered()
-                attempts.raise_if_in_doubt(error)
-                raise
             except BodyError as problem:
                 attempts.abandoned()
                 attempts.raise_if_in_doubt(problem.cause)
                 raise problem.cause from None
-            except BaseException:
-                attempts.abandoned()
+            except BaseException as error:
+                attempts.ended_by(error)
                 raise
             else:
                 attempts.answered()

@@ -8,8 +8,9 @@ from collections.abc import Mapping
 from typing import Protocol
 
 from peer.base.etag import EtagHasher, chunks_in
-from peer.client.bodies import Bytes, Source
-from peer.client.core import retryable
+from peer.client.attempts import AttemptError, Attempts
+from peer.client.bodies import Bytes, Progress, Source
+from peer.client.core import PROGRESS_BYTES, retryable
 from peer.client.model import ObjectInfo
 from peer.client.parts import RULE, PartsHasher
 from peer.client.pulse import Waiting
@@ -199,8 +200,12 @@ class Incoming:
 class DownloadBase:
     """What `Download` and `AsyncDownload` have in common."""
 
-    _incoming: Incoming
-    _waiting: Waiting | None
+    def __init__(self, incoming: Incoming, attempts: Attempts, progress: Progress | None) -> None:
+        self._incoming = incoming
+        self._attempts = attempts
+        self._progress = progress
+        self._waiting: Waiting | None = None
+        self._moved = 0  # by the present attempt
 
     @property
     def info(self) -> ObjectInfo:
@@ -218,6 +223,22 @@ class DownloadBase:
         """Whether the bytes will be compared with the ETag after the last one. False for a range, and for an ETag that
         the client cannot compute, as after an upload in parts through S3."""
         return self._incoming.verified
+
+    def _take(self, block: bytes | memoryview) -> None:
+        """Count and hash the next bytes, and report them as progress."""
+        self._moved += len(block)
+        self._incoming.take(block)
+        if self._progress is not None:
+            self._progress(len(block))
+
+    def _pause_after(self, error: BaseException) -> float:
+        """End the attempt with this error. Returns the seconds until the next one, or raises the final error."""
+        self._end_wait()
+        if not isinstance(error, AttemptError):
+            self._attempts.ended_by(error)
+            raise error
+        error.moved, self._moved = self._moved >= PROGRESS_BYTES, 0
+        return self._attempts.failed(error)
 
     def _end_wait(self) -> None:
         """Stop watching the peer."""

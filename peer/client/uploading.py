@@ -3,65 +3,56 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from itertools import chain
-from typing import Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from peer.client.assembly import Assembly, is_gone, is_whole, joined
 from peer.client.bodies import AsyncSource, IterableSource, MemorySource, Progress, Source
-from peer.client.calls import Call, Steps
+from peer.client.calls import Steps
 from peer.client.core import Metered
 from peer.client.model import Stored
+from peer.client.operations import ClientBase
 from peer.client.pieces import Cutter, Piece, pieces_of
 from peer.client.transfer import check_put
 from peer.client.wire import is_unknown
 from peer.errors import AtollError, Unavailable
 
-T = TypeVar("T")
+if TYPE_CHECKING:
+    from peer.client.sync import Client
+
+ClientT = TypeVar("ClientT", bound=ClientBase)
 OF_STREAM = 2
 """Only this many parts of a stream are sent at a time, because each is kept in memory until it is stored."""
 
 
-class Run(Protocol):
-    """`Client._run`: runs one call, with retries at other peers."""
-
-    def __call__(self, call: Call[T], body: Metered | None = None) -> T:
-        """Send the request, with `body` if it is a put, and return its parsed answer. Raises the final error."""
-
-
-class RunSteps(Protocol):
-    """`Client._run_steps`."""
-
-    def __call__(self, steps: Steps[T]) -> T:
-        """Run the steps of an operation in order, and return its result."""
-
-
-class UploadBase:
+class UploadBase(Generic[ClientT]):
     """What `Uploading` and `AsyncUploading` have in common: all but sending the parts.
 
     `at_once`: how many parts are sent at a time; of a stream at most OF_STREAM. `resume`: whether to look for an
-    interrupted upload first. `tell`: called with messages for the user.
+    interrupted upload first.
     """
 
     def __init__(
         self,
+        client: ClientT,
         assembly: Assembly,
         source: Source | AsyncSource,
         *,
         at_once: int,
         resume: bool,
         progress: Progress | None,
-        tell: Callable[[str], None],
     ) -> None:
         """Prepare to upload `source` with the requests of `assembly`. Reads and sends nothing yet."""
+        self._client = client
         self._assembly = assembly
         self._source = source
         self._streams = self._pieces() is None
         self._at_once = min(at_once, OF_STREAM) if self._streams else at_once
         self._resume = resume
         self._progress = progress
-        self._tell = tell
+        self._tell = client._core.on_trouble
         self._moved = 0
 
     def _pieces(self) -> Iterator[Piece] | None:
@@ -109,16 +100,12 @@ class UploadBase:
             self._progress(moved)
 
 
-class Uploading(UploadBase):
+class Uploading(UploadBase["Client"]):
     """One upload of a Client, with a thread for each part that is being sent."""
 
-    def __init__(
-        self, run: Run, run_steps: RunSteps, assembly: Assembly, source: Source, **options: Any
-    ) -> None:
-        """`run` and `run_steps` send the requests. `options` are the keyword arguments of `UploadBase`."""
-        super().__init__(assembly, source, **options)
-        self._run = run
-        self._run_steps = run_steps
+    def __init__(self, client: Client, assembly: Assembly, source: Source, **options: Any) -> None:
+        """`options` are the keyword arguments of `UploadBase`."""
+        super().__init__(client, assembly, source, **options)
         self._body = source
         self._lock = threading.Lock()
         self._stopped = False
@@ -137,12 +124,12 @@ class Uploading(UploadBase):
         if self._streams and is_whole(first):
             return first.source
         every = chain([first], pieces)
-        if not self._run_steps(self._begin(first)):
+        if not self._client._run_steps(self._begin(first)):
             return IterableSource(joined(every)) if self._streams else self._body
         try:
             return self._send(every)
         except AtollError as problem:
-            self._run_steps(self._begin_again(problem))
+            self._client._run_steps(self._begin_again(problem))
         return self._send(self._pieces() or iter(()))
 
     def _cut(self) -> Iterator[Piece]:
@@ -172,7 +159,7 @@ class Uploading(UploadBase):
                 for future in pending:
                     future.cancel()
                 raise
-        return self._run_steps(self._complete())
+        return self._client._run_steps(self._complete())
 
     def _send_one(self, piece: Piece) -> None:
         """Send one part, unless the peers have it already, and record it for the completion. Closes `piece` in any
@@ -182,7 +169,7 @@ class Uploading(UploadBase):
                 self._note(piece.size)
                 return
             body = Metered(piece.source, self._assembly.chunk_bytes, self._note)
-            part = self._run(self._assembly.put(piece.number), body)
+            part = self._client._run(self._assembly.put(piece.number), body)
             check_put(body.hasher, part.etag, part.size, self._assembly.what)
             self._assembly.stored(part)
         finally:
