@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import quote, unquote, urlencode
 
+from peer.base.uncoded import UNKNOWN_ARGUMENT
 from peer.client.model import META_PREFIX, TAGS
 from peer.errors import (
     AtollError,
@@ -330,10 +331,6 @@ _WORDS = {
 }
 
 
-_UNKNOWN = re.compile(r"unknown (?:query parameter|field) '([^']*)'")
-"""How peers of earlier versions name the argument that they do not know: only in the message."""
-
-
 def error_of(status: int, headers: Mapping[str, str], body: bytes, what: str) -> AtollError:
     """Return the exception for an error answer. Names in `headers` are in lower case. `what` is the request in words.
 
@@ -363,7 +360,7 @@ def error_of(status: int, headers: Mapping[str, str], body: bytes, what: str) ->
     kind = _CODES.get(code) or _CLASSES.get(status) or (Invalid if 400 <= status < 500 else AtollError)
     tail = f" (request {request_id})" if status >= 500 and request_id else ""
     text = f"{what}: {message}{tail}"
-    if not unknown and code == UnknownArgument.code and (named := _UNKNOWN.search(message)):
+    if not unknown and code == UnknownArgument.code and (named := UNKNOWN_ARGUMENT.search(message)):
         unknown = named[1]
     if unknown:
         return UnknownArgument(text, argument=unknown, code=code, status=status)

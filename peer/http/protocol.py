@@ -16,10 +16,11 @@ from typing import Any
 
 from aiohttp import StreamReader, web
 from aiohttp.http import RawRequestMessage
-from aiohttp.http_exceptions import LineTooLong
+from aiohttp.http_exceptions import InvalidURLError, LineTooLong
 from aiohttp.web_protocol import RequestHandler
 
 from peer.base.failures import caught, in_short
+from peer.base.uncoded import TOO_MANY_HEADERS
 from peer.objects.callers import ADDRESS
 
 Handler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
@@ -237,11 +238,15 @@ class Connection(RequestHandler):
                 *TOO_LARGE,
                 f"the request line and each header may have {self.max_line_size} bytes; shorten them",
             )
-        elif "too many headers" in str(exc).lower():
+        elif TOO_MANY_HEADERS.search(str(exc)):
             response = self._refuse(*TOO_LARGE, f"a request may have {MAX_HEADERS} headers; send fewer")
         else:
             told = " ".join((message or str(exc)).split())[:200]
-            remedy = "percent-encode its path" if "url" in told.lower() else "this port speaks only HTTP/1.1"
+            remedy = (
+                "percent-encode its path"
+                if isinstance(exc, InvalidURLError)
+                else "this port speaks only HTTP/1.1"
+            )
             response = self._refuse(400, "BadRequest", f"not a valid HTTP/1.1 request: {remedy} ({told})")
         response.force_close()
         return response

@@ -37,7 +37,7 @@ from peer.machine.firstring import misfit
 from peer.machine.settings import MachineConfig
 from peer.machine.survey import Survey
 from peer.runtime import masterkeys, preflight, tls_options
-from peer.runtime.notify import SERVING, Supervisor
+from peer.runtime.notify import Supervisor
 from peer.runtime.run import run_peer
 from peer.runtime.settings import PeerConfig
 from peer.storage.durable import EXIT_IO_ERROR
@@ -268,7 +268,7 @@ class Machine:
                 log.error("%s; the new disks try again in %g s", failure, self._entry.pause_s)
         for task in (*self._peers.values(), self._entry):
             self._due |= task.wakes(at_once=False)
-        serving = {child for child in self._children if child.said.get("STATUS", "").startswith(SERVING)}
+        serving = {child for child in self._children if child.said.get("SERVING")}
         self._due |= not serving <= self._serving  # a peer may have come back under a new id
         self._serving = serving
         self._due |= self._survey.has_changed()

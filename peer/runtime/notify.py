@@ -91,6 +91,8 @@ class Supervisor:
             news["STOPPING"] = "1"
         if status != self._status:
             news["STATUS"] = " ".join(status.split())
+            if self._link is not None:  # `atoll serve` needs to know more than the first READY
+                news["SERVING"] = "1" if ready else ""
         if news and self._sent(news):
             self._status, self._sent_stopping = status, bool(self._stopping)
             self._ready = self._ready or ready

@@ -10,6 +10,7 @@ from collections.abc import Collection
 from typing import Final, Literal
 
 from peer.base.erasure import PLAIN
+from peer.base.uncoded import CODER_WAITS
 from peer.base.words import counted, names, with_verb
 from peer.reports.records import Coding, Reason
 from peer.reports.report import WorkerReport
@@ -199,7 +200,7 @@ class Coded:
         if not any(coder["rate"] for coder in coders.values() if coder["queue"]):
             for member, coder in coders.items():
                 if why := coder["last_error"]:
-                    return why if why.startswith("waits ") else f"fails on {snapshot.named([member])}: {why}"
+                    return why if CODER_WAITS.match(why) else f"fails on {snapshot.named([member])}: {why}"
         return ""
 
     def _vacant(self) -> int:

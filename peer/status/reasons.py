@@ -85,9 +85,8 @@ def warnings_of(reports: Iterable[Reported]) -> list[Reason]:
 
 def hanging(reports: Iterable[Reported]) -> list[str]:
     """The peers whose disk does not answer at all. Their warning has the code of a disk that is only slow."""
-    return [
-        name for name, info, _ in reports if (info.get("condition", {}).get("slow") or {}).get("silent_s")
-    ]
+    slow = {name: info.get("condition", {}).get("slow") for name, info, _ in reports}
+    return [name for name, disk in slow.items() if disk and disk.get("silent_s")]
 
 
 def _refusing(reports: Iterable[Reported]) -> list[Reason]:

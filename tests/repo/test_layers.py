@@ -18,9 +18,11 @@ PACKAGES = ("atoll", "peer", "ring", "gossip", "tui", "tools")
 BASE = ("peer.errors", "peer.base", "peer.reports")
 """Every room may import these, and they import no room."""
 
-JUDGES = tuple(f"peer.status.{module}" for module in ("answers", "standing", "opinions", "work", "plans"))
+JUDGES = tuple(
+    f"peer.status.{module}" for module in ("answers", "standing", "opinions", "work", "plans", "partitions")
+)
 """Pure judgements of the cluster's state, which clients also apply to the answers of older peers."""
-FOR_CLIENTS = ("peer.reports", "peer.base.words", "peer.base.rootkey", *JUDGES)
+FOR_CLIENTS = ("peer.reports", "peer.base.words", "peer.base.uncoded", "peer.base.rootkey", *JUDGES)
 
 BELOW_REPLICATION = ("ring", *BASE, "peer.jobs", "peer.storage.records")
 REPLICATION_BASE = tuple(
@@ -61,6 +63,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.base.backoff",
         "peer.base.etag",
         "peer.base.textfile",
+        "peer.base.uncoded",
     ),
     "peer.jobs": peer_rooms(),
     "peer.storage": peer_rooms("storage"),

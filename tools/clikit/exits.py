@@ -43,6 +43,13 @@ USAGE_CODES = frozenset({"NoSuchProfile", "InvalidProfile", "Uninitialised"})
 """Errors that the caller can fix on the command line, whatever their class."""
 
 
+class OfOtherTenant(NotFound):
+    code = "NoSuchBucket"
+
+    def __init__(self, bucket: str, tenant: str) -> None:
+        super().__init__(f"bucket {bucket!r} belongs to tenant {tenant}; use a key of one of its users")
+
+
 class UnsafeRefusal(Conflict):
     """An action was not done because it was not confirmed."""
 
@@ -99,7 +106,7 @@ def remedy(error: BaseException) -> str | None:
         )
     if error.code == "NoSuchCORSConfiguration":
         return "no other site's pages may use the bucket; --set FILE sets rules"
-    if error.code == "NoSuchBucket" and "belongs to tenant" not in str(error):
+    if error.code == "NoSuchBucket" and not isinstance(error, OfOtherTenant):
         return (
             "`atoll ls` lists the buckets, `atoll mb NAME` creates one; `atoll stat NAME` tells an operator if another"
             " tenant has it"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -16,13 +15,14 @@ from urllib.parse import urlsplit
 import click
 
 from peer.base.textfile import read_text, text_of
+from peer.base.uncoded import MISSING_BUCKET
 from peer.client.attempts import PATIENCE_S
 from peer.client.peers import normal_url
 from peer.client.profile import Profile, config_path, load_profile, read_profiles
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, Invalid, NotFound
 from tools.clikit.common_options import Settings, current
-from tools.clikit.exits import UnsafeRefusal
+from tools.clikit.exits import OfOtherTenant, UnsafeRefusal
 from tools.clikit.output import clean_lines
 
 if TYPE_CHECKING:
@@ -55,20 +55,14 @@ class _Client(Client):
 
     def __exit__(self, *exception: Any) -> None:
         error, tenant = exception[1], ""
-        found = isinstance(error, NotFound) and re.search(r"bucket '([^']+)' does not exist", str(error))
+        found = isinstance(error, NotFound) and MISSING_BUCKET.search(str(error))
         try:
             with suppress(AtollError):
                 tenant = self.bucket(found[1]).tenant if found else ""
         finally:
             super().__exit__(*exception)
         if found and tenant:
-            raise of_other_tenant(found[1], tenant) from None
-
-
-def of_other_tenant(bucket: str, tenant: str) -> NotFound:
-    return NotFound(
-        f"bucket {bucket!r} belongs to tenant {tenant}; use a key of one of its users", code="NoSuchBucket"
-    )
+            raise OfOtherTenant(found[1], tenant) from None
 
 
 def connect(settings: Settings | None = None) -> Client:

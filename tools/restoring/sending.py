@@ -27,7 +27,9 @@ CONTENT_BYTES = 1 << 30
 PAUSES_S = (1.0, 4.0)
 """Before further attempts, when the client or the store has given up."""
 NOTES_MOST, NAMED_MOST = 100, 20
-OVERTAKEN = "it was written here during the restore, and stays; run this again to replace it"
+OVERTAKEN = EntryResult(
+    "left", "it was written here during the restore, and stays; run this again to replace it"
+)
 IDENTITY_LEVEL = 6
 """From this format level on, a ring takes every kind of account."""
 BEFORE_BUCKETS, AFTER_BUCKETS = (b"1", b"2", b"3"), (b"4",)
@@ -249,7 +251,7 @@ class Restore:
                     if outcome.outcome != "missing":
                         self._count(version, outcome, progress, sent=False)
                     elif outcome.replaces:
-                        self._count(version, EntryResult("left", OVERTAKEN), progress, sent=False)
+                        self._count(version, OVERTAKEN, progress, sent=False)
                     else:
                         (wanting if outcome.wants_content else due).append(version)
             for version, outcome in self._ask(due):
@@ -293,7 +295,7 @@ class Restore:
                 outcome if isinstance(outcome, AtollError) else Conflict(outcome.why or "it is still missing")
             )
             is_unfit = (
-                isinstance(outcome, EntryResult) and outcome.outcome == "left" and outcome.why != OVERTAKEN
+                isinstance(outcome, EntryResult) and outcome.outcome == "left" and outcome is not OVERTAKEN
             )
             self.unfit += is_unfit
             is_told = (

@@ -15,6 +15,7 @@ from contextlib import contextmanager, suppress
 from typing import Any, Final, Protocol
 
 from peer.backup.target.store import TargetError, gather
+from peer.base.uncoded import NO_MATCHING_KEY
 from peer.errors import Invalid
 
 SLICE_BYTES: Final = 256 << 10
@@ -162,7 +163,7 @@ def _opening() -> Iterator[None]:
     except BaseException as error:
         if not _is_refusal(error):
             raise
-        if "no matching keys" in str(error).lower():
+        if NO_MATCHING_KEY.search(str(error)):
             raise TargetError(
                 "the private key does not open this file; give the one to whose public key the backup was encrypted",
                 "keys",

@@ -16,26 +16,23 @@ from xml.etree import ElementTree
 import aiohttp
 
 from peer.backup.target.store import Cause
+from peer.base.uncoded import STORE_FULL, STORE_KEYS, STORE_LOCKED, STORE_SKEWED, STORE_THROTTLES
 
-# What a code contains, or a message begins with. Further on, a message may quote the name of a user's file.
-_KEYS: Final = (
-    r"InvalidAccessKeyId|SignatureDoesNotMatch|ExpiredToken|Forbidden: (No such key|Invalid signature)"
-)
-_FULL: Final = r"QuotaExceeded|StorageFull|Forbidden: (Bucket size|Object) quota|Cannot upload files, storage cap exceeded"
-_THROTTLED: Final = r"SlowDown|Throttling|TooManyRequests|RequestLimitExceeded"
-_SKEWED: Final = r"RequestTimeTooSkewed|Bad request: Date is too old"
 _ON_THE_WAY: Final = ("BadDigest", "IncompleteBody", "RequestTimeout", "OperationAborted", "InternalError")
 NOT_S3: Final = "its answer is not that of an S3 store; check that the address has the store's S3 port"
 
 
 class Fault(Exception):
-    """One attempt has failed. `passing`: another may succeed."""
+    """One attempt has failed. `passing`: another may succeed. `said`: the store's own words."""
 
-    def __init__(self, why: str, cause: Cause = "other", *, passing: bool = False, code: str = "") -> None:
+    def __init__(
+        self, why: str, cause: Cause = "other", *, passing: bool = False, code: str = "", said: str = ""
+    ) -> None:
         super().__init__(why)
         self.cause: Cause = cause
         self.passing = passing
         self.code = code
+        self.said = said
 
 
 class Refusal(NamedTuple):
@@ -60,11 +57,11 @@ class Refusal(NamedTuple):
     def fault(self, now_s: float) -> Fault:
         cause, why, passing = self._judged(now_s)
         said = ": ".join(part for part in (f"{self.status} {self.code}".strip(), self.message) if part)
-        return Fault(f"{why} (it answered {said})", cause, passing=passing, code=self.code)
+        return Fault(why, cause, passing=passing, code=self.code, said=said)
 
     def _judged(self, now_s: float) -> tuple[Cause, str, bool]:
-        def says(pattern: str) -> bool:
-            return bool(re.search(pattern, self.code) or re.match(pattern, self.message))
+        def says(pattern: re.Pattern[str]) -> bool:
+            return bool(pattern.search(self.code) or pattern.match(self.message))
 
         if self.code == "NoSuchBucket":
             return "no-bucket", "the store has no such bucket; create it there, or correct the address", False
@@ -75,22 +72,22 @@ class Refusal(NamedTuple):
                 f"the endpoint of the region {self.region}" if self.region else "the store's final address"
             )
             return "other", f"the store redirects, which is not followed; give {where}", False
-        if says(_SKEWED):
+        if says(STORE_SKEWED):
             by = f" by {abs(now_s - self.time_s) / 60:,.0f} minutes" if self.time_s else ""
             return "other", f"the clocks of this machine and of the store differ{by}; set them", False
-        if says(_KEYS) or self.status == 401:
+        if says(STORE_KEYS) or self.status == 401:
             return (
                 "keys",
                 "the store does not accept the access key or its secret; check the credentials",
                 False,
             )
-        if says(_THROTTLED) or self.status == 429:
+        if says(STORE_THROTTLES) or self.status == 429:
             return "throttled", "the store asks for fewer requests; if that lasts, set a lower --limit", True
-        if says(_FULL) or self.status == 507:
+        if says(STORE_FULL) or self.status == 507:
             return "full", "the store is full or its quota is reached; make room, or raise the quota", False
         if self.code == "InvalidObjectState":
             return "archived", "it is in an archive class; have the store bring it back first", False
-        if self.status == 403 or says("Object is WORM|ObjectLocked"):
+        if self.status == 403 or says(STORE_LOCKED):
             return (
                 "forbidden",
                 "the store does not allow it; check the key's rights and the bucket's locks",
@@ -128,11 +125,10 @@ def fault_of(error: OSError | aiohttp.ClientError, waited_s: float) -> Fault:
     if isinstance(error, aiohttp.ClientConnectorError) and error.os_error.errno == errno.EACCES:
         return Fault(f"its address is not allowed: {error.os_error.strerror}", "forbidden")
     if isinstance(error, aiohttp.ClientConnectorError | aiohttp.ConnectionTimeoutError):
-        why = "no answer" if isinstance(error, TimeoutError) else _reason(error)
+        silent = isinstance(error, TimeoutError)
+        why = "no answer" if silent else _reason(error)
         remedy = "check the address, the network, and that the store runs"
-        return Fault(
-            f"the store cannot be reached ({why}); {remedy}", "unreachable", passing=why != "no answer"
-        )
+        return Fault(f"the store cannot be reached ({why}); {remedy}", "unreachable", passing=not silent)
     if isinstance(error, TimeoutError):
         why = f"the store is too slow: next to nothing moved in {waited_s:g} s; check it and the network"
         return Fault(why, "slow")

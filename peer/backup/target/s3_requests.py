@@ -228,13 +228,13 @@ class Bucket:
 
     def failed(self, verb: str, name: str, fault: Fault) -> TargetError:
         """The error for a caller. A store may quote the request, so the keys are taken out of its words."""
-        why = str(fault)
-        ours, mark, theirs = why.partition(" (it answered ")
+        theirs = fault.said
         for key in (self._credentials.secret_key, self._credentials.access_key):
             theirs = theirs.replace(key, "...")
-        theirs = "".join(one if one.isprintable() else " " for one in theirs[:-1][:300]) + theirs[-1:]
+        theirs = "".join(one if one.isprintable() else " " for one in theirs[:300])
         where = f"{self._address}/{name}".removesuffix("/")
-        return TargetError(f"cannot {verb} {where}: {ours}{mark}{theirs}", fault.cause)
+        answered = f" (it answered {theirs})" if theirs else ""
+        return TargetError(f"cannot {verb} {where}: {fault}{answered}", fault.cause)
 
     async def close(self) -> None:
         session, self._session = self._session, None

@@ -211,6 +211,18 @@ def test_progress_is_printed_at_growing_intervals(listener: Listener) -> None:
     assert [change.kind for change in listener.hear("cluster", HEALTHY)] == ["verdict", "reason_over"]
 
 
+@pytest.mark.parametrize("ended", [0, 1])
+def test_of_two_warnings_with_one_code_the_right_one_is_over(listener: Listener, ended: int) -> None:
+    def warned(*messages: str) -> dict[str, Any]:
+        return HEALTHY | {"warnings": [reason(one, "backup_failing") for one in messages]}
+
+    both = ["the backup east is failing for 1 min", "the backup west is failing for 1 min"]
+    listener.hear("cluster", warned(*both))
+    over, going_on = listener.hear("cluster", warned(both[1 - ended].replace("1", "2")), 5.0)
+    assert over.kind == "warning_over" and both[ended] in over.message
+    assert going_on.kind == "warning" and "2 min" in going_on.message
+
+
 def test_a_change_that_comes_too_soon_is_printed_with_a_later_event(listener: Listener) -> None:
     """Goal: a change that comes too soon after the last line is printed with a later event."""
     listener.hear("cluster", moving(10), 5.0)

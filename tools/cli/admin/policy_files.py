@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import unquote
 
 from peer.base.textfile import text_of
+from peer.base.uncoded import POLICY_LINE
 from peer.errors import AtollError, Invalid
 
 FILE_BYTES: Final = 1 << 20
@@ -47,7 +48,7 @@ class Document(NamedTuple):
         try:
             yield
         except AtollError as error:
-            if found := re.search(r"\bline (\d+)", str(error)):
+            if found := POLICY_LINE.search(str(error)):
                 number = int(found[1])
                 said = str(error).replace(found[0], f"line {number + (self.lines_before or 0)}", 1)
                 source = self.source if self.lines_before is not None else f"the policy inside {self.source}"

@@ -113,7 +113,8 @@ def set_provider(name: str, secret_file: str | None, provider_ca_file: str | Non
         try:
             made = client.set_provider(name, **kept | changes)
         except Invalid as problem:
-            if str(problem).endswith("another issuer; give it again"):
+            moved = known.get("has_secret") and changes.get("issuer", known["issuer"]) != known["issuer"]
+            if moved and "secret" not in changes and problem.code == "InvalidArgument":
                 raise Invalid(f"{problem}, with --secret-file", code=problem.code) from None
             raise
     lines = [("provider", made["name"]), ("issuer", made["issuer"])]

@@ -14,6 +14,7 @@ from typing import Any
 import click
 
 from peer.base.textfile import read_text
+from peer.base.uncoded import TOML_LINE, TOML_TWICE
 from peer.errors import AtollError, Invalid
 from tools.clikit.session import read_secret
 
@@ -40,11 +41,11 @@ def read_toml(path: Path) -> dict[str, Any]:
     except RecursionError:
         raise Invalid(f"{path} is nested too deeply") from None
     except ValueError as problem:
-        place = re.search(r"at line (\d+)", str(problem))
+        place = TOML_LINE.search(str(problem))
         lines = text.split("\n")
         line = lines[int(place[1]) - 1] if place else lines[-1]
         cause = next((f"; {why}" for pattern, why in _LOOKALIKES.items() if re.search(pattern, line)), "")
-        if re.search("overwrite|twice", str(problem)):
+        if TOML_TWICE.search(str(problem)):
             cause = "; the file has this name already"
         raise Invalid(f"{path} is not valid TOML: {problem}{cause}") from None
 

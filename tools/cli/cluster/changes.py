@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from itertools import count, takewhile
 from typing import TYPE_CHECKING, Any
 
 from peer.client.following import CONNECTED, UNREACHABLE, Event
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from peer.reports.records import Cluster, Node, Reason, Worker
 
 Data = Mapping[str, Any]
+Key = tuple[str, ...]
 
 SELDOM_S = 60.0
 TURN_S = 10.0
@@ -77,7 +79,7 @@ class Changes:
         self._outage: Progress | None = None
         self._out_since_s = 0.0
         self._stale = False
-        self._said: dict[tuple[str, ...], Progress] = {}
+        self._said: dict[Key, Progress] = {}
 
     # --- what comes in
 
@@ -190,7 +192,7 @@ class Changes:
     def _note(self, cluster: Cluster, now: float) -> None:
         """Mark the reasons, warnings, redundancy and partitions of the first state as reported."""
         for kind, ones in (("reason", cluster["reasons"]), ("warning", cluster["warnings"])):
-            for key, one in _keyed(kind, ones).items():
+            for key, one in _keyed(kind, ones, {}).items():
                 self._said[key] = Progress(one["message"], now, self._pace_s)
         for what in ("redundancy", "coding", "partitions"):
             self._said[what,] = Progress(getattr(cluster_text, what)(cluster), now, self._pace_s)
@@ -198,8 +200,9 @@ class Changes:
     def _listed(self, kind: str, ones: list[Reason], now: float) -> Iterator[Change]:
         """Report reasons or warnings that are new, are over, or have another text. `kind`: "reason" or "warning".
         `ones`: all current ones of that kind. A changed text waits until a report is due (CHANGE-1)."""
-        new = _keyed(kind, ones)
-        for key in [key for key in self._said if key[0] == kind and key not in new]:
+        said = {key: one for key, one in self._said.items() if key[0] == kind}
+        new = _keyed(kind, ones, said)
+        for key in [key for key in said if key not in new]:
             message = f"{kind} is over: {self._said.pop(key).text} ({key[1]})"
             yield Change(f"{kind}_over", message, {"code": key[1]})
         for key, one in new.items():
@@ -306,15 +309,21 @@ def _whole(cluster: Cluster) -> object:
     return cluster["redundancy"]["whole"] if "redundancy" in cluster else None
 
 
-def _keyed(kind: str, ones: list[Reason]) -> dict[tuple[str, ...], Reason]:
-    """Reasons or warnings keyed by (kind, code, peer). A repeated key is extended by "again". Without a `node` field,
-    the message's first word stands for the peer, or "" if that word begins with a digit."""
-    found: dict[tuple[str, ...], Reason] = {}
-    for one in ones:
-        first = one["message"].split(" ")[0].rstrip(":")
-        about = str(one.get("node") or ("" if first[:1].isdigit() else first))
-        key: tuple[str, ...] = (kind, one["code"], about)
-        while key in found:
-            key = (*key, "again")
-        found[key] = one
-    return found
+def _alike(one: str, other: str) -> int:
+    """The length of their common beginning."""
+    return sum(takewhile(bool, map(str.__eq__, one, other)))
+
+
+def _keyed(kind: str, ones: list[Reason], said: Mapping[Key, Progress]) -> dict[Key, Reason]:
+    """Reasons or warnings keyed by kind, code, peer and a number. Several with one code and peer, such as those of two
+    backups, keep the numbers under which the most similar messages were `said`."""
+    groups = [(kind, one["code"], one.get("node", "")) for one in ones]
+    pairs = [(at, key) for at, group in enumerate(groups) for key in said if key[:3] == group]
+    pairs.sort(key=lambda pair: -_alike(ones[pair[0]]["message"], said[pair[1]].text))
+    keys: dict[int, Key] = {}
+    for at, key in pairs:
+        if at not in keys and key not in keys.values():
+            keys[at] = key
+    for at, group in enumerate(groups):
+        keys.setdefault(at, next(key for n in count() if (key := (*group, str(n))) not in keys.values()))
+    return {keys[at]: one for at, one in enumerate(ones)}

@@ -14,10 +14,10 @@ from tools.cli.data.describing import of_version
 from tools.cli.root import tell
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import confirms, connects, lists
-from tools.clikit.exits import PARTLY
+from tools.clikit.exits import PARTLY, OfOtherTenant
 from tools.clikit.output import emit_one, size_text, time_text
 from tools.clikit.rules import Case, excludes, needs
-from tools.clikit.session import connect, explain_folder, need_key, of_other_tenant, split_target
+from tools.clikit.session import connect, explain_folder, need_key, split_target
 
 _AN_OBJECT = Case("a key", lambda given: split_target(given["target"])[1])
 _SEVERAL = Case("several objects", lambda given: len(given["targets"]) > 1)
@@ -71,7 +71,7 @@ def _described(client: Client, bucket: str, key: str, version: str | None = None
                 client.tags(bucket, key, version=version)
             except AtollError as error:
                 if error.code == "NoSuchBucket":
-                    raise of_other_tenant(bucket, tenant) from None
+                    raise OfOtherTenant(bucket, tenant) from None
         if version is not None:
             raise NotFound(f"{bucket}/{key} has no version {version!r}", code="NoSuchVersion") from None
         raise NotFound(f"bucket {bucket!r} has no object {key!r}", code="NoSuchKey") from None

@@ -30,7 +30,7 @@ export function advice(one, heading = () => "") {
   const why = () => {
     const { why = "", remedy = "" } = one() ?? {};
     const [subject] = why.split(": ");
-    const words = `${sentence(remedy.startsWith(`For ${subject}: `) ? why.slice(subject.length + 2) : why)}.`;
+    const words = `${sentence(remedy.includes(` ${subject}: `) ? why.slice(subject.length + 2) : why)}.`;
     return words === heading() ? "" : words;
   };
   return h("p", {}, h("b", {}, withCommands(() => one()?.remedy ?? "")), " ", withCommands(why));

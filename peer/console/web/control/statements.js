@@ -1,6 +1,7 @@
 /** Reads the text of a policy for display. Only the peers judge it. Pure. */
 
 import { counted, listed } from "../core/format.js";
+import { POLICY_LINE } from "../link/uncoded.js";
 
 const SHOWN = 3;
 
@@ -33,7 +34,7 @@ function names(statement, field, all) {
 /** The line of a text that a message names, without its indentation; `share` of the lines lie above it.
  * @param {string} text @param {string} message */
 export function lineAt(text, message) {
-  const [lines, index] = [text.split("\n"), Number(message.match(/\bline (\d+)/i)?.[1]) - 1];
+  const [lines, index] = [text.split("\n"), Number(message.match(POLICY_LINE)?.[1]) - 1];
   const line = lines[index];
   if (line === undefined) return null;
   const to = lines.slice(0, index + 1).join("\n").length;

@@ -1,13 +1,14 @@
 /** The page may go on at a peer of an earlier version, which lacks some routes and options. */
 
 import { Problem } from "./api.js";
+import { UNKNOWN_ARGUMENT } from "./uncoded.js";
 
 /** Whether a peer refused a request because it is older than the route or the option. Peers before 0.8.0 say so only in
  * words. @param {unknown} error */
 export const isOlder = (error) =>
   error instanceof Problem &&
   (error.status === 405 || error.code === "NoSuchPath" || "unknown" in error.more ||
-    (error.status === 400 && /unknown (query parameter|field)/i.test(error.message)));
+    (error.status === 400 && UNKNOWN_ARGUMENT.test(error.message)));
 
 /** The sentence for it. @param {string} what What the peer cannot do. */
 export const cannot = (what) => `This peer runs an earlier version, which cannot ${what}.`;

@@ -4,6 +4,7 @@
  * `{bearer, origins}` renews the credential. Messages out: `Progress` of a row, and news of the peers. */
 
 import { answers } from "../link/health.js";
+import { STORED_BEFORE } from "../link/uncoded.js";
 import { sentence } from "../link/words.js";
 import { Batch, CHANGED } from "./batch.js";
 import { partSize } from "./engine.js";
@@ -39,7 +40,7 @@ const peers = new Peers([location.origin], { wait, alive }, (news) => self.postM
 /** The error for an answer other than 2xx. @param {number} status 0 without an answer. @param {any} body */
 function failure(status, body) {
   const told = body?.error ?? {};
-  const text = String(told.message || `the peer answers ${status}`).replace(/; stored before it: .*/s, "");
+  const text = String(told.message || `the peer answers ${status}`).replace(STORED_BEFORE, "");
   const why = sentence(text);
   if (!status) return new Silent("No peer answers.");
   if (status === 401) return new Locked(why);

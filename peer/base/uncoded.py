@@ -1,0 +1,41 @@
+"""The only words by which Atoll recognises a message. Everything else goes by codes, fields and types of exceptions.
+
+The page has its own few in `console/web/link/uncoded.js`. A pattern belongs here only if its sender cannot be given a
+code: another program, or a released peer.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+# --- libraries
+
+TOO_MANY_HEADERS: Final = re.compile("(?i)too many headers")
+"""Of aiohttp."""
+NO_MATCHING_KEY: Final = re.compile("(?i)no matching keys")
+"""Of pyrage."""
+TOML_LINE: Final = re.compile(r"at line (\d+)")
+TOML_TWICE: Final = re.compile("overwrite|twice")
+
+# --- S3 stores: what a code contains, or a message begins with. Further on, a message may quote a user's file name.
+
+STORE_KEYS: Final = re.compile(
+    "InvalidAccessKeyId|SignatureDoesNotMatch|ExpiredToken|Forbidden: (No such key|Invalid signature)"
+)
+STORE_FULL: Final = re.compile(
+    "QuotaExceeded|StorageFull|Forbidden: (Bucket size|Object) quota|Cannot upload files, storage cap exceeded"
+)
+STORE_THROTTLES: Final = re.compile("SlowDown|Throttling|TooManyRequests|RequestLimitExceeded")
+STORE_SKEWED: Final = re.compile("RequestTimeTooSkewed|Bad request: Date is too old")
+STORE_LOCKED: Final = re.compile("Object is WORM|ObjectLocked")
+
+# --- released peers. This version writes the same words, for released clients (tests/repo/test_uncoded.py).
+
+UNKNOWN_ARGUMENT: Final = re.compile(r"unknown (?:query parameter|field) '([^']*)'")
+"""Later versions also send the field `unknown`."""
+MISSING_BUCKET: Final = re.compile(r"bucket '([^']+)' does not exist")
+"""Which bucket an error NoSuchBucket is about. A copy names two."""
+POLICY_LINE: Final = re.compile(r"\bline (\d+)")
+CODER_WAITS: Final = re.compile("waits ")
+"""Begins the `last_error` of a coder that is held back, and does not fail."""
