@@ -12,7 +12,7 @@ import pytest
 from tests.support.cluster_tools import content
 from tests.support.cluster_world import ClusterWorld
 from tests.support.waiting import wait_until
-from tools.lab.chaos.machines import NoDisk, small_disk
+from tools.lab.chaos.ailments import NotAllowed, small_disk
 
 MIB = 1 << 20
 ILL = 2
@@ -37,7 +37,7 @@ def world_on_a_small_disk(directory: Path, part: str = "") -> Iterator[tuple[Clu
                     world.call("PUT", "/v1/buckets/ill", b'{"shards": 4}', timeout_s=ANSWERED_S).status == 201
                 )
                 yield world, disk
-    except NoDisk as why:
+    except NotAllowed as why:
         pytest.skip(f"cannot make a small disk here: {why}; mkfs.ext4 comes with: make test-deps")
 
 

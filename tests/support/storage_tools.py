@@ -18,7 +18,7 @@ from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.rows import Write
 from peer.storage.segments import Phase
 from peer.storage.sqlite import SqliteRows
-from tools.lab.chaos.ailments import NoAilment, make_read_only
+from tools.lab.chaos.ailments import NotAllowed, make_read_only
 
 
 def unexpected(reason: str) -> None:
@@ -103,7 +103,7 @@ def refuse_or_skip(directory: Path) -> None:
     """Make the directory read-only, or skip the test where that is impossible."""
     try:
         make_read_only(directory)
-    except NoAilment as why:
+    except NotAllowed as why:
         pytest.skip(f"files cannot be made immutable here: {why}")
 
 

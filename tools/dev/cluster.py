@@ -210,10 +210,10 @@ class DevCluster:
             self._adopt_added()
             await asyncio.gather(*(self._update(peer) for peer in self.peers))
 
-    async def kill(self, peer: Peer) -> None:
-        """Send SIGKILL to a peer, wait up to KILL_S for its end, and mark it as dead if it has ended."""
+    async def kill(self, peer: Peer, deadline_s: float = KILL_S) -> None:
+        """Send SIGKILL to a peer, wait up to `deadline_s` for its end, and mark it as dead if it has ended."""
         _signal(peer, signal.SIGKILL)
-        await self._wait_until_ended([peer], KILL_S)
+        await self._wait_until_ended([peer], deadline_s)
         self._reap(peer)
 
     async def revive(self, peer: Peer, deadline_s: float) -> None:

@@ -51,6 +51,7 @@ class Place:
     directory: Path
     port: int
     scheme: str = "http"
+    host: str = HOST
 
     @property
     def api_port(self) -> int:
@@ -64,13 +65,13 @@ class Place:
 
     @property
     def s3_url(self) -> str:
-        """The address of the peer's S3 port, on loopback."""
-        return f"{self.scheme}://{HOST}:{self.port}"
+        """The address of the peer's S3 port."""
+        return f"{self.scheme}://{self.host}:{self.port}"
 
     @property
     def api_url(self) -> str:
-        """The address of the peer's API, on loopback."""
-        return f"{self.scheme}://{HOST}:{self.api_port}"
+        """The address of the peer's API."""
+        return f"{self.scheme}://{self.host}:{self.api_port}"
 
     @property
     def log(self) -> Path:
@@ -103,14 +104,16 @@ class Layout:
     tls: str = ""
     """The value of --tls for every peer: "auto" or "off". Empty: without the option, which means plain HTTP for a new
     cluster."""
+    hosts: tuple[str, ...] = ()
+    """The address of each peer, if they are not on loopback. Not saved."""
 
     @property
     def places(self) -> tuple[Place, ...]:
         """The directory, port and scheme of each peer."""
         scheme = "https" if self.tls == "auto" else "http"
         return tuple(
-            Place(f"peer-{i + 1}", self.data / f"peer-{i + 1}", self.port + PORTS_APART * i, scheme)
-            for i in range(self.peers)
+            Place(f"peer-{i + 1}", self.data / f"peer-{i + 1}", self.port + PORTS_APART * i, scheme, host)
+            for i, host in enumerate(self.hosts or [HOST] * self.peers)
         )
 
     @property
@@ -167,7 +170,7 @@ class Layout:
     def save(self) -> None:
         """Write dev.json, replacing it in one step."""
         shape = asdict(self)
-        del shape["data"]
+        del shape["data"], shape["hosts"]
         temporary = self.data / "dev.json.new"
         temporary.write_text(json.dumps(shape) + "\n")
         temporary.replace(self.data / "dev.json")
@@ -222,20 +225,23 @@ def settle(
     return Layout(data, peers or saved.peers, saved.port, saved.replicas, chosen)
 
 
-def peer_command(place: Place, layout: Layout) -> list[str]:
-    """The `atoll peer` command line that founds the cluster, joins it or restarts the peer, whichever `place` needs."""
+def peer_command(place: Place, layout: Layout, *, replaces: bool = False) -> list[str]:
+    """The `atoll peer` command line that founds the cluster, joins it or restarts the peer, whichever `place` needs.
+    `replaces`: a peer without data takes the place of the member of its name."""
     command = [sys.executable, "-m", "tools.cli", "peer", "--data", str(place.directory)]
     command += ["--tls", layout.tls] if layout.tls else []
     if place.initialised:
         return command
-    command += ["--host", HOST, "--port", str(place.port), "--name", place.name]
+    command += ["--host", place.host, "--port", str(place.port), "--name", place.name]
     first = layout.places[0]
-    if place == first:
+    if replaces:
+        command += ["--replace", place.name]
+    elif place == first:
         return [*command, "--found", "--replicas", str(layout.replicas)]
-    for seed in layout.places:
-        if seed == first or (seed.initialised and seed != place):
-            command += ["--join", f"{HOST}:{seed.peer_port}"]
-    return [*command, "--cluster-key-file", str(first.directory / "cluster.key")]
+    seeds = [seed for seed in layout.places if seed != place and (seed == first or seed.initialised)]
+    for seed in seeds:
+        command += ["--join", f"{seed.host}:{seed.peer_port}"]
+    return [*command, "--cluster-key-file", str(seeds[0].directory / "cluster.key")]
 
 
 def peer_environment(data: Path | None = None) -> dict[str, str]:

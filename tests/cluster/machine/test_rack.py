@@ -19,7 +19,8 @@ from tests.support.ledgers import NUMBER, Ledger, check_ledgers
 from tests.support.loop_disks import Shelf, cut_off, frozen
 from tests.support.machine_world import Machine, MachineWorld
 from tests.support.waiting import wait_until
-from tools.lab.chaos.network import Network, NoNetwork
+from tools.lab.chaos.ailments import NotAllowed
+from tools.lab.chaos.network import Network
 
 pytestmark = pytest.mark.slow
 
@@ -113,7 +114,7 @@ def rack(tmp_path: Path) -> Iterator[Rack]:
     with ExitStack() as stack:
         try:
             made = Rack(tmp_path, stack)
-        except NoNetwork as why:
+        except NotAllowed as why:
             pytest.skip(f"cannot make network namespaces here: {why}")
         yield made
 

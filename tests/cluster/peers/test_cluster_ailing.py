@@ -31,7 +31,7 @@ from tests.support.cluster_world import ClusterWorld
 from tests.support.effort import only
 from tests.support.storage_tools import refuse_or_skip
 from tests.support.waiting import wait_until
-from tools.lab.chaos.ailments import NoAilment, SlowDisk, make_read_only, make_writable
+from tools.lab.chaos.ailments import NotAllowed, SlowDisk, make_read_only, make_writable
 
 
 def test_a_slow_disk_is_reported_while_requests_succeed(tmp_path: Path) -> None:
@@ -42,7 +42,7 @@ def test_a_slow_disk_is_reported_while_requests_succeed(tmp_path: Path) -> None:
         load.round()
         try:
             slow = SlowDisk(world.pid(ILL), disk)
-        except NoAilment as why:
+        except NotAllowed as why:
             pytest.skip(f"no slow disk here: {why}")
         try:
             load.until(lambda: "slow" in node(world, ILL)["flags"], "it says that its disk is slow")

@@ -14,7 +14,7 @@ from tests.support.cluster_world import Answer, ClusterWorld
 from tests.support.waiting import wait_until
 from tools.dev.layout import DevError
 from tools.dev.rot import fill_disk
-from tools.lab.chaos.machines import NoDisk, small_disk
+from tools.lab.chaos.ailments import NotAllowed, small_disk
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting a small disk needs root")
 
@@ -33,7 +33,7 @@ def disk_or_skip(directory: Path) -> Iterator[Path]:
     with ExitStack() as stack:
         try:
             mounted = stack.enter_context(small_disk(directory, DISK))
-        except NoDisk as why:
+        except NotAllowed as why:
             pytest.skip(f"cannot make a small disk here: {why}; mkfs.ext4 comes with: make test-deps")
         yield mounted
 

@@ -20,7 +20,7 @@ from tests.support.ailing_world import (
 )
 from tests.support.loop_disks import THAWS_S, frozen
 from tests.support.waiting import wait_until
-from tools.lab.chaos.machines import NoDisk, small_disk
+from tools.lab.chaos.ailments import NotAllowed, small_disk
 
 MIB = 1 << 20
 
@@ -56,7 +56,7 @@ def test_the_event_loop_reads_rows_on_a_frozen_disk(tmp_path: Path) -> None:
     try:
         with small_disk(tmp_path, 64 * MIB) as mounted:
             asyncio.run(work(mounted / "atoll.db", mounted))
-    except NoDisk as why:
+    except NotAllowed as why:
         pytest.skip(f"cannot make a small disk here: {why}; mkfs.ext4 comes with: make test-deps")
 
 

@@ -26,8 +26,7 @@ from peer.storage.segments import Limits
 from peer.storage.sqlite import SqliteRows
 from tests.support.storage_tools import refuse_or_skip, settle
 from tests.support.waiting import wait_until
-from tools.lab.chaos.ailments import make_writable
-from tools.lab.chaos.machines import NoDisk, small_disk
+from tools.lab.chaos.ailments import NotAllowed, make_writable, small_disk
 
 MIB = 1 << 20
 
@@ -220,7 +219,7 @@ def test_a_start_on_a_read_only_file_system_is_refused_with_advice(tmp_path: Pat
                 DataDir.open(mounted / "data")
             subprocess.run(["mount", "-o", "remount,rw", str(mounted)], check=True)
             DataDir.open(mounted / "data").close()
-    except NoDisk as why:
+    except NotAllowed as why:
         pytest.skip(f"cannot make a small disk here: {why}")
 
 

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import sqlite3
 import subprocess
-from collections.abc import Iterator
-from contextlib import closing, suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from random import Random
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 
@@ -23,19 +24,23 @@ from tests.support.cluster_world import FEW, ClusterWorld
 from tests.support.effort import seconds
 from tests.support.ports import free_base
 from tests.support.waiting import wait_until
+from tools.lab.chaos import memory
+from tools.lab.chaos.ailments import NotAllowed
+from tools.lab.chaos.backup import Backup
 from tools.lab.chaos.faults import FAULTS, Fault
 from tools.lab.chaos.load import (
     BUCKET,
     DELETED,
+    STEADY,
+    VERSIONED,
+    Key,
+    Load,
     Operation,
-    State,
-    Worker,
     availability,
-    body,
     longest_outage_s,
 )
 from tools.lab.chaos.machines import Machines
-from tools.lab.chaos.network import Network, NoNetwork
+from tools.lab.chaos.network import Network
 from tools.lab.chaos.run import Plan, Run
 
 
@@ -148,54 +153,80 @@ def test_an_audit_of_directories_without_data_raises_not_found(tmp_path: Path) -
 
 
 class FakeClient:
-    """A client that reads the same value for every key."""
+    """A client that reads the same value for every key, and lists these versions."""
 
-    def __init__(self, value: bytes | None) -> None:
+    def __init__(self, value: bytes | None, *listed: str) -> None:
         self.value = value
+        self.listed = listed
 
-    def get(self, bucket: str, key: str, *, span: tuple[int, int] | None = None) -> FakeClient:
+    async def get(self, bucket: str, key: str, *, span: tuple[int, int] | None, version: str | None) -> Any:
         if self.value is None:
             raise NotFound("no")
-        return FakeClient(self.value[slice(*span)]) if span else self
+        return Mock(read=AsyncMock(return_value=self.value[slice(*span or (None,))]))
 
-    def read(self) -> bytes:
-        assert self.value is not None
-        return self.value
+    async def stat(self, bucket: str, key: str) -> Any:
+        return Mock(size=len(await (await self.get(bucket, key, span=None, version=None)).read()))
+
+    async def versions(self, bucket: str, key: str) -> AsyncIterator[Any]:
+        for version in self.listed:
+            yield Mock(version=version)
+
+    async def delete(self, bucket: str, key: str, *, version: str) -> None:
+        pass
+
+
+def body(write: int) -> bytes:
+    return bytes(STEADY.body("key", write))
+
+
+def is_wrong(kind: str, client: Any, **known: Any) -> bool:
+    load = Load(lambda: pytest.fail("it connects to nobody"), STEADY, 0, 0)
+    asyncio.run(load.do(kind, client, Key(BUCKET, "key", **known)))
+    return bool(load.wrong)
 
 
 def test_a_read_must_return_the_last_acknowledged_write_or_one_of_unknown_outcome() -> None:
-    """Goal: a read has to return a version that the key may hold: the last acknowledged one, or any whose write had an
-    unknown outcome."""
-    worker = Worker(0, lambda: pytest.fail("it connects to nobody"), 1)
-    (key,) = worker.keys
     cases: list[tuple[set[int], bytes | None, bool]] = [
         ({DELETED}, None, True),
-        ({DELETED}, body(key, 1), False),
-        ({1}, body(key, 1), True),
+        ({DELETED}, body(1), False),
+        ({1}, body(1), True),
         ({1}, None, False),
-        ({1}, body(key, 2), False),
-        ({1, 2}, body(key, 2), True),
+        ({1, 2}, body(2), True),
         ({1, DELETED}, None, True),
-        ({2}, body(key, 2)[:-1], False),
+        ({2}, body(2)[:-1], False),
     ]
     for may, value, right in cases:
-        worker.keys[key] = State(may)
-        worker.wrong.clear()
-        worker.check(FakeClient(value), key)
-        assert (not worker.wrong) is right, (may, right)
+        for kind in ("get", "head"):
+            assert is_wrong(kind, FakeClient(value), may=may) is not right, (kind, may, right)
+    assert is_wrong("get", FakeClient(body(1)[::-1]), may={1})
 
 
 def test_a_wrong_range_and_an_answer_of_damage_are_problems() -> None:
-    worker = Worker(0, lambda: pytest.fail("it connects to nobody"), 1)
-    (key,) = worker.keys
-    worker.keys[key] = State({1, 2, DELETED})
-    for version in (1, 2) * 20:
-        worker.check_range(FakeClient(body(key, version)), key)
-    assert not worker.wrong
-    worker.check_range(FakeClient(b"\0" + body(key, 1)), key)
-    with pytest.raises(Corrupt):
-        worker.check(Mock(get=Mock(side_effect=Corrupt("too few fragments"))), key)
-    assert len(worker.wrong) == 2
+    for write in (1, 2):
+        assert not is_wrong("range", FakeClient(body(write)), may={1, 2, DELETED})
+    assert is_wrong("range", FakeClient(b"\0" + body(1)), may={1, 2, DELETED})
+    assert is_wrong("get", Mock(get=Mock(side_effect=Corrupt("too few fragments"))))
+
+
+def test_a_version_that_is_lost_changed_or_back_is_a_problem() -> None:
+    assert not is_wrong("prune", FakeClient(body(1), *"dcba"), versions={"a": 1})
+    assert is_wrong("prune", FakeClient(body(1), *"dcb"), versions={"a": 1})
+    assert is_wrong("prune", FakeClient(body(2), *"dcba"), versions={"a": 1})
+    assert is_wrong("prune", FakeClient(body(1), *"dcb"), removed={"b"})
+
+
+@pytest.mark.parametrize(("late", "pid", "problems"), [(110, 7, 0), (120, 7, 1), (100, 8, 1)])
+def test_memory_must_stay_as_after_the_first_minutes_in_a_peer_that_never_restarts(
+    late: int, pid: int, problems: int
+) -> None:
+    """Goal: neither a cold start nor a short peak counts as growth."""
+    machines = Mock(places=[Mock()], pid=Mock(side_effect=[7, pid]))
+    watched = memory.Memory(machines)
+    mib = {at_s: 50 if at_s < 300 else 100 if at_s < 2000 else late for at_s in range(0, 3600, 10)} | {
+        3590: 400
+    }
+    watched._samples = [(at_s, 0, used << 20) for at_s, used in mib.items()]
+    assert len(watched.problems()) == problems
 
 
 @pytest.mark.parametrize("away", ["silent", "restarted", "restarted after it answered"])
@@ -205,11 +236,15 @@ def test_moved_bytes_exclude_what_peers_received_before_the_fault(
     """Goal: what a peer had received before a fault does not count, whether its process goes on or is a new one."""
     received = {"struck": 5000, "other": 7000}
     silent: set[str] = set()
-    machines = Mock(small={0: tmp_path})
-    machines.place.return_value.name = "struck"
+    machines = Mock(peers=range(1), places=[Mock()])
+    machines.places[0].name = "struck"
     machines.pid.return_value = 1
 
-    def end(*_: object) -> None:
+    @contextmanager
+    def during(*_: object) -> Iterator[None]:
+        if away != "restarted after it answered":
+            silent.add("struck")
+        yield
         silent.clear()
         if away != "silent":
             machines.pid.return_value, received["struck"] = 2, 0
@@ -219,10 +254,6 @@ def test_moved_bytes_exclude_what_peers_received_before_the_fault(
         received["other"] += 20
         return 1.0
 
-    def begin(*_: object) -> None:
-        if away != "restarted after it answered":
-            silent.add("struck")
-
     monkeypatch.setattr("tools.lab.chaos.run.CALM_S", 0.0)
     monkeypatch.setattr("tools.lab.chaos.run.audit", lambda _: Mock(bytes=0))
     monkeypatch.setattr("tools.lab.chaos.run.await_whole", heal)
@@ -231,7 +262,7 @@ def test_moved_bytes_exclude_what_peers_received_before_the_fault(
         lambda _: {name: n for name, n in received.items() if name not in silent},
     )
     run = Run(Plan(hold_s=0.0), tmp_path, lambda _: None)
-    run._strike(machines, Mock(operations=[]), Fault(away, "", begin, end, small=True))
+    run._strike(machines, Mock(operations=[]), Fault(away, "", during))
     assert run.outcome.struck[0].moved_bytes == 320
 
 
@@ -274,7 +305,7 @@ def test_packets_to_a_cut_off_machine_are_lost_silently_until_it_is_restored() -
             finally:
                 listener.kill()
                 listener.communicate()
-    except NoNetwork as why:
+    except NotAllowed as why:
         pytest.skip(f"no network namespaces here: {why}")
 
 
@@ -309,7 +340,7 @@ def chaos(directory: Path, plan: Plan) -> None:
         directory.mkdir()
     outcome = Run(plan, directory, told.append).run()
     assert outcome.problems == [], (outcome.problems, told)
-    assert outcome.verified > 0 and outcome.operations > 0 and outcome.audits > 0
+    assert outcome.verified > 0 and outcome.operations > 0 and outcome.audits > 0 and outcome.restored > 2
     assert {struck.fault for struck in outcome.struck} | set(outcome.skipped) == set(plan.faults)
     assert (outcome.code or "", outcome.coded > 0) == (plan.code, bool(plan.code))
 
@@ -351,7 +382,8 @@ def test_a_short_run_with_a_code_loses_no_data(large_path: Path, code: str, peer
     chaos(large_path / "run", short(code, peers, "kill", "freeze", "corrupt", "lose"))
 
 
-def rot_unread(machines: Machines, peer: int, chance: Random) -> None:
+@contextmanager
+def rot_unread(machines: Machines, peer: int, chance: Random) -> Iterator[None]:
     """Damage every fragment on the peer, also that of an object which no client reads."""
     with machines.client() as client:
         client.put(BUCKET, "unread", content(1, 300_000))
@@ -363,13 +395,16 @@ def rot_unread(machines: Machines, peer: int, chance: Random) -> None:
             for at in range(50_001, len(data), 100_000):
                 if any(data[at : at + 16]):
                     os.pwrite(file.fileno(), bytes((data[at] ^ 1,)), at)
+    yield
 
 
-def leave_copies(machines: Machines, peer: int, chance: Random) -> None:
+@contextmanager
+def leave_copies(machines: Machines, peer: int, chance: Random) -> Iterator[None]:
     with machines.client() as client:
         client.command_workers("pause", "coder")
         machines.kill(peer)
         client.put(BUCKET, "copies", content(1, 300_000))
+    yield
 
 
 @pytest.mark.slow
@@ -385,7 +420,7 @@ def leave_copies(machines: Machines, peer: int, chance: Random) -> None:
 def test_a_run_with_a_code_fails_if_fragments_are_not_there_in_the_end(
     large_path: Path, monkeypatch: pytest.MonkeyPatch, begin: Any, says_done: bool, problem: str
 ) -> None:
-    monkeypatch.setitem(FAULTS, "kill", replace(FAULTS["kill"], begin=begin))
+    monkeypatch.setitem(FAULTS, "kill", replace(FAULTS["kill"], during=begin))
     if says_done:
         monkeypatch.setattr("tools.lab.chaos.run.coding_is_done", lambda _: True)
     else:
@@ -395,7 +430,33 @@ def test_a_run_with_a_code_fails_if_fragments_are_not_there_in_the_end(
     assert any(problem in one for one in problems), problems
 
 
-def test_the_seed_chooses_the_same_peers_whatever_a_fault_draws(
+@pytest.mark.slow
+def test_a_run_fails_if_the_cluster_or_the_backup_loses_a_version(
+    large_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    restore, verify = Backup.restore, Run._verify
+
+    def lose_in_cluster(run: Run, machines: Machines, load: Load) -> None:
+        key = next(key for key in load.keys[0] if key.versions)
+        with machines.client() as client:
+            client.delete(VERSIONED, key.name, version=next(iter(key.versions)))
+            client.put(BUCKET, "unread", b"only the survey knows it")
+        verify(run, machines, load)
+
+    def lose_in_restore(backup: Backup, machines: Machines) -> None:
+        restore(backup, machines)
+        with machines.client() as client:
+            client.delete(BUCKET, "unread")
+
+    monkeypatch.setattr(Run, "_verify", lose_in_cluster)
+    monkeypatch.setattr(Backup, "restore", lose_in_restore)
+    plan = replace(short("", 3, "freeze"), clients=1, kill_each=False)
+    problems = Run(plan, large_path, lambda _: None).run().problems
+    assert any("has lost 1 versions" in one for one in problems), problems
+    assert any("restore lacks" in one and "unread" in one for one in problems), problems
+
+
+def test_the_seed_chooses_the_peers_and_a_long_run_never_kills_the_witness(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: `corrupt` draws as many numbers as the stored data asks for. That does not change the later choices."""
@@ -404,17 +465,21 @@ def test_the_seed_chooses_the_same_peers_whatever_a_fault_draws(
     monkeypatch.setattr("tools.lab.chaos.run.await_whole", lambda *_: 1.0)
     monkeypatch.setattr("tools.lab.chaos.run.moved_bytes", lambda _: {})
 
-    def struck(draws: int) -> list[int]:
+    def struck(draws: int, seconds: float = 60.0) -> list[int]:
         peers: list[int] = []
 
-        def begin(_: object, peer: int, chance: Random) -> None:
+        @contextmanager
+        def during(_: object, peer: int, chance: Random) -> Iterator[None]:
             peers.append(peer)
             chance.randbytes(4 * draws)
+            yield
 
-        fault = Fault("draws", "", begin, lambda *_: None)
-        run = Run(Plan(hold_s=0.0), tmp_path, lambda _: None)
-        for _ in range(10):
-            run._strike(Mock(peers=range(5)), Mock(operations=[]), fault)
+        run = Run(Plan(seconds=seconds, hold_s=0.0), tmp_path, lambda _: None)
+        for _ in range(20):
+            run._strike(
+                MagicMock(peers=range(3)), Mock(operations=[]), Fault("draws", "", during, kills=True)
+            )
         return peers
 
     assert struck(1) == struck(40)
+    assert set(struck(1)) - set(struck(1, seconds=3600.0)) == {memory.WITNESS}

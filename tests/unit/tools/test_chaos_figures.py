@@ -8,42 +8,38 @@ from unittest import mock
 
 import pytest
 
-from tools.lab.chaos import mixed, outage, rebuild
+from tools.lab.chaos import outage, rebuild
 from tools.lab.chaos.figures import Line, of_outage, of_rebuild
-from tools.lab.chaos.load import Operation, Worker
+from tools.lab.chaos.load import FAST, Load, Operation
 from tools.lab.chaos.rebuild import Rebuild
 
 
-def test_an_outage_is_summarised_by_errors_rates_and_slowest_requests() -> None:
+def test_an_outage_is_summarised_by_errors_and_slowest_requests() -> None:
     """Goal: all errors count. The slowest request is given for the first five seconds after the fault and for the time after
-    that. The rate before the fault is the one to compare with."""
+    that."""
     told = [
         (95.5, 0.1, ""), (96.0, 0.1, ""), (97.0, 0.5, "Unavailable: no"),  # before
         (99.9, 1.2, ""), (101.0, 2.2, ""), (104.0, 1.5, ""),  # in the first five seconds; the last one ends after them
         (106.0, 0.7, ""), (109.0, 0.2, ""),
     ]  # fmt: skip
     operations = [Operation("get", begun_s, took_s, failure) for begun_s, took_s, failure in told]
-    found = outage.judge("kill", operations, 100.0, 110.0)
+    found = outage.judge("kill", operations, 100.0)
     assert (found.operations, found.errors) == (8, 1) and found.problems == ["Unavailable: no"]
-    assert (found.before_s, found.during_s) == (3 / outage.CALM_S, 0.5)
     assert (found.slowest_first_s, found.slowest_later_s) == (2.2, 1.5)
-    assert found.quiet_s == pytest.approx(2.5)
 
 
-def test_an_error_that_ends_a_load_thread_is_reported_as_a_problem(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_error_that_ends_a_load_thread_is_reported_as_a_problem() -> None:
     """Goal: an error that ends the thread of a load is among its findings, so that the run does not pass."""
     connect = mock.Mock(side_effect=OSError("too many open files"))
-    monkeypatch.setattr(mixed, "AsyncClient", connect)
-    for load in (mixed.MixedLoad([], ("", ""), 1), Worker(0, connect, 1)):
-        load.start()
-        load.stop()
-        assert load.wrong == ["the load ended early: OSError: too many open files"]
+    with Load(connect, FAST, 1, 1) as load:
+        pass
+    assert load.wrong == ["the load ended early: OSError: too many open files"]
 
 
 def test_each_figure_is_compared_with_its_aim_and_an_unmeasured_one_misses_it() -> None:
     """Goal: each figure is compared with its aim in the right direction, and one without a measurement has not reached
     it."""
-    found = outage.judge("drop", [Operation("put", 1.0, 3.0, "")], 0.5, 9.0)
+    found = outage.judge("drop", [Operation("put", 1.0, 3.0, "")], 0.5)
     found.healed_s = None
     reached = {line.what.split(":")[1].split(",")[0].strip(): line.reached for line in of_outage(found)}
     assert reached == {
@@ -60,9 +56,9 @@ def test_each_figure_is_compared_with_its_aim_and_an_unmeasured_one_misses_it() 
 
 def test_bodies_of_the_mixed_load_differ() -> None:
     """Goal: every version of every key has other bytes, and all sizes occur."""
-    bodies = [bytes(mixed.body(f"0/{number:03d}", version)) for number in range(40) for version in range(5)]
+    bodies = [bytes(FAST.body(f"0/{number:03d}", version)) for number in range(40) for version in range(5)]
     assert len(set(bodies)) == len(bodies)
-    assert {len(one) for one in bodies} == set(mixed.SIZES)
+    assert {len(one) for one in bodies} == set(FAST.sizes)
 
 
 @pytest.mark.slow

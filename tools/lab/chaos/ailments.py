@@ -1,4 +1,4 @@
-"""Faulty disks: one that is slow, and one that refuses writes. Both need root and can be undone completely.
+"""Faulty disks: a small one, a slow one, and one that refuses writes. All need root and can be undone completely.
 
 A slow disk is a cgroup that limits how often its processes write to a device: the kernel delays their writes and syncs. On a
 read-only disk the kernel refuses to change the files of a directory (`chattr +i`); the file system cannot be remounted while
@@ -10,22 +10,52 @@ from __future__ import annotations
 
 import os
 import subprocess
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 CGROUPS = Path("/sys/fs/cgroup")
 INDEX_SUFFIX = "-shm"
+DISK_BYTES = 640 << 20
+PROGRAM_S = 120.0
 
 
-class NoAilment(Exception):
+class NotAllowed(Exception):
     """This machine does not allow the fault; the message says why."""
+
+
+def run_program(*words: str | Path) -> None:
+    """Run a program that sets a fault up or undoes it. Raises NotAllowed if it is missing, fails or hangs."""
+    try:
+        done = subprocess.run(words, capture_output=True, text=True, timeout=PROGRAM_S)
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise NotAllowed(f"{words[0]}: {error}") from error
+    if done.returncode != 0:
+        raise NotAllowed(f"{words[0]}: {done.stderr.strip()}")
+
+
+@contextmanager
+def small_disk(directory: Path, size: int = DISK_BYTES) -> Iterator[Path]:
+    """Mount an ext4 file system of `size` bytes, kept in a file, and remove it at the end. Yields the mount point.
+    Raises NotAllowed."""
+    image, mounted = directory / "small.img", directory / "small"
+    mounted.mkdir(parents=True)
+    with image.open("wb") as file:
+        file.truncate(size)
+    run_program("mkfs.ext4", "-q", "-m", "0", image)
+    run_program("mount", "-o", "loop", image, mounted)
+    try:
+        yield mounted
+    finally:
+        subprocess.run(["umount", "-l", str(mounted)], check=False)
+        image.unlink(missing_ok=True)
 
 
 class SlowDisk:
     """Limits a process to `writes_per_s` writes a second to a file system's device, until `end`."""
 
     def __init__(self, pid: int, mounted: Path, writes_per_s: int = 1) -> None:
-        """`mounted` must be on a whole device, such as a loop device. Raises NoAilment if the limit cannot be set. With
+        """`mounted` must be on a whole device, such as a loop device. Raises NotAllowed if the limit cannot be set. With
         cgroup v2 this enables the `io` controller, which stays enabled."""
         device = os.stat(mounted).st_dev
         self._pid = pid
@@ -43,7 +73,7 @@ class SlowDisk:
             (self._group / "cgroup.procs").write_text(str(pid))
         except OSError as error:
             self.end()
-            raise NoAilment(f"no limit of a device's writes: {error}") from error
+            raise NotAllowed(f"no limit of a device's writes: {error}") from error
 
     def end(self) -> None:
         """Remove the limit, also if the process has ended. Failures are ignored."""
@@ -55,39 +85,33 @@ class SlowDisk:
 
 def _cgroup_of(pid: int, controller: str) -> str:
     """The path of a process's cgroup in the hierarchy of `controller`, or in the unified hierarchy if `controller` is
-    "". Raises NoAilment if the process or that cgroup is not found."""
+    "". Raises NotAllowed if the process or that cgroup is not found."""
     with suppress(OSError):
         for line in Path(f"/proc/{pid}/cgroup").read_text().splitlines():
             _, controllers, path = line.split(":", 2)
             if controller in controllers.split(","):
                 return path
-    raise NoAilment(f"process {pid} is in no cgroup that limits writes")
+    raise NotAllowed(f"process {pid} is in no cgroup that limits writes")
 
 
 def make_read_only(directory: Path) -> None:
     """Make the kernel refuse changes in this data directory, except in the database's `-shm` file. If that fails,
-    undoes it and raises NoAilment."""
+    undoes it and raises NotAllowed."""
     try:
         _chattr("+i", directory)
-    except NoAilment:
+    except NotAllowed:
         make_writable(directory)
         raise
 
 
 def make_writable(directory: Path) -> None:
     """Undo `make_read_only`. Failures are ignored."""
-    with suppress(NoAilment):
+    with suppress(NotAllowed):
         _chattr("-i", directory)
 
 
 def _chattr(flag: str, directory: Path) -> None:
     """Apply a `chattr` flag, such as "+i", to the directory and everything in it, except the database's `-shm` file.
-    Raises NoAilment."""
+    Raises NotAllowed."""
     inside = [path for path in sorted(directory.rglob("*")) if not path.name.endswith(INDEX_SUFFIX)]
-    names = [str(path) for path in (directory, *inside) if path.is_file() or path.is_dir()]
-    try:
-        done = subprocess.run(["chattr", flag, *names], capture_output=True, text=True)
-    except OSError as error:
-        raise NoAilment(f"chattr: {error.strerror}") from error
-    if done.returncode != 0:
-        raise NoAilment(done.stderr.strip() or "chattr failed")
+    run_program("chattr", flag, *(path for path in (directory, *inside) if path.is_file() or path.is_dir()))

@@ -14,8 +14,9 @@ from tools.clikit.common_options import current, lists
 from tools.clikit.output import Column, clean, emit_one, print_table, seconds_text, size_text, write
 from tools.clikit.rules import needs, overrides
 from tools.clikit.session import note
+from tools.dev.layout import DevError
 from tools.lab.chaos.faults import FAULTS
-from tools.lab.chaos.figures import OBJECTS, measure
+from tools.lab.chaos.figures import OBJECTS, Line, measure
 from tools.lab.chaos.run import ChaosResult, Plan, Run
 
 FAILED = 1
@@ -110,10 +111,13 @@ def chaos(
 
     One fault at a time, each at least once; after each the cluster must heal by itself. At the end every acknowledged
     object is read through every peer, `status` must agree with an audit of the data directories, and (unless --quick)
-    every object must stay readable while each peer in turn is killed. Exit 1 if anything was wrong. `drop` needs root
-    and `ip`; `full`, `slow` and `readonly` need root and mkfs.ext4, `slow` also the kernel's limits of writes,
-    `readonly` also chattr. Faults that this machine does not allow are left out and named. Everything is removed at the
-    end.
+    every object must stay readable while each peer in turn is killed. Half of the keys are encrypted and keep versions.
+    A backup runs all the time, and must restore the same objects into a new cluster. From --seconds 1200 on, the peers'
+    memory must stay as after ten minutes. Exit 1 if anything was wrong.
+
+    `drop` needs root and `ip`; `full`, `slow` and `readonly` need root and mkfs.ext4, `slow` also the kernel's limits of
+    writes, `readonly` also chattr. Faults that this machine does not allow are left out and named. Everything is removed
+    at the end.
 
     With --figures: three peers under a mixed load lose one (killed, frozen, cut off if `drop` is possible), which comes
     back after 10,000 objects were written; then five peers lose one for good, idle and under load. The measured figures
@@ -122,23 +126,29 @@ def chaos(
     """
     # run the clean-up on SIGTERM, too: disks are mounted and networks exist
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    if figures:
-        return _figures(scratch, objects, port)
     plan = Plan(
         peers=peers, clients=clients, keys=keys, seconds=seconds, hold_s=hold, seed=seed, port=port,
         faults=faults or tuple(FAULTS), kill_each=not quick, code=code or "",
     )  # fmt: skip
-    with tempfile.TemporaryDirectory(prefix="atoll-chaos-", dir=scratch) as directory:
-        outcome = Run(plan, Path(directory).absolute(), lambda text: note(clean(text))).run()
+    with tempfile.TemporaryDirectory(prefix="atoll-chaos-", dir=scratch) as name:
+        directory = Path(name).absolute()
+        try:
+            if figures:
+                return _show_figures(*measure(directory, objects, port, _say))
+            outcome = Run(plan, directory, _say).run()
+        except DevError as error:
+            raise click.ClickException(str(error)) from None
     _show(outcome)
     return 0 if outcome.ok else FAILED
 
 
-def _figures(scratch: Path, objects: int, port: int) -> int:
-    """Measure the figures of healing and print them in the chosen output format; a table is followed by at most 20
-    problems. Returns 1 if something was wrong or an aim was missed."""
-    with tempfile.TemporaryDirectory(prefix="atoll-chaos-", dir=scratch) as directory:
-        lines, problems = measure(Path(directory).absolute(), objects, port, lambda text: note(clean(text)))
+def _say(text: str) -> None:
+    note(clean(text))
+
+
+def _show_figures(lines: list[Line], problems: list[str]) -> int:
+    """Print the figures of healing in the chosen output format; a table is followed by at most 20 problems. Returns 1 if
+    something was wrong or an aim was missed."""
     good = not problems and all(line.reached for line in lines)
     if current().output != "table":
         figures = [asdict(line) | {"reached": line.reached} for line in lines]
@@ -163,6 +173,7 @@ def _show(outcome: ChaosResult) -> None:
         ("failures", failures),
         ("longest outage", f"{outcome.longest_outage_s:.2f} s"),
         ("objects verified", str(outcome.verified)),
+        ("restored unchanged", str(outcome.restored)),
         (
             "audits of the disks",
             f"{outcome.audits}; status reported health too early by {outcome.status_ahead_s:.1f} s at most",
@@ -170,6 +181,10 @@ def _show(outcome: ChaosResult) -> None:
     ]
     if outcome.code:
         lines.append((f"chunks as {outcome.code}", str(outcome.coded)))
+    for name, (early, late) in outcome.memory.items():
+        lines.append(
+            (f"memory of {name}", f"{size_text(early)} after ten minutes, {size_text(late)} in the end")
+        )
     print_table(_COLUMNS, [[column.text(one) for column in _COLUMNS] for one in outcome.struck])
     write("")
     emit_one({}, "", lines)

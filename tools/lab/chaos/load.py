@@ -1,36 +1,82 @@
-"""Clients that run during the faults. They record what was acknowledged and how long each operation took, and verify the
-objects at the end."""
+"""The load on a cluster under faults: clients that record what was acknowledged and compare it with what they read.
+
+The clients share one AsyncClient, on an event loop in a thread of its own. Each has its own keys, so it knows what each may
+hold. A `Mix` says what they do. Bodies are slices of one random block, so that making them costs no time.
+"""
 
 from __future__ import annotations
 
+import asyncio
 import random
 import threading
 import time
 import traceback
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from itertools import pairwise
-from typing import Protocol
+from itertools import count, pairwise
+from typing import Self
 
 from blake3 import blake3
 
-from peer.client.sync import Client
+from peer.client.aio import AsyncClient
 from peer.errors import AtollError, Corrupt, NotFound
-from tools.lab.chaos.machines import Machines
+from tools.lab.sim.background import Background
 
-BUCKET = "chaos"
-SIZES = (300, 300, 5_000, 40_000, 100_000, 300_000)
-"""Bytes: stored inline, as one chunk, and as several (`run.CHUNK_BYTES`)."""
-CODED_SIZES = (300, 40_000, 262_145, 300_001, 393_216, 500_000, 1_100_000)
-"""For `run.CODED_CHUNK_BYTES`: nine tenths of these bytes become fragments, with and without padding."""
+BUCKET, VERSIONED = "chaos", "chaos-versions"
+KIB = 1024
 RANGE_BYTES = 200_000
-KEPT_EVERY = 4
-"""Every fourth key is written only once. The others are replaced within seconds, which would hide a loss."""
-PAUSE_S = 0.05
+LIST_LIMIT = 50
+KEPT_VERSIONS = 3
+"""Older versions are removed for good, so that a long run does not fill the disks."""
+FILLERS = 24
 LATE_S = 5.0
 """An operation that takes longer counts as not answered in time."""
 DELETED = -1
+_BLOCK = memoryview(blake3(b"mixed load").digest(8 << 20))
+
+Connect = Callable[[], AsyncClient]
+
+
+@dataclass(frozen=True, slots=True)
+class Mix:
+    """What the clients do. `kinds` and `sizes` are drawn evenly, so repetitions are weights."""
+
+    kinds: tuple[str, ...]
+    sizes: tuple[int, ...]
+    buckets: tuple[str, ...] = (BUCKET,)
+    """The keys alternate between them. VERSIONED must exist and keep versions."""
+    pause_s: float = 0.0
+    """The mean pause before an operation."""
+    once_every: int = 0
+    """One in so many keys of each bucket is written only once. The others are replaced within seconds, which would
+    hide a loss."""
+    filled: bool = False
+    """Whether every key is written before the load begins."""
+
+    def body(self, key: str, write: int) -> memoryview:
+        """The content that the write with this number stores."""
+        drawn = int.from_bytes(blake3(f"{key} {write}".encode()).digest(8), "big")
+        size = self.sizes[drawn % len(self.sizes)]
+        start = (drawn >> 8) % (len(_BLOCK) - size)
+        return _BLOCK[start : start + size]
+
+
+FAST = Mix(
+    kinds=(*("put",) * 7, *("get",) * 8, *("head",) * 2, "list", *("delete",) * 2),
+    sizes=(*(4 * KIB,) * 10, *(64 * KIB,) * 4, *(256 * KIB,) * 3, *(1024 * KIB,) * 2, 3 * 1024 * KIB),
+    filled=True,
+)
+"""For the figures of healing, with FAST_KEYS keys for each client."""
+FAST_KEYS = 40
+STEADY = Mix(
+    kinds=(*("put",) * 10, "delete", *("get",) * 5, *("range",) * 4),
+    sizes=(300, 300, 5_000, 40_000, 100_000, 300_000),
+    buckets=(BUCKET, VERSIONED),
+    pause_s=0.05,
+    once_every=4,
+)
+"""For a run of faults. Its objects are stored inline, as one chunk, and as several (`run.CHUNK_BYTES`)."""
 
 
 @dataclass(slots=True)
@@ -42,42 +88,28 @@ class Operation:
     took_s: float
     failure: str
 
+    @property
+    def ended_s(self) -> float:
+        return self.begun_s + self.took_s
+
 
 @dataclass(slots=True)
-class State:
-    """The versions that a key may hold; DELETED stands for no object. There are several while the outcome of a write is
-    unknown."""
+class Key:
+    """What a client knows of one key. Writes are numbered; DELETED stands for no object."""
 
+    bucket: str
+    name: str
+    once: bool = False
     may: set[int] = field(default_factory=lambda: {DELETED})
-
-    @contextmanager
-    def writing(self, version: int) -> Iterator[None]:
-        """Wrap the write of `version`. If the block succeeds, the key holds exactly that version. If it raises, the key
-        may hold that version or any that was possible before."""
-        self.may.add(version)
-        yield
-        self.may = {version}
-
-    def allows(self, found: object, expected: Callable[[int], object]) -> bool:
-        """Whether `found` equals `expected(version)` for a version that the key may hold. `found` is None for no
-        object, which is allowed if the key may be DELETED."""
-        return any(found == (None if version == DELETED else expected(version)) for version in self.may)
+    """The writes that a read may return. There are several while the outcome of one is unknown."""
+    versions: dict[str, int] = field(default_factory=dict)
+    """The acknowledged writes that the bucket must keep, by the ids of their versions."""
+    removed: set[str] = field(default_factory=set)
+    """The ids of the versions whose removal was acknowledged."""
 
 
 @contextmanager
-def recording(operations: list[Operation], kind: str) -> Iterator[None]:
-    """Time the block and append it to `operations`. An AtollError is recorded as its failure and suppressed. Any other
-    exception is raised, and nothing is appended."""
-    begun_s, failure = time.monotonic(), ""
-    try:
-        yield
-    except AtollError as error:
-        failure = f"{type(error).__name__}: {error}"
-    operations.append(Operation(kind, begun_s, time.monotonic() - begun_s, failure))
-
-
-@contextmanager
-def reporting_crash(wrong: list[str], who: str = "the load") -> Iterator[None]:
+def reporting_crash(wrong: list[str], who: str) -> Iterator[None]:
     """Suppress an exception of the block, print its traceback and add it to `wrong`, so that the run fails."""
     try:
         yield
@@ -86,162 +118,189 @@ def reporting_crash(wrong: list[str], who: str = "the load") -> Iterator[None]:
         traceback.print_exc()
 
 
-def wrong_content(key: str, found: bytes | None) -> str:
-    """The message for a key with unexpected content. `found` is None if there was no object."""
-    return f"{key} holds {'nothing' if found is None else f'{len(found)} other bytes'}"
+class Load(Background):
+    """`clients` clients with `keys` keys each, which send one request after the other during a `with` block.
 
+    An AtollError is the failure of an operation. `wrong` lists the wrong answers, and any other error, which ends the load.
+    """
 
-class Bytes(Protocol):
-    """An object's content."""
-
-    def read(self) -> bytes:
-        """Return the whole content."""
-
-
-class Reads(Protocol):
-    """The part of a client that a check needs."""
-
-    def get(self, bucket: str, key: str, *, span: tuple[int, int] | None = None) -> Bytes:
-        """Get an object, or a range of it. Raises NotFound if it does not exist."""
-
-
-class Worker:
-    """One client. No other client writes to its keys."""
-
-    def __init__(
-        self, number: int, connect: Callable[[], Client], keys: int, sizes: Sequence[int] = SIZES
-    ) -> None:
-        """`number` names the client's keys and seeds its choices. `connect` opens a client. `keys`: how many it uses."""
-        self._chance = random.Random(f"chaos client {number}")
+    def __init__(self, connect: Connect, mix: Mix, clients: int, keys: int) -> None:
+        super().__init__("load")
         self._connect = connect
-        self.keys = {f"client-{number}/{key:05d}": State() for key in range(keys)}
-        self._kept = set(list(self.keys)[KEPT_EVERY - 1 :: KEPT_EVERY])
-        self._sizes = sizes
+        self._mix = mix
+        self._writes = count(1)
+        self._chance = random.Random("load")
+        self._begun = threading.Event()
+        self.keys = [[self._key(client, number) for number in range(keys)] for client in range(clients)]
         self.operations: list[Operation] = []
         self.wrong: list[str] = []
-        self._version = 0
-        self._stop = threading.Event()
-        self._thread = threading.Thread(target=self._run, name=f"chaos client {number}", daemon=True)
 
-    def start(self) -> None:
-        """Start the thread that runs random operations until `stop`."""
-        self._thread.start()
+    def _key(self, client: int, number: int) -> Key:
+        mix = self._mix
+        place, bucket = divmod(number, len(mix.buckets))
+        once = mix.once_every > 0 and (place + 1) % mix.once_every == 0
+        return Key(mix.buckets[bucket], f"{client}/{number:05d}", once)
 
-    def stop(self) -> None:
-        """Tell the thread to stop, and wait for its end."""
-        self._stop.set()
-        self._thread.join()
+    def __enter__(self) -> Self:
+        """Start the clients, and wait until the first writes of a `filled` mix have ended."""
+        super().__enter__()
+        self._begun.wait()
+        return self
 
     def _run(self) -> None:
-        """Run random operations with short pauses, until `stop`. An AtollError of an operation is recorded; any other
-        exception ends the thread and is added to `wrong`."""
-        steps = {"put": self._put, "delete": self._delete, "get": self.check, "range": self.check_range}
-        with reporting_crash(self.wrong), self._connect() as client:
-            while not self._stop.is_set():
-                key = self._chance.choice(list(self.keys))
-                self._stop.wait(PAUSE_S * 2 * self._chance.random())
-                draw = self._chance.random()
-                kind = "put" if draw < 0.5 else "delete" if draw < 0.55 else "get" if draw < 0.8 else "range"
-                if draw < 0.55 and key in self._kept and DELETED not in self.keys[key].may:
-                    kind = "range"
-                with recording(self.operations, kind):
-                    steps[kind](client, key)
+        with reporting_crash(self.wrong, "the load"):
+            asyncio.run(self._run_clients())
+        self._begun.set()
 
-    def _put(self, client: Client, key: str) -> None:
-        """Write a new version of the key, and record which versions it may hold now."""
-        self._version += 1
-        with self.keys[key].writing(self._version):
-            client.put(BUCKET, key, body(key, self._version, self._sizes))
+    async def _run_clients(self) -> None:
+        async with self._connect() as client:
+            await client.create_bucket(BUCKET)
+            if self._mix.filled:
+                await asyncio.gather(*(self._write_all(client, keys) for keys in self.keys))
+            self._begun.set()
+            await asyncio.gather(*(self._loop(client, keys) for keys in self.keys))
 
-    def _delete(self, client: Client, key: str) -> None:
-        """Delete the key, and record that it is deleted or, after an error, may be."""
-        with self.keys[key].writing(DELETED):
-            client.delete(BUCKET, key)
+    async def _write_all(self, client: AsyncClient, keys: Sequence[Key]) -> None:
+        for key in keys:
+            await self.do("put", client, key)
 
-    def check(self, client: Reads, key: str, span: tuple[int, int] | None = None) -> None:
-        """Read the key and add to `wrong` if it holds none of the versions it may have, or is said to be damaged, which no
-        single fault excuses. Raises the client's errors, except NotFound."""
+    async def _loop(self, client: AsyncClient, keys: Sequence[Key]) -> None:
+        while not self._stop.is_set():
+            if self._mix.pause_s:
+                await asyncio.sleep(2 * self._mix.pause_s * self._chance.random())
+            kind, key = self._chance.choice(self._mix.kinds), self._chance.choice(keys)
+            if kind in ("put", "delete") and key.once and DELETED not in key.may:
+                kind = "range"
+            # Only after an acknowledged write is the newest version, which stays, one that cannot be lost.
+            if await self.do(kind, client, key) and kind == "put" and len(key.versions) > KEPT_VERSIONS:
+                await self.do("prune", client, key)
+
+    async def do(self, kind: str, client: AsyncClient, key: Key) -> bool:
+        """Run one operation and add it to `operations`. Returns whether it succeeded."""
+        begun_s = time.monotonic()
+        failure = await _failure_of(getattr(self, f"_{kind}")(client, key))
+        self.operations.append(Operation(kind, begun_s, time.monotonic() - begun_s, failure))
+        return not failure
+
+    async def verify(self, client: AsyncClient) -> int:
+        """Read every key and every version that must be kept, and close the client. Returns the number of keys. Raises the
+        client's errors."""
+        keys = [key for own in self.keys for key in own]
+        async with client:
+            for key in keys:
+                await self._get(client, key)
+                if key.versions:
+                    await self._listed_versions(client, key)
+                for version in key.versions:
+                    await self._get(client, key, version=version)
+        return len(keys)
+
+    # --- the kinds of operations
+
+    async def _put(self, client: AsyncClient, key: Key) -> None:
+        write = next(self._writes)
+        key.may.add(write)
+        stored = await client.put(key.bucket, key.name, self._mix.body(key.name, write))
+        key.may = {write}
+        if key.bucket == VERSIONED:
+            key.versions[str(stored.version)] = write
+
+    async def _delete(self, client: AsyncClient, key: Key) -> None:
+        key.may.add(DELETED)
+        await client.delete(key.bucket, key.name)
+        key.may = {DELETED}
+
+    async def _get(
+        self, client: AsyncClient, key: Key, span: tuple[int, int] | None = None, version: str | None = None
+    ) -> None:
+        """An answer that the object is damaged is wrong, too: no single fault excuses it."""
+        what, found = f"{key.bucket}/{key.name}" + (f" in version {version}" if version else ""), None
         try:
-            found = read(client, key, span)
+            with suppress(NotFound):
+                found = await (await client.get(key.bucket, key.name, span=span, version=version)).read()
         except Corrupt as error:
-            self.wrong.append(f"{key} is damaged: {error}")
+            self.wrong.append(f"{what} is damaged: {error}")
             raise
         part = slice(*span) if span else slice(None)
-        if not self.keys[key].allows(found, lambda version: body(key, version, self._sizes)[part]):
-            self.wrong.append(wrong_content(key, found) + (f" from {span[0]} on" if span else ""))
+        bodies = self._bodies(key, {key.versions[version]} if version else key.may)
+        if found not in (body and body[part] for body in bodies):
+            held = "nothing" if found is None else f"{len(found)} other bytes"
+            self.wrong.append(f"{what} holds {held}" + (f" from {span[0]} on" if span else ""))
 
-    def check_range(self, client: Reads, key: str) -> None:
-        """`check` a random range that begins within every version that the key may have."""
-        sizes = (len(body(key, one, self._sizes)) for one in self.keys[key].may - {DELETED})
+    async def _range(self, client: AsyncClient, key: Key) -> None:
+        """Get a random range that begins within every body that the key may hold."""
+        sizes = (len(body) for body in self._bodies(key, key.may) if body)
         start = self._chance.randrange(min(sizes, default=1))
-        self.check(client, key, (start, start + self._chance.randint(1, RANGE_BYTES)))
+        await self._get(client, key, (start, start + self._chance.randint(1, RANGE_BYTES)))
+
+    async def _head(self, client: AsyncClient, key: Key) -> None:
+        size = None
+        with suppress(NotFound):
+            size = (await client.stat(key.bucket, key.name)).size
+        if size not in (body and len(body) for body in self._bodies(key, key.may)):
+            self.wrong.append(f"{key.bucket}/{key.name} is said to have {size} bytes")
+
+    async def _list(self, client: AsyncClient, key: Key) -> None:
+        """List one page of the client's keys. The result is not checked."""
+        await client.list_page(key.bucket, key.name.partition("/")[0] + "/", limit=LIST_LIMIT)
+
+    async def _prune(self, client: AsyncClient, key: Key) -> None:
+        """Remove all but the newest KEPT_VERSIONS versions and delete markers. Each is read first."""
+        for version in (await self._listed_versions(client, key))[KEPT_VERSIONS:]:
+            if version in key.versions:
+                await self._get(client, key, version=version)
+                del key.versions[version]
+            await client.delete(key.bucket, key.name, version=version)
+            key.removed.add(version)
+
+    async def _listed_versions(self, client: AsyncClient, key: Key) -> list[str]:
+        """The ids of the key's versions, newest first. They must include all that are kept, and none that was removed."""
+        listed = [one.version async for one in client.versions(key.bucket, key.name)]
+        lost, back = key.versions.keys() - listed, key.removed.intersection(listed)
+        if lost or back:
+            self.wrong.append(
+                f"{key.bucket}/{key.name} has lost {len(lost)} versions, and {len(back)} are back"
+            )
+        return listed
+
+    def _bodies(self, key: Key, writes: set[int]) -> list[memoryview | None]:
+        return [None if write == DELETED else self._mix.body(key.name, write) for write in writes]
 
 
-def read(client: Reads, key: str, span: tuple[int, int] | None = None) -> bytes | None:
-    """The object's content; None if it does not exist."""
+async def fill(client: AsyncClient, prefix: str, objects: int, size: int) -> list[str]:
+    """Put `objects` different objects of `size` bytes, at most 8 MiB, as fast as possible, and close the client. Returns the
+    failures. Raises AtollError if the bucket cannot be created."""
+    names = (f"{prefix}{number:06d}" for number in range(objects))
+
+    async def put_some() -> list[str]:
+        bodies = ((name, name.encode() + _BLOCK[: size - len(name)]) for name in names)
+        return [await _failure_of(client.put("filled", name, body)) for name, body in bodies]
+
+    async with client:
+        await client.create_bucket("filled")
+        ends = await asyncio.gather(*(put_some() for _ in range(FILLERS)))
+    return [failure for some in ends for failure in some if failure]
+
+
+async def _failure_of(request: Awaitable[object]) -> str:
     try:
-        return client.get(BUCKET, key, span=span).read()
-    except NotFound:
-        return None
+        await request
+    except AtollError as error:
+        return f"{type(error).__name__}: {error}"
+    return ""
 
 
-def body(key: str, version: int, sizes: Sequence[int] = SIZES) -> bytes:
-    """The content of a version. No two versions are equal."""
-    seed = blake3(f"{key} {version}".encode())
-    return seed.digest(sizes[seed.digest(1)[0] % len(sizes)])
+def failures(operations: Sequence[Operation]) -> list[str]:
+    return [one.failure for one in operations if one.failure]
 
 
-class Load:
-    """All clients of a run."""
-
-    def __init__(self, machines: Machines, clients: int, keys: int, sizes: Sequence[int] = SIZES) -> None:
-        """Prepare `clients` clients with `keys` keys each. Nothing runs before `start`."""
-        self._machines = machines
-        self.workers = [Worker(number, machines.client, keys, sizes) for number in range(clients)]
-
-    def start(self) -> None:
-        """Create the bucket and start the clients' threads."""
-        with self._machines.client() as client:
-            client.create_bucket(BUCKET)
-        for worker in self.workers:
-            worker.start()
-
-    def stop(self) -> None:
-        """Stop the clients one after the other, and wait for their last operations."""
-        for worker in self.workers:
-            worker.stop()
-
-    @property
-    def operations(self) -> list[Operation]:
-        """The operations of all clients, in the order of their beginning."""
-        return sorted(
-            (one for worker in self.workers for one in worker.operations), key=lambda one: one.begun_s
-        )
-
-    @property
-    def wrong(self) -> list[str]:
-        """A message for each read that returned unexpected content, and for each client that ended early."""
-        return [text for worker in self.workers for text in worker.wrong]
-
-    def verify(self, *peers: int) -> int:
-        """Read every key once, with a client for `peers` (see `Machines.client`). Unexpected content is added to
-        `wrong`. Returns the number of keys read. Raises the client's errors."""
-        count = 0
-        with self._machines.client(*peers, patience_s=30.0) as client:
-            for worker in self.workers:
-                for key in worker.keys:
-                    worker.check(client, key)
-                    count += 1
-        return count
-
-
-def availability(operations: list[Operation]) -> float:
+def availability(operations: Sequence[Operation]) -> float:
     """The share of operations that succeeded within LATE_S; 0 if there are no operations."""
     good = sum(not one.failure and one.took_s <= LATE_S for one in operations)
     return good / len(operations) if operations else 0.0
 
 
-def longest_outage_s(operations: list[Operation]) -> float:
+def longest_outage_s(operations: Sequence[Operation]) -> float:
     """The longest gap between the ends of successful operations; 0 if fewer than two succeeded."""
-    ends = sorted(one.begun_s + one.took_s for one in operations if not one.failure)
+    ends = sorted(one.ended_s for one in operations if not one.failure)
     return max((later - earlier for earlier, later in pairwise(ends)), default=0.0)

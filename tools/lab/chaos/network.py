@@ -7,16 +7,16 @@ is lost. The neighbour tables are fixed, so that no peer gets "no route to host"
 from __future__ import annotations
 
 import os
-import subprocess
 from contextlib import suppress
+from functools import partial
 
+from tools.lab.chaos.ailments import NotAllowed, run_program
 
-class NoNetwork(Exception):
-    """This machine does not allow network namespaces; the message says why."""
+_ip = partial(run_program, "ip")
 
 
 class Network:
-    """A bridge with a namespace for each of `peers`. Use as a context manager; entering raises NoNetwork if they cannot
+    """A bridge with a namespace for each of `peers`. Use as a context manager; entering raises NotAllowed if they cannot
     be created, and leaving removes everything."""
 
     def __init__(self, peers: int) -> None:
@@ -52,79 +52,54 @@ class Network:
         return ["/usr/bin/env", "ip", "netns", "exec", self.namespace(peer)]
 
     def __enter__(self) -> Network:
-        """Create the bridge and the peers' namespaces. On failure, remove what was created and raise NoNetwork."""
+        """Create the bridge and the peers' namespaces. On failure, remove what was created and raise NotAllowed."""
         try:
-            self._ip("link", "add", self._bridge, "address", self._mac(254), "type", "bridge")
-            self._ip("addr", "add", f"{self._host}/24", "dev", self._bridge)
-            self._ip("link", "set", self._bridge, "up")
+            _ip("link", "add", self._bridge, "address", self._mac(254), "type", "bridge")
+            _ip("addr", "add", f"{self._host}/24", "dev", self._bridge)
+            _ip("link", "set", self._bridge, "up")
             for peer in range(self._peers):
                 self._add(peer)
         except BaseException:
-            self.close()
+            self.__exit__()
             raise
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Remove namespaces, cables and bridge."""
-        self.close()
+        """Remove namespaces, cables and bridge. Idempotent; failures are ignored."""
+        for peer in range(self._peers):
+            with suppress(NotAllowed):
+                _ip("netns", "del", self.namespace(peer))
+            with suppress(NotAllowed):
+                _ip("link", "del", self._cable(peer))
+        with suppress(NotAllowed):
+            _ip("link", "del", self._bridge)
 
     def _add(self, peer: int) -> None:
         """Create a peer's namespace, its cable to the bridge, and the fixed neighbour tables."""
         space, cable = self.namespace(peer), self._cable(peer)
-        self._ip("netns", "add", space)
+        _ip("netns", "add", space)
         inside = ["name", "eth0", "address", self._mac(peer), "netns", space]
-        self._ip("link", "add", cable, "type", "veth", "peer", *inside)
-        self._ip("link", "set", cable, "master", self._bridge, "up")
-        self._ip("-n", space, "link", "set", "lo", "up")
-        self._ip("-n", space, "addr", "add", f"{self.address(peer)}/24", "dev", "eth0")
-        self._ip("-n", space, "link", "set", "eth0", "up")
-        self._know(space, self._host, 254)
-        self._ip(
-            "neigh",
-            "replace",
-            self.address(peer),
-            "lladdr",
-            self._mac(peer),
-            "dev",
-            self._bridge,
-            "nud",
-            "permanent",
-        )
+        _ip("link", "add", cable, "type", "veth", "peer", *inside)
+        _ip("link", "set", cable, "master", self._bridge, "up")
+        _ip("-n", space, "link", "set", "lo", "up")
+        _ip("-n", space, "addr", "add", f"{self.address(peer)}/24", "dev", "eth0")
+        _ip("-n", space, "link", "set", "eth0", "up")
+        _know(space, "eth0", self._host, self._mac(254))
+        _know("", self._bridge, self.address(peer), self._mac(peer))
         for other in range(self._peers):
             if other != peer:
-                self._know(space, self.address(other), other)
-
-    def _know(self, space: str, address: str, number: int) -> None:
-        """Add a permanent ARP entry to namespace `space`, which maps the IP `address` to the MAC address of peer
-        `number`, or of the bridge if that is 254."""
-        self._ip(
-            "-n", space, "neigh", "replace", address, "lladdr", self._mac(number), "dev", "eth0", "nud", "permanent"
-        )  # fmt: skip
+                _know(space, "eth0", self.address(other), self._mac(other))
 
     def drop(self, peer: int) -> None:
         """Drop every packet from and to this peer, until `restore`."""
-        self._ip("link", "set", self._cable(peer), "nomaster")
+        _ip("link", "set", self._cable(peer), "nomaster")
 
     def restore(self, peer: int) -> None:
         """Reconnect the peer by attaching its cable to the bridge."""
-        self._ip("link", "set", self._cable(peer), "master", self._bridge)
+        _ip("link", "set", self._cable(peer), "master", self._bridge)
 
-    def close(self) -> None:
-        """Remove namespaces, cables and bridge. Idempotent; failures are ignored."""
-        for peer in range(self._peers):
-            with suppress(NoNetwork):
-                self._ip("netns", "del", self.namespace(peer))
-            with suppress(NoNetwork):
-                self._ip("link", "del", self._cable(peer))
-        with suppress(NoNetwork):
-            self._ip("link", "del", self._bridge)
 
-    @staticmethod
-    def _ip(*words: str) -> None:
-        """Run `ip` with these arguments. Raises NoNetwork if it fails or takes more than 10 s."""
-        try:
-            done = subprocess.run(["ip", *words], capture_output=True, text=True, timeout=10)
-        except (OSError, subprocess.TimeoutExpired) as error:
-            raise NoNetwork(f"ip: {error}") from error
-        if done.returncode != 0:
-            raise NoNetwork(f"ip {' '.join(words)}: {done.stderr.strip()}")
+def _know(space: str, device: str, address: str, mac: str) -> None:
+    """Add a permanent ARP entry to the namespace `space`; "" for that of this process."""
+    inside = ("-n", space) if space else ()
+    _ip(*inside, "neigh", "replace", address, "lladdr", mac, "dev", device, "nud", "permanent")

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
+import random
 import time
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tools.dev.layout import DevError
+from tools.lab.chaos.ailments import NotAllowed
 from tools.lab.chaos.faults import FAULTS
-from tools.lab.chaos.load import Operation, longest_outage_s
+from tools.lab.chaos.load import FAST, FAST_KEYS, Load, Operation, failures, fill
 from tools.lab.chaos.machines import Machines
-from tools.lab.chaos.mixed import Filling, MixedLoad
-from tools.lab.chaos.network import Network, NoNetwork
+from tools.lab.chaos.network import Network
 from tools.lab.chaos.watch import await_whole
 
 WAYS = ("kill", "freeze", "drop")
@@ -35,12 +36,9 @@ class Outage:
     way: str
     operations: int = 0
     errors: int = 0
-    before_s: float = 0.0  # operations a second before the fault, and during it
-    during_s: float = 0.0
     slowest_first_s: float = 0.0
     slowest_later_s: float = 0.0
-    quiet_s: float = 0.0  # the longest time between two successful operations
-    meanwhile: int = 0  # objects written by `Filling` while the peer was away
+    meanwhile: int = 0  # objects written while the peer was away
     healed_s: float | None = None
     problems: list[str] = field(default_factory=list)
 
@@ -50,76 +48,43 @@ def measure(
 ) -> list[Outage]:
     """Run the faults named in `ways` on one cluster, one after the other. `meanwhile` objects are written during each
     absence. "drop" is left out if there are no network namespaces. Raises DevError if a peer does not start."""
-    with _cluster(directory, "drop" in ways, port, say) as machines:
-        found = []
-        for way in ways:
-            if way == "drop" and machines.network is None:
-                continue
-            found.append(_one(machines, way, clients, meanwhile, say))
-        return found
-
-
-@contextmanager
-def _cluster(directory: Path, network: bool, port: int, say: Say) -> Iterator[Machines]:
-    """Start three peers, yield them once they serve, and kill them at the end. They have a network of their own if
-    `network` is set and this machine allows it."""
     with ExitStack() as stack:
-        own: Network | None = None
-        if network:
-            try:
-                own = stack.enter_context(Network(3))
-            except NoNetwork as why:
-                say(f"drop is left out: no network namespaces here: {why}")
-        machines = stack.enter_context(closing(Machines(directory, 3, port, own, {}, CHUNK_BYTES)))
-        machines.start_all()
-        yield machines
+        network = None
+        try:
+            network = stack.enter_context(Network(3)) if "drop" in ways else None
+        except NotAllowed as why:
+            say(f"drop is left out: no network namespaces here: {why}")
+        machines = stack.enter_context(Machines(directory, 3, port, CHUNK_BYTES, network=network))
+        return [_one(machines, way, clients, meanwhile, say) for way in ways if network or way != "drop"]
 
 
 def _one(machines: Machines, way: str, clients: int, meanwhile: int, say: Say) -> Outage:
     """Run the load and take one peer away with the fault `way`. After HOLD_S stop the load, write `meanwhile` objects,
     bring the peer back and wait up to HEAL_S until the cluster has healed."""
-    fault, peer = FAULTS[way], 2
-    urls, keys = [machines.url(one) for one in machines.peers], machines.credentials()
-    load = MixedLoad(urls, keys, clients)
-    load.start()
-    say(f"{way}: under load")
-    time.sleep(CALM_S)
-    began_s = time.monotonic()
-    fault.begin(machines, peer, None)  # type: ignore[arg-type]
-    time.sleep(HOLD_S)
-    stop_s = time.monotonic()
-    load.stop()
-    outage = judge(way, load.operations, began_s, stop_s)
-    outage.problems += load.wrong
-    say(f"{way}: writing {meanwhile} more objects")
-    filling = Filling(urls[:peer], keys, "meanwhile")
-    filling.run(meanwhile, MEANWHILE_BYTES, f"{way}/")
-    outage.meanwhile = meanwhile - len(filling.failures)
-    outage.problems += filling.failures[:5]
-    fault.end(machines, peer)
+    peer = 2
+    with ExitStack() as away:
+        with Load(machines.async_client, FAST, clients, FAST_KEYS) as load:
+            say(f"{way}: under load")
+            time.sleep(CALM_S)
+            began_s = time.monotonic()
+            away.enter_context(FAULTS[way].during(machines, peer, random.Random()))
+            time.sleep(HOLD_S)
+        say(f"{way}: writing {meanwhile} more objects")
+        failed = asyncio.run(fill(machines.async_client(0, 1), f"{way}/", meanwhile, MEANWHILE_BYTES))
+    machines.start(peer)
+    outage = judge(way, load.operations, began_s)
+    outage.meanwhile = meanwhile - len(failed)
+    outage.problems += load.wrong + failed[:5]
     outage.healed_s = await_whole(machines, HEAL_S)
     say(f"{way}: whole again after {outage.healed_s} s")
     return outage
 
 
-def judge(way: str, operations: list[Operation], began_s: float, stop_s: float) -> Outage:
-    """Compute the figures of the fault `way`, which began at `began_s`, from the operations of a load that was stopped
-    at `stop_s`. Both times are monotonic. The counts of operations and errors include those before the fault. The first
-    five failures become `problems`."""
-    outage = Outage(way, len(operations))
-    calm = [one for one in operations if began_s - CALM_S <= one.begun_s + one.took_s < began_s]
-    outage.before_s = round(len(calm) / CALM_S, 1)
-    after = [one for one in operations if one.begun_s + one.took_s >= began_s]
-    outage.during_s = round(len(after) / max(0.1, stop_s - began_s), 1)
-    first = [one for one in after if one.begun_s < began_s + GRACE_S]
-    later = [one for one in after if one.begun_s + one.took_s > began_s + GRACE_S]
-    outage.slowest_first_s = round(max((one.took_s for one in first), default=0.0), 2)
-    outage.slowest_later_s = round(max((one.took_s for one in later), default=0.0), 2)
-    failed = [one.failure for one in operations if one.failure]
-    outage.errors = len(failed)
-    outage.problems += failed[:5]
-    outage.quiet_s = round(longest_outage_s(sorted(after, key=lambda one: one.begun_s)), 2)
-    return outage
-
-
-__all__ = ["DevError", "Outage", "judge", "measure"]
+def judge(way: str, operations: list[Operation], began_s: float) -> Outage:
+    """Compute the figures of the fault `way`, which began at the monotonic time `began_s`. The counts of operations and
+    errors include those before the fault. The first five failures become `problems`."""
+    failed, settled_s = failures(operations), began_s + GRACE_S
+    first = [one.took_s for one in operations if one.ended_s >= began_s and one.begun_s < settled_s]
+    later = [one.took_s for one in operations if one.ended_s > settled_s]
+    first_s, later_s = round(max(first, default=0.0), 2), round(max(later, default=0.0), 2)
+    return Outage(way, len(operations), len(failed), first_s, later_s, problems=failed[:5])

@@ -7,6 +7,7 @@ merged or fetched.
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -16,9 +17,8 @@ from typing import Any
 
 from peer.errors import AtollError
 from peer.recovery.audit import audit, heads_in
-from tools.lab.chaos.load import Operation
+from tools.lab.chaos.load import FAST, FAST_KEYS, Load, Operation, failures, fill
 from tools.lab.chaos.machines import Machines
-from tools.lab.chaos.mixed import Filling, MixedLoad
 from tools.lab.chaos.watch import await_whole, seconds_until
 
 PEERS = 5
@@ -72,45 +72,40 @@ def measure(
     """Fill a cluster, kill and remove one peer, and measure until all copies are restored or REBUILT_S has passed. With
     `loaded`, `clients` clients run a mixed load meanwhile. Raises DevError if the cluster does not start, and
     AtollError if creating the bucket to fill or removing the peer fails."""
-    machines = Machines(directory, PEERS, port, None, {}, CHUNK_BYTES)
     found = Rebuild(loaded)
-    try:
-        machines.start_all()
-        urls, keys = [machines.url(one) for one in machines.peers], machines.credentials()
-        filling = Filling(urls, keys, "kept")
-        took_s = filling.run(objects, object_bytes, "")
-        found.problems += filling.failures[:5]
-        say(f"{objects} objects of {object_bytes} bytes put in {took_s:.0f} s")
+    with Machines(directory, PEERS, port, CHUNK_BYTES) as machines:
+        began_s = time.monotonic()
+        found.problems += asyncio.run(fill(machines.async_client(), "", objects, object_bytes))[:5]
+        say(f"{objects} objects of {object_bytes} bytes put in {time.monotonic() - began_s:.0f} s")
         if (settled_s := await_whole(machines, DEAD_S)) is None:
             found.problems.append("some copies were missing before the peer was lost")
         else:
             say(f"whole after {settled_s:.0f} s")
-        load = MixedLoad(urls, keys, clients) if loaded else None
-        if load is not None:
-            load.start()
-            time.sleep(CALM_S)
-        _lose(machines, load, found, say)
-        if load is not None:
-            load.stop()
-            found.problems += load.wrong
-            failed = [one.failure for one in load.operations if one.failure]
-            found.problems += failed[:5]
-    finally:
-        machines.close()
+        if loaded:
+            with Load(machines.async_client, FAST, clients, FAST_KEYS) as load:
+                time.sleep(CALM_S)
+                killed_s, removed_s = _lose(machines, found, say)
+            found.before_s = _rate(load.operations, killed_s - CALM_S, killed_s)
+            found.during_s = _rate(load.operations, removed_s, removed_s + (found.whole_s or REBUILT_S))
+            found.problems += load.wrong + failures(load.operations)[:5]
+        else:
+            _lose(machines, found, say)
+            if (lacking := len(audit(machines.directories[:-1]).lacking)) and found.whole_s is not None:
+                found.problems.append(f"{lacking} copies are missing on the disks, but status reports health")
     return found
 
 
-def _lose(machines: Machines, load: MixedLoad | None, found: Rebuild, say: Say) -> None:
+def _lose(machines: Machines, found: Rebuild, say: Say) -> tuple[float, float]:
     """Kill the last peer, wait up to DEAD_S until the others report it dead, remove it from the ring, and measure until
-    all copies are restored or REBUILT_S has passed. Results and problems go into `found`. Without a load the disks are
-    audited afterwards. Raises AtollError if the removal fails."""
+    all copies are restored or REBUILT_S has passed. Results and problems go into `found`. Returns the monotonic times of
+    the kill and of the removal. Raises AtollError if the removal fails."""
     lost = PEERS - 1
     left = [peer for peer in machines.peers if peer != lost]
     with machines.client(lost) as client:
         found.chunk_bytes = int(client.node("self").raw["storage"]["live_bytes"])
     killed_s = time.monotonic()
     machines.kill(lost)
-    name = machines.place(lost).name
+    name = machines.places[lost].name
     seconds_until(lambda: all(_is_dead(machines, name, peer) for peer in left), DEAD_S)
     found.heads = heads_in(machines.directory(lost))
     with machines.client(*left) as client:
@@ -118,15 +113,7 @@ def _lose(machines: Machines, load: MixedLoad | None, found: Rebuild, say: Say) 
         answer = client.change_node(name, "remove")
         say(f"{name} was removed; about {answer.get('bytes', 0) / 1e6:.0f} MB to move")
         _follow(machines, found, removed_s, left)
-    lacking = audit([machines.directory(peer) for peer in left]) if load is None else None
-    if lacking is not None and lacking.lacking and found.whole_s is not None:
-        found.problems.append(
-            f"{len(lacking.lacking)} copies are missing on the disks, but status reports health"
-        )
-    if load is not None:
-        found.before_s = _rate(load.operations, killed_s - CALM_S, killed_s)
-        until_s = removed_s + (found.whole_s or REBUILT_S)
-        found.during_s = _rate(load.operations, removed_s, until_s)
+    return killed_s, removed_s
 
 
 def _is_dead(machines: Machines, name: str, peer: int) -> bool:
@@ -170,5 +157,5 @@ def _backlog(answer: dict[str, Any]) -> int:
 
 def _rate(operations: list[Operation], from_s: float, to_s: float) -> float:
     """Operations per second that succeeded between these two monotonic times, counted by when they ended."""
-    ended = sum(from_s <= one.begun_s + one.took_s < to_s for one in operations if not one.failure)
+    ended = sum(from_s <= one.ended_s < to_s for one in operations if not one.failure)
     return round(ended / max(0.1, to_s - from_s), 1)

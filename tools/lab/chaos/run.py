@@ -1,22 +1,26 @@
-"""One run: load, one fault after the other, healing after each, and at the end a verification of everything."""
+"""One run: load, one fault after the other, healing after each, and at the end a verification and a restore."""
 
 from __future__ import annotations
 
+import asyncio
 import random
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
+from contextlib import ExitStack, contextmanager, nullcontext
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from peer.errors import AtollError
 from peer.recovery.audit import audit
 from tools.dev.layout import DevError
-from tools.lab.chaos.ailments import NoAilment
+from tools.lab.chaos.ailments import NotAllowed, small_disk
+from tools.lab.chaos.backup import Backup, survey
 from tools.lab.chaos.faults import FAULTS, Fault
-from tools.lab.chaos.load import CODED_SIZES, SIZES, Load, availability, longest_outage_s
-from tools.lab.chaos.machines import Machines, NoDisk, small_disk
-from tools.lab.chaos.network import Network, NoNetwork
+from tools.lab.chaos.load import STEADY, Load, availability, failures, longest_outage_s
+from tools.lab.chaos.machines import Machines
+from tools.lab.chaos.memory import WARM_S, WITNESS, Memory
+from tools.lab.chaos.network import Network
 from tools.lab.chaos.watch import (
     Watch,
     await_whole,
@@ -28,6 +32,8 @@ from tools.lab.chaos.watch import (
 )
 
 CHUNK_BYTES, CODED_CHUNK_BYTES = 128 * 1024, 384 * 1024
+CODED = replace(STEADY, sizes=(300, 40_000, 262_145, 300_001, 393_216, 500_000, 1_100_000))
+"""For CODED_CHUNK_BYTES: nine tenths of these bytes become fragments, with and without padding."""
 HEAL_S = 120.0
 CALM_S = 2.0
 SLOW_S, GRACE_S = 2.0, 5.0
@@ -52,6 +58,10 @@ class Plan:
     options: tuple[str, ...] = ()
     """For every peer."""
 
+    @property
+    def judges_memory(self) -> bool:
+        return self.seconds >= 2 * WARM_S
+
 
 @dataclass(slots=True)
 class Struck:
@@ -71,7 +81,7 @@ class Struck:
 @dataclass(slots=True)
 class ChaosResult:
     """The result of a run. `skipped` maps a fault to the reason why it was left out. `coded`: the chunks that are
-    fragments at the end."""
+    fragments at the end. `restored`: the versions that a restore brought back unchanged. `memory`: see `Memory.medians`."""
 
     struck: list[Struck] = field(default_factory=list)
     skipped: dict[str, str] = field(default_factory=dict)
@@ -85,6 +95,8 @@ class ChaosResult:
     status_ahead_s: float = 0.0
     code: str | None = None
     coded: int = 0
+    restored: int = 0
+    memory: dict[str, tuple[int, int]] = field(default_factory=dict)
 
     @property
     def ok(self) -> bool:
@@ -107,64 +119,84 @@ class Run:
         self.outcome = ChaosResult()
 
     def run(self) -> ChaosResult:
-        """Start a cluster, run the faults under load, verify the objects and stop the cluster. Raises DevError if a
-        peer does not start, at first or after a fault."""
+        """Start a cluster, run the faults under load, verify the objects, stop the cluster and restore its backup. Raises
+        DevError if a peer does not start, at first or after a fault."""
+        plan, outcome, backup = self._plan, self.outcome, Backup(self._directory)
         with self._machines() as machines:
-            machines.start_all()
-            self._say(f"{len(machines.peers)} peers serve")
-            if self._plan.code:
+            self._say(f"{plan.peers} peers serve")
+            self._await_whole(machines, "after the start")
+            if plan.code:
                 self._set_code(machines)
-            load = Load(
-                machines, self._plan.clients, self._plan.keys, CODED_SIZES if self._plan.code else SIZES
-            )
+            backup.add(machines)
+            load = Load(machines.async_client, CODED if plan.code else STEADY, plan.clients, plan.keys)
             with Watch(machines) as watch:
-                load.start()
-                try:
+                with load, self._judging_memory(machines) if plan.judges_memory else nullcontext():
                     self._strike_all(machines, load)
-                finally:
-                    load.stop()
                 self._await_whole(machines, "at the end")
                 self._verify(machines, load)
-            outcome = self.outcome
             outcome.audits, outcome.status_ahead_s = watch.audits, round(watch.longest_s, 1)
             outcome.problems += watch.lies
-            outcome.problems += load.wrong
-            self._count(load)
-        return self.outcome
+            self._say("waiting for the backup")
+            stored = None
+            with self._reporting("the backup is not complete"):
+                backup.complete(machines)
+                stored = survey(machines)
+        if stored is not None:
+            with self._reporting("the restore has failed"):
+                self._restore(backup, stored, load)
+        outcome.problems += load.wrong
+        self._count(load)
+        return outcome
 
     @contextmanager
     def _machines(self) -> Iterator[Machines]:
-        """Yield the peers, not yet started, and kill them at the end. Sets up the network and the small disk if planned
-        faults need them; where that fails, those faults are skipped."""
+        """Run the peers. Sets up the network and the small disk if planned faults need them; where that fails, those faults
+        are skipped."""
         plan = self._plan
         with ExitStack() as stack:
-            network, small = None, {}
+            network = small = None
             if "drop" in plan.faults:
                 try:
                     network = stack.enter_context(Network(plan.peers))
-                except NoNetwork as why:
+                except NotAllowed as why:
                     self._skip("drop", f"no network namespaces here: {why}")
-            on_small = [name for name in plan.faults if FAULTS[name].small]
-            if on_small:
+            if on_small := [name for name in plan.faults if FAULTS[name].small]:
                 try:
-                    small = {plan.peers - 1: stack.enter_context(small_disk(self._directory))}
-                except NoDisk as why:
+                    small = stack.enter_context(small_disk(self._directory))
+                except NotAllowed as why:
                     for name in on_small:
                         self._skip(name, f"no small file system here: {why}")
-            chunk_bytes, options = (
-                (CODED_CHUNK_BYTES, ["--scrub-rate", "1GiB"]) if plan.code else (CHUNK_BYTES, [])
-            )
-            machines = Machines(
-                self._directory, plan.peers, plan.port, network, small, chunk_bytes, [*options, *plan.options]
-            )
-            try:
+            chunk_bytes = CODED_CHUNK_BYTES if plan.code else CHUNK_BYTES
+            options = (*(("--scrub-rate", "1GiB") if plan.code else ()), *plan.options)
+            with Machines(
+                self._directory,
+                plan.peers,
+                plan.port,
+                chunk_bytes,
+                network=network,
+                small=small,
+                options=options,
+                encrypts=True,
+            ) as machines:
                 yield machines
-            finally:
-                machines.close()
+
+    @contextmanager
+    def _judging_memory(self, machines: Machines) -> Iterator[None]:
+        with Memory(machines) as memory:
+            yield
+        self.outcome.memory = memory.medians()
+        self.outcome.problems += memory.problems()
+
+    @contextmanager
+    def _reporting(self, problem: str) -> Iterator[None]:
+        """Turn an error of the block into a problem of the run."""
+        try:
+            yield
+        except (AtollError, DevError) as error:
+            self.outcome.problems.append(f"{problem}: {error}")
 
     def _set_code(self, machines: Machines) -> None:
         """Raises Invalid or Conflict if the cluster refuses the code."""
-        self._await_whole(machines, "after the start")
         with machines.client() as client:
             self.outcome.code = client.set_code(self._plan.code)["outlook"]["after"]["code"]
         self._say(f"the code is {self.outcome.code or 'off'}")
@@ -189,24 +221,26 @@ class Run:
             fault = waiting.pop(0) if waiting else self._chance.choice(faults)
             try:
                 self._strike(machines, load, fault)
-            except NoAilment as why:
+            except NotAllowed as why:
                 self._skip(fault.name, str(why))
                 faults.remove(fault)
 
     def _strike(self, machines: Machines, load: Load, fault: Fault) -> None:
         """Begin one fault, hold it, end it, wait up to HEAL_S until the cluster has healed, and record the result. The
-        fault hits a random peer, or the one with the small disk if it needs that. Raises NoAilment if this machine does
+        fault hits a random peer, or the one with the small disk if it needs that. Raises NotAllowed if this machine does
         not allow it."""
-        peer = next(iter(machines.small)) if fault.small else self._chance.choice(machines.peers)
-        name = machines.place(peer).name
+        spared = WITNESS if fault.kills and self._plan.judges_memory else None
+        others = [peer for peer in machines.peers if peer != spared]
+        peer = machines.peers[-1] if fault.small else self._chance.choice(others)
+        name = machines.places[peer].name
         # A frozen or cut-off peer does not report its count during the fault, so that is read beforehand.
         before, pid = moved_bytes(machines), machines.pid(peer)
         began_s = time.monotonic()
         self._say(f"{fault.name}: {name} ({fault.what})")
-        fault.begin(machines, peer, self._damage)
-        time.sleep(self._plan.hold_s)
-        before |= moved_bytes(machines)
-        fault.end(machines, peer)
+        with fault.during(machines, peer, self._damage):
+            time.sleep(self._plan.hold_s)
+            before |= moved_bytes(machines)
+        machines.start(peer)
         ended_s = time.monotonic()
         if machines.pid(peer) != pid:  # a new process counts from 0
             before.pop(name, None)
@@ -229,7 +263,7 @@ class Run:
         """No get reads parity while all peers live. Damage that stays there would add to the next fault, which a code with
         m = 1 does not survive. Returns the seconds it took."""
         if (took_s := scrub(machines, peer, HEAL_S)) is None:
-            self.outcome.problems.append(f"{machines.place(peer).name} is not scrubbed after {HEAL_S:g} s")
+            self.outcome.problems.append(f"{machines.places[peer].name} is not scrubbed after {HEAL_S:g} s")
         return took_s or 0.0
 
     def _await_whole(self, machines: Machines, when: str) -> float | None:
@@ -246,17 +280,15 @@ class Run:
         """Read every object through every peer, audit the disks, then, with `kill_each`, read everything while each
         peer in turn is dead. Findings go into `outcome`, unexpected content into `load.wrong`. Raises DevError if a
         killed peer does not start again."""
-        outcome = self.outcome
-        for peer in machines.peers:
-            outcome.verified += self._read_all(load, [peer], f"through {machines.place(peer).name}")
+        for peer, place in enumerate(machines.places):
+            self._read_all(machines, load, [peer], f"through {place.name}")
         well = self._await_whole(machines, "after everything was read") is not None
         self._audit(machines, well)
         for peer in machines.peers if self._plan.kill_each else ():
             others = [other for other in machines.peers if other != peer]
             machines.kill(peer)
-            outcome.verified += self._read_all(load, others, f"while {machines.place(peer).name} is dead")
+            self._read_all(machines, load, others, f"while {machines.places[peer].name} is dead")
             machines.start(peer)
-            machines.wait_ready(peer)
             self._await_whole(machines, "after the last start")
 
     def _audit(self, machines: Machines, well: bool) -> None:
@@ -277,16 +309,26 @@ class Run:
                 f"{found.uncoded} chunks are still copies, but status reports that all are coded"
             )
 
-    def _read_all(self, load: Load, peers: Sequence[int], how: str) -> int:
-        """Read and check every key with a client for these peers (see `Machines.client`). Returns the number of keys,
-        deleted ones included. If a read fails, adds a problem and returns 0. `how` describes the situation in
-        messages."""
+    def _restore(self, backup: Backup, stored: set[object], load: Load) -> None:
+        """Restore into a new cluster of one peer with another master key. Compare it with `stored`, the survey of the old
+        cluster, and with what the clients know."""
+        self._say("restoring the backup into a new cluster")
+        plan, directory = self._plan, self._directory / "restored"
+        with Machines(directory, 1, plan.port, CHUNK_BYTES, options=plan.options, encrypts=True) as new:
+            with new.client() as client:
+                client.encryption(new_buckets=False)
+            backup.restore(new)
+            restored = survey(new)
+            self._read_all(new, load, [0], "after the restore")
+        self.outcome.restored = len(stored & restored)
+        self.outcome.problems += sorted(f"the restore lacks {one}" for one in stored - restored)
+        self.outcome.problems += sorted(f"the restore has added {one}" for one in restored - stored)
+
+    def _read_all(self, machines: Machines, load: Load, peers: Sequence[int], how: str) -> None:
+        """Read and check every key with a client for these peers. `how` describes the situation in messages."""
         self._say(f"reading every object {how}")
-        try:
-            return load.verify(*peers)
-        except AtollError as error:
-            self.outcome.problems.append(f"not every object can be read {how}: {error}")
-            return 0
+        with self._reporting(f"not every object can be read {how}"):
+            self.outcome.verified += asyncio.run(load.verify(machines.async_client(*peers, patience_s=30.0)))
 
     def _count(self, load: Load) -> None:
         """Add the statistics of the clients' operations to the outcome."""
@@ -294,10 +336,4 @@ class Run:
         outcome.operations = len(operations)
         outcome.availability = availability(operations)
         outcome.longest_outage_s = round(longest_outage_s(operations), 2)
-        for one in operations:
-            if one.failure:
-                word = one.failure.partition(":")[0]
-                outcome.failures[word] = outcome.failures.get(word, 0) + 1
-
-
-__all__ = ["ChaosResult", "DevError", "Plan", "Run", "Struck"]
+        outcome.failures = dict(Counter(failure.partition(":")[0] for failure in failures(operations)))

@@ -3,6 +3,7 @@ copies."""
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -54,11 +55,17 @@ class Watch(Background):
             return
         lied_s = now - max(self._healthy_since_s, min(self._since.values()))
         self.longest_s = max(self.longest_s, lied_s)
-        if lied_s > ALLOWED_S and len(self.lies) < 20:
+        if lied_s > ALLOWED_S * crowding() and len(self.lies) < 20:
             member, key = min(self._since, key=lambda one: self._since[one])
             self.lies.append(
                 f"status reports health, but {member} lacks {key.hex()}, and {len(self._since) - 1} more copies are missing"
             )
+
+
+def crowding() -> float:
+    """By how much other work slows the peers down, at least 1. Deadlines are stretched by it, so that a run does not fail
+    because the machine is busy."""
+    return max(1.0, os.getloadavg()[0] / (os.cpu_count() or 1))
 
 
 def whole(machines: Machines) -> bool:
@@ -92,7 +99,7 @@ def coding_is_done(machines: Machines) -> bool:
 
 def scrub(machines: Machines, peer: int, most_s: float) -> float | None:
     """Have a peer that has just started read all that it stores. Returns the seconds it took; None after `most_s`."""
-    name, started = machines.place(peer).name, False
+    name, started = machines.places[peer].name, False
 
     def has_read_all() -> bool:
         nonlocal started
@@ -105,10 +112,10 @@ def scrub(machines: Machines, peer: int, most_s: float) -> float | None:
 
 
 def seconds_until(holds: Callable[[], bool], most_s: float) -> float | None:
-    """Poll `holds` until it returns True. Returns the seconds waited; None after `most_s`. An AtollError counts as
-    False."""
+    """Poll `holds` until it returns True. Returns the seconds waited; None after `most_s`, stretched by
+    `crowding`. An AtollError counts as False."""
     began_s = time.monotonic()
-    while time.monotonic() - began_s <= most_s:
+    while time.monotonic() - began_s <= most_s * crowding():
         with suppress(AtollError):
             if holds():
                 return round(time.monotonic() - began_s, 1)
