@@ -26,6 +26,7 @@ from functools import partial
 from typing import Annotated, Any, NamedTuple
 
 from peer.base.addresses import address_text
+from peer.base.backoff import Backoff
 from peer.errors import AtollError, ProtocolError, Refused, Unavailable
 from peer.replication import fields as f
 from peer.replication import messages
@@ -37,8 +38,7 @@ from ring.epoch import Epoch
 from ring.members import Member
 
 ASK_S = 5.0
-PAUSE_S = 0.2
-PAUSE_MOST_S = 2.0
+AGAIN = Backoff(0.2, 2.0, factor=1.2, jitter=(0.5, 1.5))
 SHOWN_MOST = 8
 
 Entry = tuple[str, int]
@@ -147,16 +147,14 @@ class Founding:
     async def cluster(self) -> Cluster:
         """Wait, without a limit, until an entry knows the cluster, or this machine has founded it. A later call asks
         anew, and founds nothing."""
-        pause_s = PAUSE_S
+        pause_s = 0.0
         while True:
             found = await self._attempt()
             if isinstance(found, Cluster):
                 self._known = found
                 return found
-            if self._tell(found):
-                pause_s = PAUSE_S
-            await self._env.sleep(pause_s * (0.5 + self._env.rng.random()))
-            pause_s = min(1.2 * pause_s, PAUSE_MOST_S)
+            pause_s = AGAIN.first_s if self._tell(found) else AGAIN.after(pause_s)
+            await self._env.sleep(AGAIN.spread(pause_s, self._env.rng.random))
 
     def wait_for(self, problems: Mapping[Entry, str]) -> None:
         """Say why these addresses are waited for, unless that was said last."""

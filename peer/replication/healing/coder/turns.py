@@ -13,6 +13,7 @@ import math
 from collections import deque
 from dataclasses import dataclass
 
+from peer.base.backoff import Backoff
 from peer.errors import AtollError, Full
 from peer.replication.chunks.rows import chunk_partition
 from peer.replication.healing.coder.forms import Form
@@ -23,10 +24,10 @@ BEGIN_S = 1.0
 """The put that left a copy may still be running."""
 PATIENCE_S = 10.0
 LAST_RANK = 3
-AGAIN_S, AGAIN_MOST_S, AGAIN_GROWS = 2.0, 3600.0, 1.5
+AGAIN = Backoff(2.0, 3600.0, factor=1.5)
 """The pause of a run in which something is left."""
-REFUSED_S, REFUSED_MOST_S = 1.0, 60.0
-"""The pause before a member that refused bytes is tried again. It doubles."""
+REFUSED = Backoff(1.0, 60.0)
+"""The pause before a member that refused bytes is tried again."""
 
 Taker = tuple[str, bool]
 """A member, and whether it owns the partition. A nearly full disk may take only what frees its copies."""
@@ -154,8 +155,8 @@ class Turns:
     def pause(self, turn: Turn) -> None:
         """Let a run wait, each time longer. The wait for a member that refuses ends when it takes bytes again."""
         if turn.waits_for is None:
-            turn.pause_s = min(AGAIN_MOST_S, max(AGAIN_S, turn.pause_s * AGAIN_GROWS))
-        turn.due_s = self._env.now() + (turn.pause_s if turn.waits_for is None else AGAIN_MOST_S)
+            turn.pause_s = AGAIN.after(turn.pause_s)
+        turn.due_s = self._env.now() + (turn.pause_s if turn.waits_for is None else AGAIN.most_s)
 
     # --- members that refuse bytes
 
@@ -171,7 +172,7 @@ class Turns:
         """Leave the member alone for a while."""
         if not self.refuses(taker):
             last = self._refusals.get(taker)
-            pause_s = REFUSED_S if last is None else min(REFUSED_MOST_S, 2 * last.pause_s)
+            pause_s = REFUSED.after(last.pause_s if last else 0.0)
             self._refusals[taker] = _Refusal(
                 self.failure(taker[0], error), pause_s, self._env.now() + pause_s
             )
