@@ -28,6 +28,7 @@ from peer.http.context import Call, Context
 from peer.http.protocol import HttpServer, encoded
 from peer.http.sharing import SharedPort
 from peer.http.urls import without_secrets
+from peer.jobs.loops import supervised
 from peer.objects.callers import ADDRESS
 from peer.tls.certificates import Certificates
 from peer.tls.listener import TlsListener
@@ -109,7 +110,9 @@ class Server(ABC, Generic[ContextT]):
                 f"the {self.port_name} port {address_text(host, port)} cannot be used ({error.strerror}); is another peer"
                 f" running? choose {self.port_option}"
             ) from error
-        self._sweeper = asyncio.create_task(self._sweep(self._server, shared))
+        self._sweeper = asyncio.create_task(
+            supervised(partial(self._sweep, self._server, shared), "stalled clients")
+        )
         return int((self._runner.addresses[0] if shared is None else shared.socket.getsockname())[1])
 
     async def stop(self) -> None:
@@ -131,12 +134,9 @@ class Server(ABC, Generic[ContextT]):
         while True:
             await server.in_use.wait()
             await asyncio.sleep(SWEEP_S)
-            try:
-                self.context.transfers.cut_idle()
-                if shared is not None and begun != requests.begun:
-                    server.sheds, begun = shared.is_outdone(), requests.begun
-            except Exception as error:  # noqa: BLE001 - the next sweep must still run
-                caught("the search for stalled clients failed", error)
+            self.context.transfers.cut_idle()
+            if shared is not None and begun != requests.begun:
+                server.sheds, begun = shared.is_outdone(), requests.begun
 
     # --- requests
 

@@ -116,9 +116,13 @@ class Seat:
         if self._again is not None:
             self._again.cancel()
         self._again, self._judged_s = None, asyncio.get_running_loop().time()
-        fitness = self.shared.board.fitness[self.shared.slot] = self._judge()
-        if fitness < Fitness.READY:  # its siblings do not wait for it, so it may never see a connection
-            self._publish_within(WAITING_FOR_S if fitness == Fitness.WAITING else UNFIT_FOR_S)
+        board, slot = self.shared.board, self.shared.slot
+        try:
+            board.fitness[slot] = self._judge()
+        finally:  # LOOP-2
+            fitness = board.fitness[slot]
+            if fitness < Fitness.READY:  # its siblings do not wait for it, so it may never see a connection
+                self._publish_within(WAITING_FOR_S if fitness == Fitness.WAITING else UNFIT_FOR_S)
 
     def _publish_within(self, delay_s: float) -> None:
         loop = asyncio.get_running_loop()

@@ -2,7 +2,7 @@
 
     workers     `Worker` and `PassWorker`, and `Workers`, which runs them
     throttle    how workers leave priority to clients
-    loops       `every` and `supervised`
+    loops       `every` and `supervised`; which loops are no workers, and why
     env         clock, randomness and tasks as an interface
     clocks      the time, and the cautious time for whatever destroys
 

@@ -1,4 +1,26 @@
-"""Loops that live as long as a peer, or one of its parts, and are no workers."""
+"""Loops that are no workers.
+
+LOOP-1  A task that loops until something happens, or for ever, is started by `Env.spawn_loop` or `supervised`. An exception
+    is logged and counted, and the loop goes on. A loop that shows its failures to operators catches them itself.
+LOOP-2  A timer that repeats is set again even if its work raises. The event loop's handler logs and counts that.
+
+The list of workers has what an operator may pause or throttle, and what has a queue to show. These loops are not in it:
+
+The peer cannot serve or stay a member without them, so they must not be paused:
+    identity, boot reports, clocks, own address, ring notes, gossip contacts, master keys, certificates, peer port,
+    tls port, stalled clients, housekeeping
+They report on the peer, also while its workers are paused or have not started:
+    vitals, journal, health journal, history, events, supervisor
+They end when their one task is done:
+    census, count misplaced bytes, widened denies, first user, encryption, leave, damaged database
+The worker `backup` shows the queue of this loop and of the leaders that it starts, and its pause holds back their copying:
+    backups
+Only `atoll dev` uses it:
+    simulated faults
+
+The threads of `peer.storage` are not started again: if one that writes fails, the process ends. So does the supervisor of
+a machine, which systemd or the container's runtime restarts.
+"""
 
 from __future__ import annotations
 

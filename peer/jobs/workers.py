@@ -375,7 +375,9 @@ class Workers:
             pause_s = 0.0
             await self._throttle.give_way(self._env.now() - began_s)
             await self._pace(worker)
-            if not more:
+            if more:
+                await self._env.sleep(0)  # a step that finds its rows cached waits for nothing
+            else:
                 self._states[worker.name] = "idle"
                 await worker.rest(worker.rest_s())
 

@@ -95,10 +95,10 @@ class BulkServer:
 
     def _trim(self) -> None:
         """Give unused buffers back to the system. Repeated every TRIM_S while a peer is connected."""
-        self.seals.trim()
-        self._opened.trim()
         again = bool(self._open) and not self._closing
         self._trimmer = asyncio.get_running_loop().call_later(TRIM_S, self._trim) if again else None
+        self.seals.trim()
+        self._opened.trim()
 
     def _serve(self, connection: BulkSocket) -> None:
         """The thread of one connection: serve transfers until it ends or fails, then close it. Errors are not raised."""

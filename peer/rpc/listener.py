@@ -12,11 +12,13 @@ import errno
 import logging
 import socket
 from collections.abc import Callable, Mapping
-from typing import Any, Final, NoReturn, Protocol
+from functools import partial
+from typing import Any, Final, Protocol
 
 from peer.base.accepting import accept
 from peer.base.addresses import address_text
 from peer.errors import AtollError, Refused, StartupError
+from peer.jobs.loops import supervised
 from peer.rpc.hello import Hello, Session, WrongKeyError, answer
 from peer.rpc.sockets import run_steps, tune
 from peer.rpc.stats import Stats
@@ -58,7 +60,7 @@ class Listener:
         self._key = key
         self._services = services
         self._socket: socket.socket | None = None
-        self._accepting: asyncio.Task[NoReturn] | None = None
+        self._accepting: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._strangers = 0
 
@@ -82,8 +84,8 @@ class Listener:
             raise StartupError(f"cannot listen on the peer port {where}: {e.strerror or e}") from None
         sock.setblocking(False)
         self._socket = sock
-        accepting = accept(sock, "the peer port", self._accepted)
-        self._accepting = asyncio.create_task(accepting, name="peer port")
+        accepting = partial(accept, sock, "the peer port", self._accepted)
+        self._accepting = asyncio.create_task(supervised(accepting, "peer port"), name="peer port")
         return int(sock.getsockname()[1])
 
     def _accepted(self, sock: socket.socket, address: tuple[Any, ...]) -> None:

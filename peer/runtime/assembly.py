@@ -27,6 +27,7 @@ from peer.errors import AtollError, Unavailable
 from peer.http.accounting import AllPorts, Requests
 from peer.http.proxies import Proxies
 from peer.http.sharing import Seat, SharedPort
+from peer.jobs.workers import Worker
 from peer.metrics.page import Metrics
 from peer.notifications.sender import Sender
 from peer.notifications.targets import Targets
@@ -298,8 +299,8 @@ class Assembly:
             self.replica, self.rows, objects, pass_every_s=config.upkeep_every_s, day_s=config.lifecycle_day_s
         )  # fmt: skip
         objects.damage.all_answer = self.cluster.all_answer
-        self.damage_search = DamageSearch(self.replica, self.rows, self.chunks, self.healing, objects.damage)
-        self.running.losses = self.damage_search.report
+        damage_search = DamageSearch(self.replica, self.rows, self.chunks, self.healing, objects.damage)
+        self.running.losses = damage_search.report
         self.widened = Widened(self.replica, self.rows, objects)
         self.cluster.widened = self.widened.names
         self.hasher = Argon2()
@@ -328,10 +329,12 @@ class Assembly:
                 kind.fresh.stamps = sources.board.stamps
         objects.obey(self.accounts.quotas)
         over = rules(self.accounts, objects.buckets)
-        self.sweep = Sweep(self.replica, self.rows, over, pass_every_s=config.upkeep_every_s)
+        sweep = Sweep(self.replica, self.rows, over, pass_every_s=config.upkeep_every_s)
         targets = Targets(self.replica, self.accounts.sealer, Webhooks())
-        self.sender = Sender(self.replica, self.rows, objects, targets)
-        self.running.notifications = self.sender.info
+        sender = Sender(self.replica, self.rows, objects, targets)
+        self.running.notifications = sender.info
+        self.system_workers: list[Worker] = [self.upkeep, sweep, sender, damage_search]
+        """They start when the peer may vote, and may use every bucket."""
         open_store = partial(guarded_store, spool=config.data, clock_us=self.env.wall_us)
         self.backups = Backups(self.replica, self.rows, objects, self.accounts.sealer, open_store)
         self.running.backups = self.backups.reports
@@ -363,7 +366,7 @@ class Assembly:
                 self.peers,
                 self.events,
                 self.accounts,
-                self.sender,
+                sender,
             ).render,
             shared=self.api_port,
             metrics_public=config.metrics_public,

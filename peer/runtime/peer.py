@@ -8,10 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
-from typing import Any
 
 from peer import __version__
 from peer.accounts.signin.first import make_first
@@ -199,50 +197,50 @@ class Peer:
         """Start the peer's background tasks."""
         parts, directory = self._parts, self._directory
         self._ran = True
-        parts.env.spawn(self._confirm(), "identity")
-        loops: dict[str, Callable[[], Coroutine[Any, Any, None]]] = {
-            "census": partial(parts.census.run, self._replica.throttle),
-            "housekeeping": partial(
-                do_housekeeping, directory, parts.rows, parts.files, parts.sources.pools, self._full
-            ),
-            "vitals": parts.vitals.watch,
-            "ring notes": partial(
-                rejoin.keep_ring, directory, self.me, lambda: self._replica.epoch, parts.book
-            ),
-            "journal": partial(parts.reporter.watch, partial(watched, parts.sources)),
-            "health journal": parts.health_journal.watch,
-            "history": parts.history.watch,
-            "own address": self._watch_address,
-            "master keys": parts.keys.watch,
-        }
-        for name, run in loops.items():
-            parts.env.spawn_loop(run, name)
+        spawn_loop, pools = parts.env.spawn_loop, parts.sources.pools
+        spawn_loop(self._confirm, "identity")
+        spawn_loop(partial(parts.census.run, self._replica.throttle), "census")
+        spawn_loop(
+            partial(do_housekeeping, directory, parts.rows, parts.files, pools, self._full), "housekeeping"
+        )
+        spawn_loop(parts.vitals.watch, "vitals")
+        spawn_loop(
+            partial(rejoin.keep_ring, directory, self.me, lambda: self._replica.epoch, parts.book),
+            "ring notes",
+        )
+        spawn_loop(partial(parts.reporter.watch, parts.env, partial(watched, parts.sources)), "journal")
+        spawn_loop(parts.health_journal.watch, "health journal")
+        spawn_loop(parts.history.watch, "history")
+        spawn_loop(self._watch_address, "own address")
+        spawn_loop(parts.keys.watch, "master keys")
 
     async def _confirm(self) -> None:
-        """Wait until this peer may vote, then start its background work, including the creation of `first_user`. If its
-        disk is an old copy, end the peer."""
+        """Wait until this peer may vote, then have its workers started. If its disk is an old copy, end the peer."""
         try:
             await self._replica.confirm()
-            log.info("identity confirmed: start %d", self._replica.identity.boot)
-            self._parts.env.spawn_loop(self._parts.timekeeper.run, "clocks")
-            self._parts.healing.begin(self._adopting)
-            with as_system():  # their tasks inherit it
-                for worker in (self._parts.upkeep, self._parts.sweep, self._parts.sender):
-                    self._parts.healing.workers.add(worker)
-                self._parts.healing.workers.add(self._parts.damage_search)
-            self._parts.healing.workers.add(self._parts.backups.worker)
-            self._parts.backups.begin()
-            self._parts.env.spawn(self._parts.widened.look(), "widened denies")
-            self._parts.healing.workers.add(self._parts.accounts.counting)
-            if self._parts.keys.founding:
-                self._parts.env.spawn_loop(self._turn_on_encryption, "encryption")
-            if name := self._config.first_user:
-                first = make_first(
-                    self._parts.env, self._parts.accounts.users, name, self._config.first_user_password
-                )
-                self._parts.env.spawn(first, "first user")
         except Amnesia as error:
-            self._end(error)
+            return self._end(error)
+        log.info("identity confirmed: start %d", self._replica.identity.boot)
+        self._parts.env.spawn(self._start_workers(), "start of workers")  # once, even if it fails
+        return None
+
+    async def _start_workers(self) -> None:
+        """Start the background work that needs a vote, including the creation of `first_user`."""
+        parts, env, workers = self._parts, self._parts.env, self._parts.healing.workers
+        env.spawn_loop(parts.timekeeper.run, "clocks")
+        parts.healing.begin(self._adopting)
+        with as_system():  # their tasks inherit it
+            for worker in parts.system_workers:
+                workers.add(worker)
+        workers.add(parts.backups.worker)
+        parts.backups.begin()
+        env.spawn_loop(parts.widened.look, "widened denies")
+        workers.add(parts.accounts.counting)
+        if parts.keys.founding:
+            env.spawn_loop(self._turn_on_encryption, "encryption")
+        if name := self._config.first_user:
+            first = partial(make_first, env, parts.accounts.users, name, self._config.first_user_password)
+            env.spawn_loop(first, "first user")
 
     async def _turn_on_encryption(self) -> None:
         """Complete a founding by machines with master keys. Any of their peers may do it; each tries until it is done."""

@@ -22,6 +22,7 @@ from peer.base.addresses import address_text
 from peer.base.failures import FAILURES
 from peer.base.machine import Shared
 from peer.errors import AtollError, Corrupt, Full, StartupError
+from peer.jobs.loops import supervised
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.healing.departure import Evicted, Overruled, Removed
 from peer.runtime import (
@@ -115,7 +116,10 @@ async def _serve(
     preflight.try_ports(config, for_clients=not shares)
     directory = DataDir.open(config.data)
     supervisor = supervisor or Supervisor()
-    beside = [asyncio.ensure_future(work) for work in (supervisor.follow(), faults.simulate(config.data))]
+    beside = [
+        asyncio.create_task(supervised(supervisor.follow, "supervisor")),
+        asyncio.create_task(supervised(partial(faults.simulate, config.data), "simulated faults")),
+    ]
     try:
         for warning in directory.warnings:
             log.warning("%s", warning)

@@ -23,8 +23,8 @@ from collections import deque
 from collections.abc import Collection
 from typing import cast
 
-from peer.base.failures import caught
 from peer.errors import AtollError, Unavailable
+from peer.jobs.loops import supervised
 from peer.membership.service import MemberView
 from peer.reports import records
 from peer.status.cluster import ClusterView
@@ -158,7 +158,7 @@ class Events:
             self._rates.clear()
             self._journal.forget()
             self._history.forget()
-            self._watching = asyncio.get_running_loop().create_task(self._watch(), name="events")
+            self._watching = asyncio.get_running_loop().create_task(supervised(self._watch, "events"))
         for entry in self._journal.recent:
             one.queue(_part_of_log(entry), encoded(LOG, entry))
         for kind, (_, _, event) in sorted(self._told.items(), key=lambda told: STATES.index(told[0])):
@@ -216,7 +216,7 @@ class Events:
     # --- states
 
     async def _watch(self) -> None:
-        """Run `check` every EVERY_S, with a pause of at least PAUSE_S, until `leave` cancels it. Errors are logged."""
+        """Run `check` every EVERY_S, with a pause of at least PAUSE_S, until `leave` cancels it."""
         now = asyncio.get_running_loop().time
         while True:
             began_s = now()
@@ -224,8 +224,6 @@ class Events:
                 await self.check()
             except AtollError as error:
                 log.debug("no state to tell: %s", error)
-            except Exception as error:  # noqa: BLE001 - one failure must not end the loop
-                caught("a look at the cluster for events failed", error)
             await asyncio.sleep(max(PAUSE_S, began_s + EVERY_S - now()))
 
     async def check(self) -> None:

@@ -6,13 +6,10 @@ If the network is partitioned, each side has one such member. With a code it als
 
 from __future__ import annotations
 
-import asyncio
-import logging
 from typing import NoReturn
 
-from peer.base.failures import caught
 from peer.base.words import counted
-from peer.errors import AtollError
+from peer.jobs.loops import every
 from peer.replication.replica import Replica
 from peer.reports.records import Coding, Health, Level
 from peer.status.cluster import ClusterView
@@ -21,8 +18,6 @@ from peer.status.health import skew_of
 from peer.status.journal import CLOCK, DISK, ERROR, INFO, REPAIR, RING, WARNING, Journal
 from peer.status.members import Snapshot
 from peer.status.standing import DISK_CODES, is_skewed
-
-log = logging.getLogger(__name__)
 
 EVERY_S = 5.0
 REASONS_MOST = 3
@@ -45,15 +40,8 @@ class HealthJournal:
         self._recoded: tuple[int, int] | None = None  # the epoch in which all data last had its form
 
     async def watch(self) -> NoReturn:
-        """Run `check` every EVERY_S, until cancelled. Errors are logged."""
-        while True:
-            await asyncio.sleep(EVERY_S)
-            try:
-                await self.check()
-            except AtollError as error:
-                log.debug("no verdict to write down: %s", error)
-            except Exception as error:  # noqa: BLE001 - one failure must not end the loop
-                caught("a look at the verdict failed", error)
+        """Run `check` every EVERY_S, until cancelled."""
+        await every(self._replica.env, EVERY_S, self.check, "a look at the verdict", at_once=False)
 
     async def check(self) -> None:
         """If this peer is the living member with the lowest id, poll the peers and write what has changed since the

@@ -16,7 +16,6 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple, NoReturn
 
 from peer.base.durations import REQUEST_S, quantile_s
-from peer.base.failures import caught
 from peer.base.times import iso_time
 from peer.errors import AtollError
 from peer.replication import messages
@@ -130,7 +129,7 @@ class History:
 
     async def watch(self) -> NoReturn:
         """Run `check` AFTER_S after the end of each slot, until cancelled. After an AtollError the peers' last counters
-        are forgotten (`Hour.pause`). Other errors are logged."""
+        are forgotten (`Hour.pause`)."""
         while True:
             past_s = self._replica.env.wall_us() / 1e6 % EVERY_S
             await asyncio.sleep(EVERY_S - past_s + AFTER_S)
@@ -138,8 +137,6 @@ class History:
                 await self.check()
             except AtollError:
                 self._hour.pause()  # no ring yet, or no longer
-            except Exception as error:  # noqa: BLE001 - one failure must not end the loop
-                caught("a sample of the last hour failed", error)
 
     async def check(self) -> None:
         """Take a sample of the slot that has just ended, if this peer is a keeper: one of the KEEPERS living members

@@ -5,13 +5,13 @@ These changes are looked for once a second. A fault and its end are two entries,
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Mapping
 from typing import NoReturn
 
 from peer.base.addresses import address_text
-from peer.base.failures import caught
 from peer.base.words import counted
+from peer.jobs.env import Env
+from peer.jobs.loops import every
 from peer.membership.service import MemberView
 from peer.reports.records import Certificate, Condition, Level
 from peer.reports.report import Report, WorkerReport
@@ -98,15 +98,9 @@ class Reporter:
 
     # --- changes in what the peer says of itself
 
-    async def watch(self, info: Callable[[], Report]) -> NoReturn:
-        """Run `check` every LOOK_S, until cancelled. Errors go to `failures.caught`. `info()` returns what this peer
-        reports about itself (`watched`)."""
-        while True:
-            try:
-                self.check(info())
-            except Exception as error:  # noqa: BLE001 - one failure must not end the loop
-                caught("a look for the journal failed", error)
-            await asyncio.sleep(LOOK_S)
+    async def watch(self, env: Env, info: Callable[[], Report]) -> NoReturn:
+        """Run `check` every LOOK_S, until cancelled. `info()` returns what this peer reports about itself (`watched`)."""
+        await every(env, LOOK_S, lambda: self.check(info()), "a look for the journal")
 
     def check(self, info: Report) -> None:
         """Write entries about failing workers, standstills, damage, missing chunks, the certificate and evictions since

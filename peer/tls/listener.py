@@ -12,10 +12,10 @@ import logging
 import socket
 from collections.abc import Callable
 from functools import partial
-from typing import NoReturn
 
 from peer.base.accepting import accept
 from peer.base.failures import caught
+from peer.jobs.loops import supervised
 from peer.tls.certificates import Certificates
 
 log = logging.getLogger(__name__)
@@ -46,7 +46,7 @@ class TlsListener:
         self._certificates = certificates
         self._refusal = refusal
         self.sockets: list[socket.socket] = []
-        self._accepting: list[asyncio.Task[NoReturn]] = []
+        self._accepting: list[asyncio.Task[None]] = []
         self._half_open: dict[asyncio.Task[bool], None] = {}  # oldest first
 
     async def open(self, host: str, port: int, backlog: int) -> None:
@@ -64,7 +64,9 @@ class TlsListener:
             self.close()
             raise
         self._accepting = [
-            asyncio.create_task(accept(sock, sock.getsockname(), self.accepted), name="tls port")
+            asyncio.create_task(
+                supervised(partial(accept, sock, sock.getsockname(), self.accepted), "tls port")
+            )
             for sock in self.sockets
         ]
 

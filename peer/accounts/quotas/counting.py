@@ -75,7 +75,6 @@ class Counting(Worker):
                 )
             done += partition not in sums.todo
         self.did(done)
-        await self.env.sleep(0)
         return bool(done or rows)
 
     def _count(self, partition: int) -> int:

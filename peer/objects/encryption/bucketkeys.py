@@ -32,6 +32,7 @@ import msgpack
 from peer.base.buffers import BufferPool
 from peer.base.caches import remember
 from peer.errors import AtollError, NotFound, Unavailable
+from peer.jobs.loops import every
 from peer.objects.encryption.ciphers import KEY_BYTES, BucketCipher
 from peer.objects.encryption.masters import Masters, MissingMaster, missing_master, sealed_by
 from peer.objects.heads import BUCKET_ID_BYTES, Bucket, fields_in
@@ -195,15 +196,14 @@ class BucketKeys:
         First read the master keys again if `Masters.every_s` has passed. An AtollError is only logged. Never
         returns."""
         env = self._replica.env
-        while True:
-            try:
-                if env.now() >= self._renewed_s + self.masters.every_s:
-                    self._renewed_s = env.now()
-                    await self.masters.renew()
-                await self.check_master()
-            except AtollError as error:
-                log.debug("whether a master key is missing is looked up later: %s", error)
-            await env.sleep(LOOK_EVERY_S)
+
+        async def look() -> None:
+            if env.now() >= self._renewed_s + self.masters.every_s:
+                self._renewed_s = env.now()
+                await self.masters.renew()
+            await self.check_master()
+
+        await every(env, LOOK_EVERY_S, look, "a look for the master key")
 
     # --- the policy
 

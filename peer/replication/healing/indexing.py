@@ -85,7 +85,6 @@ class Indexing(Worker):
             await self._find_shards(self._looked_to)
         else:
             await self._compare_from(index.cursor)
-        await self.env.sleep(0)  # a step that finds warm rows right waits for nothing else
         return True
 
     async def _empty(self) -> None:

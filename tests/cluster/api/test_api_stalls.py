@@ -122,7 +122,7 @@ def test_the_sweep_for_idle_transfers_goes_on_after_an_exception(
         writer.close()
 
     serve(Store(), act)
-    assert "the search for stalled clients failed" in caplog.text
+    assert "on purpose" in caplog.text
 
 
 def serve(store: Store, act: Callable[[int, ApiContext], Any]) -> None:
