@@ -12,7 +12,7 @@ from ring.changes import drained
 from tests.support.repairing import Repairing, simulate
 from tools.lab.sim.object_end import BUCKET
 from tools.lab.sim.object_store import Body, Store
-from tools.lab.sim.object_world import CHUNK_BYTES
+from tools.lab.sim.object_run import CHUNK_BYTES
 
 
 def missing(cluster: Repairing) -> int:

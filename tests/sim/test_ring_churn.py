@@ -16,13 +16,13 @@ from tests.support.effort import few, seconds
 from tools.lab.churn.command import ring_churn, summary
 from tools.lab.churn.faults import Pace
 from tools.lab.churn.machine import HASTY
-from tools.lab.churn.run import Options, Result, Run, run_seed
+from tools.lab.churn.run import ChurnResult, ChurnRun, Options, run_seed
 
 QUICK = Pace().faster(5.0)
 """Removal after three minutes, and a change of the ring every half minute."""
 
 
-def sound(result: Result) -> None:
+def sound(result: ChurnResult) -> None:
     assert result.ok, "\n".join([*result.problems, summary(result)])
 
 
@@ -30,7 +30,7 @@ def test_fast_churn_of_many_members_removes_no_living_one_and_ends_in_agreement(
     """Goal: with fast churn no living member is removed, and in the end all members agree."""
     result = run_seed(2, Options(members=few(30, 200), seconds=180.0, pace=QUICK))
     sound(result)
-    assert result.epochs > 10 and result.answers["acknowledged"] > 300
+    assert result.epochs > 10 and result.outcomes["acknowledged"] > 300
 
 
 @pytest.mark.soak
@@ -57,7 +57,7 @@ def test_a_seed_repeats_a_run_exactly() -> None:
 @pytest.mark.parametrize("second", ["down", "frozen"])
 def test_overlapping_absences_count_as_one(second: str) -> None:
     """Goal: an absence lasts from the beginning of its first reason to the end of its last one."""
-    fleet = Run(1, Options(members=3)).fleet
+    fleet = ChurnRun(1, Options(members=3)).fleet
     machine = fleet.machines[0]
     steps = [(fleet.away, "frozen"), (fleet.away, second), (fleet.back, "frozen"), (fleet.back, second)]
     with closing(fleet.loop):
@@ -70,7 +70,7 @@ def test_overlapping_absences_count_as_one(second: str) -> None:
 
 def test_gossip_traffic_is_counted_only_during_the_phase_of_faults(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: traffic is counted over the same time as the members' seconds, however long the run goes on afterwards."""
-    run = Run(
+    run = ChurnRun(
         1, Options(members=12, seconds=60.0, pace=replace(Pace(), away_long_s=10.0, evict_after_s=200.0))
     )
     air, readings = run.fleet.air, list[tuple[int, int, int]]()

@@ -20,7 +20,7 @@ def test_chunks_survive_crashes() -> None:
     for seed in range(SEEDS):
         result = run_chunk_seed(seed)
         assert not result.problems, f"seed {seed}: {result.problems[:3]}"
-        counts.update(result.counts)
+        counts.update(result.outcomes)
     for name in ("stored", "deleted", "read", "read after a crash", "crash", "adopted", "fragments"):
         assert counts[name] > SEEDS, counts
     assert counts["strays"], counts
@@ -37,5 +37,5 @@ def test_a_dropped_rule_on_the_order_of_disk_operations_is_caught(name: str) -> 
 
 def test_the_same_seed_gives_the_same_run() -> None:
     """Goal: the same seed gives the same run."""
-    assert run_chunk_seed(3).counts == run_chunk_seed(3).counts
+    assert run_chunk_seed(3).outcomes == run_chunk_seed(3).outcomes
     assert run_chunk_seed(3).digest == run_chunk_seed(3).digest

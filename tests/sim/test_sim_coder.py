@@ -20,7 +20,7 @@ from tests.support.coder_world import LEAST_BYTES, Coding, coding
 from tests.support.effort import only
 from tools.lab.sim.bulk import BULK_PUT
 from tools.lab.sim.cluster import SimPeer
-from tools.lab.sim.object_world import CHUNK_BYTES
+from tools.lab.sim.object_run import CHUNK_BYTES
 
 Scenario = Callable[[Coding], Awaitable[None]]
 

@@ -103,7 +103,7 @@ def test_the_dead_stay_and_nothing_is_whole_while_they_may_have_the_only_fragmen
         await stage.spread()
         await stage.stop(old[:2])
         await asyncio.sleep(25.0)
-        assert all(stage.epoch.member(peer.id) for peer in old)
+        assert all(stage.cluster.epoch.member(peer.id) for peer in old)
         for peer in old[:2]:
             peer.start()
         await stage.until(lambda: all(peer.serving for peer in old))

@@ -20,13 +20,13 @@ from ring.changes import with_code
 from ring.code import Code
 from ring.epoch import Epoch
 from ring.hashing import partition_of
-from ring.placement import place
 from tools.lab.sim.cluster import SimPeer
-from tools.lab.sim.founding import PARTITION_POWER, REPLICAS, founding_epoch, member
+from tools.lab.sim.founding import PARTITION_POWER, founding_epoch, member
 from tools.lab.sim.object_controls import OBJECT_CONTROLS
 from tools.lab.sim.object_end import BUCKET
+from tools.lab.sim.object_run import CHUNK_BYTES
 from tools.lab.sim.object_store import Body, Store
-from tools.lab.sim.object_world import CHUNK_BYTES, ObjectOptions, ObjectWorld
+from tools.lab.sim.object_world import ObjectOptions, ObjectWorld
 
 LEAST_BYTES = 100
 SELDOM_S = 3600.0
@@ -38,8 +38,7 @@ Held = tuple[str, bytes, tuple[int, int]]
 @cache
 def _ring(peers: int) -> Epoch:
     members = tuple(sorted(map(member, range(1, peers + 1)), key=lambda one: one.id))
-    table = place(None, members, REPLICAS, PARTITION_POWER)
-    return replace(founding_epoch(members[0], CHUNK_BYTES), members=members, table=table)
+    return replace(founding_epoch(*members), chunk_bytes=CHUNK_BYTES)
 
 
 class Coding:

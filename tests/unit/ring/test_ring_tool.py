@@ -1,14 +1,14 @@
-"""Goal: `python -m tools.lab.sim.ring_table` measures how balanced tables are and how much moves, and prints whether that is
+"""Goal: `atoll sim ring` measures how balanced tables are and how much moves, and prints whether that is
 within the limits."""
 
 from __future__ import annotations
 
 import re
 
-import pytest
+from click.testing import CliRunner
 
 from tests import ROOT
-from tools.lab.sim.ring_table import main, measure
+from tools.lab.sim.ring_table import measure, ring_table
 
 
 def test_ten_equal_members_are_measured_as_balanced_with_little_movement() -> None:
@@ -26,31 +26,30 @@ def test_a_leave_moves_nothing_if_fewer_members_than_replicas_are_left() -> None
     assert (row.leave.moved, row.leave.minimum) == (0, 0)
 
 
-def test_a_row_is_printed_for_each_combination_of_size_zones_and_weights(
-    capsys: pytest.CaptureFixture[str],
-) -> None:
+def test_a_row_is_printed_for_each_combination_of_size_zones_and_weights() -> None:
     """Goal: sizes and zones can be chosen. Each combination with each kind of weights has its own line, which is not
     shortened."""
     chosen = ["--size", "3", "--size", "10", "--zones", "1", "--zones", "3", "--partition-power", "8"]
-    assert main(chosen) == 0
-    lines = capsys.readouterr().out.splitlines()
+    result = CliRunner().invoke(ring_table, chosen)
+    assert result.exit_code == 0
+    lines = result.stdout.splitlines()
     rows = [line for line in lines if " equal " in line or " uneven " in line]
     assert len(rows) == 8 and all(row.rstrip().endswith("yes") and "…" not in row for row in rows)
     assert any("256 partitions, 3 replicas" in line for line in lines)
 
 
-def test_an_invalid_option_exits_with_code_2_and_is_named(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_invalid_option_exits_with_code_2_and_is_named() -> None:
     """Goal: an invalid option ends the command with exit code 2 and an error that names the option."""
-    assert main(["--size", "1"]) == 2
-    assert "--size" in capsys.readouterr().err
+    result = CliRunner().invoke(ring_table, ["--size", "1"])
+    assert result.exit_code == 2
+    assert "--size" in result.stderr
 
 
-def test_the_documented_table_of_space_is_what_the_command_prints(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_documented_table_of_space_is_what_the_command_prints() -> None:
     """Goal: erasure.md has the table of `--space`, in which a new disk moves at most 1.2 times its share."""
-    assert main(["--space"]) == 0
-    printed = [
-        re.split(" {2,}", line.strip()) for line in capsys.readouterr().out.splitlines() if "×" in line
-    ]
+    result = CliRunner().invoke(ring_table, ["--space"])
+    assert result.exit_code == 0
+    printed = [re.split(" {2,}", line.strip()) for line in result.stdout.splitlines() if "×" in line]
     page = (ROOT / "docs/erasure.md").read_text().partition("atoll sim ring --space")[2]
     table = re.search(r"(^\|.*\n)+", page, re.MULTILINE)
     assert (

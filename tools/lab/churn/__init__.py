@@ -5,7 +5,7 @@ and identity, the workers that complete changes of the ring and remove dead memb
 `machine` does what `peer.runtime.assembly` does, in the same order. Every partition holds a register that clients keep
 changing, so that a change of the ring takes two epochs and new owners have something to merge. There are no chunks.
 
-    machine    one machine and the process on it
+    machine    the simulated machine, with gossip
     fleet      all machines, the network between them, and a record of which machine was away when
     faults     what goes wrong, and what operators do
     clients    a light load of registers, and what was acknowledged

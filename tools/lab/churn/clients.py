@@ -16,7 +16,7 @@ from peer.errors import AtollError, UnknownOutcome
 from peer.replication.keys import SYSTEM, partition_in, shard_prefix
 from peer.replication.registers.coordinator import Assign, Current
 from tools.lab.churn.fleet import Fleet
-from tools.lab.churn.machine import Process
+from tools.lab.churn.machine import FleetMachine
 
 BUCKET = b"counters"
 PATIENCE_S = 30.0
@@ -39,10 +39,12 @@ def _grown(current: Current) -> Assign:
     return Assign(b"%d" % (int(current.payload or b"0") + 1))
 
 
-async def within(process: Process, work: Coroutine[Any, Any, Any], patience_s: float = PATIENCE_S) -> Any:
+async def within(
+    machine: FleetMachine, work: Coroutine[Any, Any, Any], patience_s: float = PATIENCE_S
+) -> Any:
     """Run a client's operation on a peer and return its result. Raises the peer's AtollError, or UnknownOutcome if the
     peer ends or does not answer within `patience_s`. A timeout does not cancel the operation."""
-    task = process.env.spawn(work, "a client's")
+    task = machine.live_replica.env.spawn(work, "a client's")
     await asyncio.wait([task], timeout=patience_s)
     if not task.done() or task.cancelled():
         raise UnknownOutcome("no answer in time")
@@ -78,9 +80,9 @@ class Clients:
 
     async def _grow(self, key: bytes) -> None:
         """Try once to increment a counter through a random peer. Count the outcome: acknowledged, failed or unknown."""
-        process = self.fleet.any_serving(self.rng)
+        machine = self.rng.choice(self.fleet.serving())
         try:
-            await within(process, process.replica.registers.change(key, _grown))
+            await within(machine, machine.live_replica.registers.change(key, _grown))
         except UnknownOutcome:
             self.unknown[key] += 1
             self.answers["unknown"] += 1
@@ -98,9 +100,9 @@ class Clients:
         for key in self.keys:
             found = None
             while found is None and self.fleet.loop.time() < until:
-                process = self.fleet.any_serving(self.rng)
+                machine = self.rng.choice(self.fleet.serving())
                 try:
-                    current = await within(process, process.replica.registers.read(key))
+                    current = await within(machine, machine.live_replica.registers.read(key))
                     found = int(current.payload or b"0")
                 except AtollError:
                     await asyncio.sleep(1.0)

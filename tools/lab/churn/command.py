@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 import click
 
-from tools.lab.churn.run import Options, Result, Run
+from tools.lab.churn.run import ChurnResult, ChurnRun, Options
 from tools.lab.sim.hours import VirtualHours
 
 STORY_LINES = 60
@@ -40,7 +40,7 @@ def ring_churn(members: int, hours: float, seed: int, seeds: int, story: bool) -
     options = Options(members=members, seconds=hours * 3600)
     for number in range(seed, seed + seeds):
         with _refusals_untold():
-            run = Run(number, options, story=True)
+            run = ChurnRun(number, options, story=True)
             with VirtualHours(run.loop, options.seconds):
                 result = run.run()
         if story:
@@ -67,7 +67,7 @@ def _refusals_untold() -> Iterator[None]:
         peers.setLevel(level)
 
 
-def summary(result: Result) -> str:
+def summary(result: ChurnResult) -> str:
     """A few lines of figures about one simulated run. They do not list its problems."""
     hours = result.virtual_s / 3600
     seconds = max(1.0, result.member_seconds)
@@ -82,7 +82,7 @@ def summary(result: Result) -> str:
             f"  removed because dead after (s): {waits}",
             f"  believed dead: {result.deaths} lives, {result.false_deaths} of them healthy; false removals"
             f" {result.false_removals}",
-            f"  clients: {_counts(result.answers)}",
+            f"  clients: {_counts(result.outcomes)}",
             f"  gossip of one member: {result.datagrams / seconds:.2f} datagrams/s,"
             f" {result.udp_bytes / seconds:.0f} bytes/s, {result.tcp_bytes / seconds:.0f} TCP bytes/s",
         ]
@@ -92,7 +92,3 @@ def summary(result: Result) -> str:
 def _counts(counts: dict[str, int]) -> str:
     """The counts as text, sorted by name: "crash 1,200, freeze 3"; "none" if there are none."""
     return ", ".join(f"{name} {count:,}" for name, count in sorted(counts.items())) or "none"
-
-
-if __name__ == "__main__":
-    ring_churn()

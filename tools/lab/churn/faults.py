@@ -18,8 +18,9 @@ from ring.changes import aborted, drained, revised, undrained
 from ring.epoch import Epoch
 from ring.members import ACTIVE
 from tools.lab.churn.clients import within
-from tools.lab.churn.fleet import REPLICAS, Fleet
-from tools.lab.churn.machine import Machine
+from tools.lab.churn.fleet import Fleet
+from tools.lab.churn.machine import FleetMachine
+from tools.lab.sim.founding import REPLICAS
 
 Change = Callable[[Epoch], Epoch]
 
@@ -75,7 +76,7 @@ class Faults:
         self.running = True
         self.base_loss = fleet.air.loss
         self._tasks: set[asyncio.Task[None]] = set()
-        self._dying: Machine | None = None
+        self._dying: FleetMachine | None = None
         self._calmed = asyncio.Event()
 
     async def run(self) -> None:
@@ -94,11 +95,7 @@ class Faults:
         """Until `calm`, begin `act` at random times, `every_s` seconds apart on average. Its runs may overlap."""
         rng = random.Random(self.rng.random())
         while self.running:
-            try:
-                async with asyncio.timeout(rng.expovariate(1.0) * every_s):
-                    await self._calmed.wait()
-            except TimeoutError:
-                pass
+            await self._wait(rng.expovariate(1.0) * every_s)
             if self.running:
                 task = self.fleet.loop.create_task(act(), name=act.__name__)
                 self._tasks.add(task)
@@ -136,12 +133,12 @@ class Faults:
         """One process is stopped for 0.3 to 300 s, then continues. At `calm` this returns early, but the freeze runs
         its full length. Does nothing if the chosen machine runs no gossip."""
         machine = self._any_machine()
-        process, length_s = machine.process, self._random_s(0.3, 300.0)
-        if process is None or process.node is None:
+        node, length_s = machine.node, self._random_s(0.3, 300.0)
+        if node is None:
             return
         self._fault("freeze", machine, f"stands still for {length_s:.1f} s")
         self.fleet.away(machine, "frozen")
-        self.fleet.air.stall(process.node, self.fleet.loop.now, length_s)
+        self.fleet.air.stall(node, self.fleet.loop.now, length_s)
         await self._wait(length_s + 2.0)
 
     async def away_for_long(self) -> None:
@@ -165,14 +162,13 @@ class Faults:
         self._dying = machine
         self._fault("dies for good", machine, "is gone for good")
         self.fleet.away(machine, "gone")
-        self.fleet.dead_for_good[machine.id] = self.fleet.loop.now
         machine.retired = True
         machine.crash()
         while not self._without(machine):  # noqa: ASYNC110 - virtual time
             await asyncio.sleep(5.0)
         self._dying = None
 
-    async def _down(self, machine: Machine, length_s: float, *, end_early: bool = True) -> None:
+    async def _down(self, machine: FleetMachine, length_s: float, *, end_early: bool = True) -> None:
         """Crash the machine and, unless it is retired by then, start it again after `length_s`. With `end_early`,
         `calm` ends the wait."""
         self.fleet.away(machine, "down")
@@ -299,32 +295,31 @@ class Faults:
     async def _ask_once(self, change: Change) -> str:
         """Request the change once, from a random peer. Returns "decided", "refused", "told to wait" (another change is
         under way) or "unknown" (no answer in time, or another error that allows a retry)."""
-        process = self.fleet.any_serving(self.rng)
+        machine = self.rng.choice(self.fleet.serving())
         try:
-            await within(process, process.replica.change_ring(change))
+            await within(machine, machine.live_replica.change_ring(change))
         except AtollError as error:
             if error.code == "ChangeUnderWay":
                 return "told to wait"
             return "refused" if not error.retry else "unknown"
         return "decided"
 
-    def _up(self) -> list[Machine]:
+    def _up(self) -> list[FleetMachine]:
         """The machines of active members that serve requests, are neither frozen nor cut off, and were not asked to
         leave."""
         fleet = self.fleet
         ring = fleet.newest()
         return [
-            one.machine
+            one
             for one in fleet.serving()
-            if (known := ring.member(one.me)) is not None
+            if (known := ring.member(one.id)) is not None
             and known.state == ACTIVE
-            and one.me not in fleet.asked_to_leave
+            and one.id not in fleet.asked_to_leave
         ]
 
-    def _any_machine(self) -> Machine:
+    def _any_machine(self) -> FleetMachine:
         """A random one of the machines that `_up` returns."""
-        machines = self._up()
-        return machines[self.rng.randrange(len(machines))]
+        return self.rng.choice(self._up())
 
     def _seeds(self) -> tuple[Address, ...]:
         """The addresses of three random machines that are up, for a peer that joins. They need not be distinct."""
@@ -336,11 +331,11 @@ class Faults:
         REPLICAS."""
         return len(self._up()) <= max(2 * REPLICAS, len(self.fleet.epochs[0].members) * 3 // 4)
 
-    def _without(self, machine: Machine) -> bool:
+    def _without(self, machine: FleetMachine) -> bool:
         """Whether the newest epoch is final and does not contain the machine."""
         return self.fleet.newest().kind == "final" and self.fleet.member(machine) is None
 
-    def _fault(self, name: str, machine: Machine | None, what: str) -> None:
+    def _fault(self, name: str, machine: FleetMachine | None, what: str) -> None:
         """Record a fault in the story. `machine` is None if it does not concern a single machine."""
         self.fleet.story.fault(name, machine.name if machine is not None else "fleet", what)
 

@@ -7,7 +7,7 @@ from ring.changes import rebalanced
 from ring.epoch import Epoch
 from ring.members import LEAVING
 from tools.lab.churn.fleet import Fleet
-from tools.lab.churn.machine import Process
+from tools.lab.churn.machine import FleetMachine
 
 LATELY_S = 60.0
 """A removal takes a moment to be proposed, accepted and installed. A member that returned within this time counts as
@@ -24,7 +24,7 @@ class Judge:
         # how long each member had been away that was removed automatically
         self.removed_after_s: list[float] = []
         self._last_final: Epoch | None = None
-        self._last_to_agree: Process | None = None
+        self._last_to_agree: FleetMachine | None = None
         fleet.on_decided = self.decided
 
     def decided(self, before: Epoch | None, epoch: Epoch) -> None:
@@ -69,14 +69,11 @@ class Judge:
         fleet, newest = self.fleet, self.fleet.newest()
         if newest.kind != "final":
             return f"epoch {newest.number} is joint"
-        running = []
-        for machine in fleet.machines:
-            if machine.retired:
-                continue
-            if machine.process is None or not machine.process.serving:
+        running = [machine for machine in fleet.machines if not machine.retired]
+        for machine in running:
+            if not machine.serving:
                 return f"{machine.name} does not serve"
-            running.append(machine.process)
-        ids = {process.me for process in running}
+        ids = {machine.id for machine in running}
         assert len(ids) == len(running)
         for member in newest.members:
             if member.id not in ids:
@@ -85,26 +82,32 @@ class Judge:
                 return f"{member.name} has not left yet"
         if len(newest.members) != len(running):
             return "the running peers are not the members of the ring"
-        wanted = {one.me: (one.replica.identity.boot, newest.order) for one in running}
+        wanted = {one.id: (one.live_replica.identity.boot, newest.order) for one in running}
         # The process that differed the last time probably still does, so it is compared first.
-        first = [process for process in running if process is self._last_to_agree]
-        for process in (*first, *running):
-            if word := self._differs(process, newest, wanted):
-                self._last_to_agree = process
-                return f"{process.machine.name} {word}"
+        first = [machine for machine in running if machine is self._last_to_agree]
+        for machine in (*first, *running):
+            if word := self._differs(machine, newest, wanted):
+                self._last_to_agree = machine
+                return f"{machine.name} {word}"
         return ""
 
     @staticmethod
-    def _differs(process: Process, newest: Epoch, running: dict[str, tuple[int, tuple[int, int]]]) -> str:
+    def _differs(
+        machine: FleetMachine, newest: Epoch, running: dict[str, tuple[int, tuple[int, int]]]
+    ) -> str:
         """How this process differs from a settled one, in its epoch, its merging or its view of gossip; "" if it does
         not. `running` maps each running member's id to its expected (boot, epoch order)."""
-        current = process.replica.epochs.current
+        current, transition = machine.live_replica.epochs.current, machine.transition
         if current is None or (current is not newest and current != newest):
             return "has another epoch"
-        if process.replica.epochs.fenced or not process.transition.merged:
+        if machine.live_replica.epochs.fenced or transition is None or not transition.merged:
             return "has not finished the change of the ring"
-        seen = process.sees_alive()
-        seen[process.me] = running[process.me]
+        seen = {
+            id: (one.belief[0], one.record.epoch)
+            for id, one in machine.known.items()
+            if one.belief[2] == ALIVE
+        }
+        seen[machine.id] = running[machine.id]
         if seen != running:
             wrong = sorted(set(seen.items()) ^ set(running.items()))
             return f"disagrees about {len({member for member, _ in wrong})} members"
@@ -114,14 +117,14 @@ class Judge:
         """What is wrong in a fleet that has settled: with the encoding of the epoch, the balance of the ring, or gossip."""
         fleet, newest = self.fleet, self.fleet.newest()
         problems = []
-        encodings = {process.replica.epoch.encode() for process in fleet.running()}
+        encodings = {machine.live_replica.epoch.encode() for machine in fleet.running()}
         if len(encodings) != 1:
             problems.append(f"{len(encodings)} different encodings of one epoch")
         if rebalanced(newest) is not newest:
             problems.append("the table is not balanced")
         running = fleet.running()
-        ids = {process.me for process in running}
-        known = (member for one in running if one.node for member in one.node.swim.members.known.values())
+        ids = {machine.id for machine in running}
+        known = (member for one in running for member in one.known.values())
         states = {member.state for member in known if member.id in ids}
         if states - {ALIVE}:
             problems.append("a running member is not believed alive")

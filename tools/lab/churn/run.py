@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import random
 import resource
-from collections import Counter
 from dataclasses import dataclass, field
 
 from tools.lab.churn.clients import Clients
 from tools.lab.churn.faults import FAULTS, Faults, Pace
 from tools.lab.churn.fleet import Fleet
 from tools.lab.churn.judge import Judge
-from tools.lab.sim.loop import Crashed, Deadlock, Stuck, VirtualLoop
-from tools.lab.sim.story import Story
+from tools.lab.sim.loop import VirtualLoop
+from tools.lab.sim.result import Result
+from tools.lab.sim.run import Run
 
 CONVERGE_S = 1800.0
 STEP_S = 0.5
@@ -34,22 +33,16 @@ class Options:
 
 
 @dataclass
-class Result:
-    """The result of a run. `problems` is empty if everything held. Times are in virtual seconds, except `cpu_s`.
+class ChurnResult(Result):
+    """`operations` and `outcomes` count increments. Times are in virtual seconds, except `cpu_s`.
 
     `datagrams`, `udp_bytes` and `tcp_bytes` are the gossip of all members during the churn, without the start and the calm
     after it. `member_seconds` is the time that their processes ran during the churn, sampled once a minute.
     """
 
-    seed: int
-    problems: list[str]
-    virtual_s: float
     converged_s: float
     members: int
     epochs: int
-    faults: Counter[str]
-    safeguards: Counter[str]
-    answers: Counter[str]
     removed_after_s: list[float]
     false_removals: int
     deaths: int
@@ -59,58 +52,41 @@ class Result:
     tcp_bytes: int
     member_seconds: float
     cpu_s: float
-    digest: str
-    lines: list[str]
-
-    @property
-    def ok(self) -> bool:
-        """Whether the run had no problem. Faults that never happened (`missing`) do not count."""
-        return not self.problems
 
     def missing(self) -> list[str]:
         """The kinds of faults that did not happen."""
         return [name for name in FAULTS if not self.faults[name]]
 
 
-class Run:
+class ChurnRun(Run):
     """The parts of one run, connected to each other."""
 
     def __init__(self, seed: int, options: Options, story: bool = False) -> None:
         """Build the fleet, judge, clients and faults, without starting them. With `story`, events are kept as lines."""
-        self.seed = seed
+        limit_s = options.seconds + CONVERGE_S + 7200
+        super().__init__(seed, VirtualLoop(limit_s, max_turns=1_000_000_000), story)
         self.options = options
-        limit = options.seconds + CONVERGE_S + 7200
-        self.loop = VirtualLoop(limit_s=limit, max_turns=1_000_000_000)
-        self.story = Story(self.loop.time, story)
-        self.fleet = Fleet(
-            self.loop, self.story, seed, options.members, options.power, options.pace.evict_after_s, options.unsafe
-        )  # fmt: skip
+        self.fleet = Fleet(self, options.members, options.power, options.pace.evict_after_s, options.unsafe)
         self.judge = Judge(self.fleet)
-        self.clients = Clients(self.fleet, random.Random(f"clients {seed}"), options.client_s)
-        self.faults = Faults(self.fleet, random.Random(f"faults {seed}"), options.pace)
-        self.problems: list[str] = []
+        self.clients = Clients(self.fleet, self.stream("clients"), options.client_s)
+        self.faults = Faults(self.fleet, self.stream("faults"), options.pace)
         self.converged_s = 0.0
         self.member_seconds = 0.0
         self.datagrams = self.udp_bytes = self.tcp_bytes = 0
 
-    def run(self) -> Result:
+    def run(self) -> ChurnResult:
         """Run the simulation to its end. Crashed, Deadlock, Stuck and failed assertions become problems of the result."""
         began = resource.getrusage(resource.RUSAGE_SELF).ru_utime
-        try:
-            self.loop.run(self._main())
-        except (Crashed, Deadlock, Stuck, AssertionError) as error:
-            self.problems.append(f"the run broke: {type(error).__name__}: {error}")
-        fleet = self.fleet
-        self.problems += self.judge.false_removals + fleet.failures
-        return Result(
-            seed=self.seed, problems=self.problems, virtual_s=self.loop.time(), converged_s=self.converged_s,
-            members=len(fleet.newest().members), epochs=len(fleet.epochs), faults=Counter(self.story.faults),
-            safeguards=Counter(self.story.safeguards), answers=Counter(self.clients.answers),
+        self.simulate(self._main())
+        fleet, answers = self.fleet, self.clients.answers
+        self.problems += self.judge.false_removals
+        return ChurnResult(
+            **vars(self.result(answers["acknowledged"], answers)), converged_s=self.converged_s,
+            members=len(fleet.newest().members), epochs=len(fleet.epochs),
             removed_after_s=self.judge.removed_after_s, false_removals=len(self.judge.false_removals),
             deaths=len(fleet.deaths), false_deaths=len(fleet.false_deaths),
             datagrams=self.datagrams, udp_bytes=self.udp_bytes, tcp_bytes=self.tcp_bytes, member_seconds=self.member_seconds,
-            cpu_s=resource.getrusage(resource.RUSAGE_SELF).ru_utime - began, digest=self.story.digest(),
-            lines=self.story.lines,
+            cpu_s=resource.getrusage(resource.RUSAGE_SELF).ru_utime - began,
         )  # fmt: skip
 
     async def _main(self) -> None:
@@ -121,8 +97,7 @@ class Run:
         for machine in self.fleet.machines:
             machine.start(founding)
         await asyncio.sleep(1.0)
-        await self._until_settled(BEGIN_S + options.members / 2)
-        if self.problems:
+        if not await self._until_settled(BEGIN_S + options.members / 2):
             return
         await self.clients.begin()
         self.story.event("fleet", "everything is in order; faults begin")
@@ -137,12 +112,12 @@ class Run:
         await clients
         self.story.event("fleet", "all faults are over")
         calm = loop.time()
-        await self._until_settled(CONVERGE_S)
+        settled = await self._until_settled(CONVERGE_S)
         self.converged_s = loop.time() - calm
-        if not self.problems:
+        if settled:
             self.story.event("fleet", f"in order {self.converged_s:.1f} s later")
             self.problems += self.judge.settled()
-            self.problems += await self.clients.verify()
+            self.problems.extend(await self.clients.verify())
         air = self.fleet.air
         self.story.event(
             "fleet", f"{air.packets} datagrams of {air.bytes} bytes, {air.tcp_bytes} bytes by TCP"
@@ -158,17 +133,18 @@ class Run:
         self.tcp_bytes += air.tcp_bytes - tcp_bytes
         self.member_seconds += seconds * len(self.fleet.running())
 
-    async def _until_settled(self, within_s: float) -> None:
-        """Wait until the fleet has settled. After `within_s`, add a problem and stop waiting."""
+    async def _until_settled(self, within_s: float) -> bool:
+        """Wait until the fleet has settled. After `within_s`, add a problem and return False."""
         until = self.loop.time() + within_s
         while word := self.judge.apart():
             if self.loop.time() > until:
                 self.problems.append(f"not in order after {within_s:.0f} s: {word}")
-                return
+                return False
             await asyncio.sleep(STEP_S)
+        return True
 
 
-def run_seed(seed: int, options: Options | None = None, story: bool = False) -> Result:
+def run_seed(seed: int, options: Options | None = None, story: bool = False) -> ChurnResult:
     """Run one seed. Crashed, Deadlock, Stuck and failed assertions are returned in `problems`. With `story` the result
     has the first MAX_LINES events as `lines`."""
-    return Run(seed, options or Options(), story).run()
+    return ChurnRun(seed, options or Options(), story).run()

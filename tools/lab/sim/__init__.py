@@ -12,6 +12,7 @@ Runs:
     version_world    random schedules of that model
     machine_world    machines that found a cluster
     batch, object_batch    many seeds: totals of faults and safeguards
+    run              what the parts of one run share
     result, story, spell   the result of a run, and its events in words
     command          `atoll sim`
     hours, background      the progress of long runs, from a thread
@@ -21,6 +22,7 @@ Runs:
 
 Clients and faults:
     workload         clients that remember every answer
+    object_run       the values that clients of whole peers write, and their requests
     object_uploads   puts in parts, through several peers
     object_versions  clients of a bucket that keeps versions
     faults           what goes wrong, drawn from the seed
@@ -45,6 +47,7 @@ Judges:
     register_controls, object_controls, version_controls, founding_controls, backup_controls, chunk_controls    the lists
 
 What a peer gets in place of a machine:
+    machine          the one simulated machine: start, pause, crash, disk and clock
     loop, env        time; one process, which can pause, die and have a wrong clock
     network, belief  messages between peers; what gossip reports
     disk, extents    metadata rows; chunk bytes

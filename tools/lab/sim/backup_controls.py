@@ -176,8 +176,7 @@ async def clocks_ahead(world: BackupWorld) -> None:
     """An object is replaced, and the clocks of all peers jump an hour ahead."""
     await _replaced(world)
     for peer in world.cluster.peers:
-        assert peer.env is not None
-        peer.skew_s = peer.env.skew_s = peer.skew_s + 3600
+        peer.skew_s += 3600
     await asyncio.sleep(KEEP_S / 2)
 
 

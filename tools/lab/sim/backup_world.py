@@ -35,6 +35,7 @@ from tools.lab.sim.object_store import Store
 from tools.lab.sim.object_versions import VERSIONED
 from tools.lab.sim.object_world import LEFT_OUT, ObjectOptions, ObjectWorld
 from tools.lab.sim.result import Result
+from tools.lab.sim.run import end_watchers
 from tools.lab.sim.target import Change, File, MemoryStore
 
 NAME: Final = "offsite"
@@ -119,16 +120,14 @@ class BackupWorld(ObjectWorld):
                 journal_bytes=self.chance.choice((600, 1500, 1 << 20, 1 << 20)),
                 backlog=self.chance.choice((4, 1000, 1000)),
             )
-        self.target = MemoryStore(
-            self._true_us, random.Random(f"target {seed}"), self.chance.choice((5, 1000))
-        )
+        self.target = MemoryStore(self._true_us, self.stream("target"), self.chance.choice((5, 1000)))
         self.target.faults.delay_s = 0.02
         self.judge = BackupJudge(self.target, self.loop.time, self.values)
         self.target.watchers.append(self._target_changes)
         self.backups: dict[str, Backups] = {}
         self.views: dict[str, MemoryStore] = {}
         """The target as each peer's process reaches it."""
-        self._check_chance = random.Random(f"audit {seed}")
+        self._check_chance = self.stream("audit")
         self._added = asyncio.Event()
         self._keeps: list[tuple[float, int]] = [(0.0, options.keep_s or self.chance.choice(KEEPS_S))]
         """Each keep, and when the operator began to set it."""
@@ -251,14 +250,13 @@ class BackupWorld(ObjectWorld):
     # --- the operator
 
     async def _add(self) -> None:
-        newest, keep_s = self.cluster.newest(), self._keeps[0][1]
-        assert newest is not None
+        cluster_id, keep_s = self.cluster.epoch.cluster_id, self._keeps[0][1]
         await found(
             self.target,
             PLAIN,
             backup_id=NAME,
             salt=SALT,
-            cluster=newest.cluster_id,
+            cluster=cluster_id,
             generation=0,
             keep_s=keep_s,
         )
@@ -277,7 +275,7 @@ class BackupWorld(ObjectWorld):
                 await peer.request(lambda: change(self.backups[peer.name]))  # noqa: B023 - called at once
                 self._backup = backup
                 return
-            await self.pause()
+            await asyncio.sleep(0.1)
 
     async def set_keep(self, keep_s: int) -> None:
         """Change the keep, first at the target, as `atoll backup add` does."""
@@ -287,7 +285,7 @@ class BackupWorld(ObjectWorld):
             with contextlib.suppress(AtollError):
                 await (await Marks.read(self.target)).set_keep(self.target, keep_s)
                 break
-            await self.pause()
+            await asyncio.sleep(0.1)
         await self._set(self._backup._replace(keep_s=keep_s))
         # A pruning that is under way may go on with the keep that it began with.
         is_longer = keep_s > self._keeps[-1][1]
@@ -310,10 +308,7 @@ class BackupWorld(ObjectWorld):
         if self._audited:
             watchers.append(self.loop.create_task(self._keep_checking_inventory(), name="inventory checks"))
         await super()._main()
-        for watcher in watchers:
-            if watcher.done():
-                watcher.result()
-            watcher.cancel()
+        end_watchers(watchers)
         if self._audited:
             await self._take_a_record()
 

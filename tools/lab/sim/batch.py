@@ -10,10 +10,11 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass, field
-from functools import partial
-from typing import Protocol, TypeVar
+from itertools import repeat
+from typing import TypeVar
 
 from tools.lab.sim.faults import AWAY, FAULTS
+from tools.lab.sim.result import Result
 
 ENOUGH_SEEDS = 50  # from here on, a zero is a failure
 
@@ -31,29 +32,32 @@ EXPECTED_FAULTS = (
     "unacknowledged commit survived",
 )
 
-EXPECTED_SAFEGUARDS = {
+COMMON_SAFEGUARDS = {
     "conflict refused": "a request was refused because of a promise or a newer ballot",
     "identities": "owners disagreed, and a read had its answer chosen first",
     "answer waited for a commit": "a read waited for a pending commit",
-    "bound extensions": "H was raised durably before a promise beyond it",
     "abstained": "a peer without confirmed identity, or with a bad row, did not vote",
     "amnesia detected": "a peer on an old copy of its disk was refused",
     "change refused": "a change of the ring was not begun beside another, or left too few peers",
     "joint": "a request needed a majority of the old and of the new owners",
     "partitions or rows merged": "a new owner took a partition over",
-    "partitions or rows settled": "old owners differed on a row, and its value was accepted again",
     "partitions or rows discarded": "rows of a partition that is not owned any more were forgotten",
     "removed by itself": "a member that was dead for long was removed automatically",
     "removal held back": "a dead member stayed: too few would be left, or a majority is lost, or another change comes first",
-    "dead counted anew": "a peer that was paused, or saw no majority, began again to count how long others are dead",
-    "dead answered": "a member that was believed dead answered a call, and stayed",
     "came back removed": "a peer that had been removed while it was away found that out and stopped",
     "full disk refused": "a full disk refused a write without changing anything",
     "overload refused": "an owner with too many writes queued took no more",
+    "stale epoch refused": "an older epoch's request was refused",
+}
+"""Those that runs of whole peers expect, too."""
+EXPECTED_SAFEGUARDS = COMMON_SAFEGUARDS | {
+    "bound extensions": "H was raised durably before a promise beyond it",
+    "partitions or rows settled": "old owners differed on a row, and its value was accepted again",
+    "dead counted anew": "a peer that was paused, or saw no majority, began again to count how long others are dead",
+    "dead answered": "a member that was believed dead answered a call, and stayed",
     "by_index": "a listing went by the owners' indexes of keys",
     "doubtful_shards": "a listing asked a majority for rows because digests differed",
     "damaged rows met": "a row that fails its checksum took no part",
-    "stale epoch refused": "an older epoch's request was refused",
     "gate refused": "an owner refused a generation older than its gate's",
     "old generation refused": "a write under a configuration that is over did not happen",
     "hedges": "a slow owner was passed over",
@@ -61,24 +65,6 @@ EXPECTED_SAFEGUARDS = {
 }
 
 
-class SeedResult(Protocol):
-    """The result of a run, of registers or of objects."""
-
-    seed: int
-    problems: list[str]
-    operations: int
-    virtual_s: float
-    faults: Counter[str]
-    safeguards: Counter[str]
-    outcomes: Counter[str]
-    lines: list[str]
-
-    @property
-    def ok(self) -> bool:
-        """Whether the run had no problem."""
-
-
-R = TypeVar("R", bound=SeedResult)
 Options = TypeVar("Options")
 
 
@@ -94,9 +80,9 @@ class Totals:
     faults: Counter[str] = field(default_factory=Counter)
     safeguards: Counter[str] = field(default_factory=Counter)
     outcomes: Counter[str] = field(default_factory=Counter)
-    bad: list[SeedResult] = field(default_factory=list)
+    bad: list[Result] = field(default_factory=list)
 
-    def add(self, result: SeedResult) -> None:
+    def add(self, result: Result) -> None:
         """Add one seed's counts to the totals, and keep its result in `bad` if it failed."""
         self.seeds += 1
         self.operations += result.operations
@@ -115,18 +101,12 @@ class Totals:
 
 
 def run_seeds(
-    seeds: Iterable[int], run: Callable[[int, Options], R], options: Options, jobs: int = 1
-) -> Iterator[R]:
+    seeds: Iterable[int], run: Callable[[int, Options], Result], options: Options, jobs: int = 1
+) -> Iterator[Result]:
     """The results of `run(seed, options)` in the order of the seeds. With `jobs` above 1, that many processes compute
     them, so `run` and `options` must be picklable."""
-    work = partial(_run, run, options)
     if jobs <= 1:
-        yield from map(work, seeds)
+        yield from map(run, seeds, repeat(options))
         return
     with ProcessPoolExecutor(jobs) as pool:
-        yield from pool.map(work, seeds)
-
-
-def _run(run: Callable[[int, Options], R], options: Options, seed: int) -> R:
-    """Call `run(seed, options)`. The seed comes last here, so that `partial` can bind the other arguments."""
-    return run(seed, options)
+        yield from pool.map(run, seeds, repeat(options))

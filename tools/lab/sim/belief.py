@@ -43,7 +43,7 @@ class Belief:
         """Update what each peer believes of the others, and report the changes to `on_news`. Then spread the newest
         epoch (`_spread`). Peers that are stopped, paused or not yet on the network learn nothing."""
         peers = self._cluster.peers
-        up = [peer for peer in peers if peer.env is not None and not peer.env.paused and self._listens(peer)]
+        up = [peer for peer in peers if peer.awake and peer.id in self._cluster.network.nodes]
         quiet = not self._cluster.network.cut and not self._silent and len(up) == len(peers)
         for peer in peers:
             if peer.starts != self._starts.get(peer.id) and peer in up:
@@ -98,24 +98,10 @@ class Belief:
                 self._on_news(other, new, "alive")
                 self._on_news(new, other, "alive")
 
-    def _listens(self, peer: SimPeer) -> bool:
-        """Whether the peer's process is attached to the network."""
-        return peer.id in self._cluster.network.nodes
-
     def _reaches(self, one: SimPeer, other: SimPeer, up: list[SimPeer]) -> bool:
         """Whether the two peers reach each other in both directions, directly or through a third one in `up`."""
-        cut = self._cluster.network.cut
-        if not cut:
-            return True
-
-        def direct(a: SimPeer, b: SimPeer) -> bool:
-            """Whether the link between two peers is cut in neither direction."""
-            return (a.id, b.id) not in cut and (b.id, a.id) not in cut
-
-        return direct(one, other) or any(direct(one, x) and direct(x, other) for x in up)
+        return self._cluster.network.connects(one.id, other.id, (third.id for third in up))
 
 
 def _tag(peer: SimPeer) -> int:
-    """The tag of the peer's present epoch."""
-    assert peer.replica is not None
-    return peer.replica.epochs.tag
+    return peer.live_replica.epochs.tag

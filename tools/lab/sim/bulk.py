@@ -83,8 +83,7 @@ class SimBulk:
 
     def listen(self, store: ChunkStore) -> None:
         """Serve the transfers of other peers."""
-        replica = self._peer.replica
-        assert replica is not None
+        replica = self._peer.live_replica
         replica.serve(Bulk, partial(self.serve, store))
         replica.serve(BulkPut, partial(self._put, store))
         replica.serve(BulkFragment, partial(self._get_fragment, store), votes=False)
@@ -171,9 +170,8 @@ class SimBulk:
             put: Put | holder.PutFragment
             more: dict[str, Any]
             if message.header[0] == holder.PUT_FRAGMENT:
-                assert self._peer.replica is not None
                 put = holder.decode_put(message.header)
-                name, more = holder.complete(put, lease, self._peer.replica.epoch), {"sum": put.sum}
+                name, more = holder.complete(put, lease, self._peer.live_replica.epoch), {"sum": put.sum}
             else:
                 put = _PUT(message.header)
                 name, more = put.name, {"instead_of": put.instead_of}

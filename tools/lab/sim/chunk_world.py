@@ -7,9 +7,7 @@ ever returns wrong bytes (P5). The segments' state machine never breaks one of i
 from __future__ import annotations
 
 import asyncio
-import random
 from collections import Counter
-from dataclasses import dataclass, field
 from typing import Any
 
 from blake3 import blake3
@@ -29,53 +27,39 @@ from peer.replication.fragments.names import fragment_name
 from peer.storage.records import Extent, pack_trailer
 from peer.storage.segments import InvariantError
 from tools.lab.sim.chunkfiles import SimChunkFiles, file_name
-from tools.lab.sim.disk import SimDisk, SimRows
-from tools.lab.sim.env import SimEnv
 from tools.lab.sim.files import SimFiles
 from tools.lab.sim.loop import VirtualLoop
-from tools.lab.sim.story import Story
+from tools.lab.sim.machine import Machine
+from tools.lab.sim.result import Result
+from tools.lab.sim.run import Run
 
 POWER = 8
+OPERATIONS = 400
 ROWS_LOST = 0.15
 """The share of crashes in which the rows are lost as well."""
 
 
-@dataclass
-class ChunkResult:
-    problems: list[str]
-    counts: Counter[str]
-    digest: str
-
-
-@dataclass
-class ChunkWorld:
+class ChunkWorld(Run):
     """The machine, the process on it, and what its clients know."""
 
-    seed: int
-    unsafe: frozenset[str] = frozenset()
-    operations: int = 400
-    problems: list[str] = field(default_factory=list)
-    counts: Counter[str] = field(default_factory=Counter)
-
-    def __post_init__(self) -> None:
-        """Create the event loop and a machine with an empty disk. No process runs yet."""
-        self.loop = VirtualLoop(limit_s=600)
-        self.rng = random.Random(f"chunks {self.seed}")
-        self.story = Story(self.loop.time)
-        self.disk = SimDisk()
+    def __init__(self, seed: int, unsafe: frozenset[str] = frozenset()) -> None:
+        super().__init__(seed, VirtualLoop(limit_s=600))
+        self.unsafe = unsafe
+        self.counts: Counter[str] = Counter()
+        self.rng = self.stream("chunks")
+        self.host = Machine(self, "peer", self.rng)
         self.files = SimFiles(self._later)
         self.acknowledged: dict[bytes, bytes] = {}  # name -> payload, not deleted
         self.done = 0
         self.adopting = False
 
-    def run(self) -> ChunkResult:
-        """Run the simulation to its end. A broken invariant or assertion in a task becomes a problem of the result. One
-        in a callback of the disk raises Crashed. A run that hangs raises Deadlock or Stuck."""
+    def run(self) -> Result:
+        """Run the simulation to its end. A broken invariant becomes a problem, too. The `outcomes` are the `counts`."""
         try:
-            self.loop.run(self._main())
-        except (InvariantError, AssertionError) as error:
-            self.problems.append(f"{type(error).__name__}: {error}")
-        return ChunkResult(self.problems, self.counts, self.story.digest())
+            self.simulate(self._main())
+        except InvariantError as error:
+            self.problems.append(f"InvariantError: {error}")
+        return self.result(self.done, self.counts)
 
     def _later(self, act: Any) -> None:
         """Run `act` after a random time, so that disk operations end in any order."""
@@ -84,9 +68,7 @@ class ChunkWorld:
 
     def _start(self) -> None:
         """Start a process on the machine's files and rows. Each row whose extent is lost adds a problem."""
-        self.env = SimEnv(self.loop, "peer", f"{self.seed} {self.counts['crash']}")
-        self.env.on_task_failure = lambda _, error: self.problems.append(f"{type(error).__name__}: {error}")
-        self.rows = SimRows(self.disk, self.env, self.rng, self.story)
+        self.env, self.rows = self.host.boot()
         named = named_extents(self.rows)
         adopting = self.adopting and "scrub_before_adoption" not in self.unsafe
         self.chunks = SimChunkFiles(self.files, named, adopting=adopting, unsafe=self.unsafe)
@@ -139,7 +121,7 @@ class ChunkWorld:
         """Let clients work until a crash, then check everything; repeat that until enough operations are done or a
         problem is found. If the last crash loses the rows, nothing is checked after it."""
         self._start()
-        while self.done < self.operations and not self.problems:
+        while self.done < OPERATIONS and not self.problems:
             if self.adopting:
                 await self._adopt()
             self._check_everything()
@@ -157,12 +139,11 @@ class ChunkWorld:
     def _crash(self) -> None:
         """Simulate a power loss, in some cases with the loss of all rows, and start the next process."""
         self.counts["crash"] += 1
-        self.env.kill()
-        self.rows.crash()
+        self.host.crash()
         self.files = self.files.crash(self.rng, self._later)
         if self.rng.random() < ROWS_LOST:
             for kind in BOTH:
-                self.disk.tables[kind.chunks].clear()
+                self.host.disk.tables[kind.chunks].clear()
             self.adopting = True
         self._start()
 
@@ -194,11 +175,8 @@ class ChunkWorld:
     async def _put(self, payload: bytes, fragment: bytes) -> None:
         """Store the bytes, then the row. Only then it counts as acknowledged."""
         name = fragment or blake3(payload).digest()
-        future = self.env.future()
         chunks = self.chunks
-        chunks.append(payload, lambda got: None if future.done() else future.set_result(got), fragment)
-        extent = await future
-        assert isinstance(extent, Extent)
+        extent = await self.env.answer(lambda done: chunks.append(payload, done, fragment))
         await self._commit(name, extent)
         chunks.machine.named(extent)
         self.acknowledged[name] = payload
@@ -252,13 +230,12 @@ class ChunkWorld:
         return None if row is None else decode_chunk_row(key, row)[1]
 
     async def _commit(self, name: bytes, extent: Extent | None) -> None:
-        """Write or delete a row, and wait until that is durable. Raises AssertionError if the commit fails."""
-        future, key = self.env.future(), chunk_key(name, POWER)
+        """Write or delete a row, and wait until that is durable."""
+        key = chunk_key(name, POWER)
         write = tables_of(name).chunks, key, None if extent is None else encode_chunk_row(key, LIVE, extent)
-        self.rows.commit([write], lambda error: None if future.done() else future.set_result(error))
-        assert await future is None
+        await self.env.answer(lambda done: self.rows.commit([write], done))
 
 
-def run_chunk_seed(seed: int) -> ChunkResult:
+def run_chunk_seed(seed: int) -> Result:
     """Run one seed of the chunk store."""
     return ChunkWorld(seed).run()

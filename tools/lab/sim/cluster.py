@@ -1,8 +1,7 @@
 """A cluster of simulated peers: each is a real Replica on a simulated machine that can be made to fail.
 
-A `SimPeer` is a machine: its disk and its clock outlive the processes that are started on it. What the process of a real
-peer does around its Replica is done here in the same order: start, wait for the identity to be confirmed, serve, and stop
-for good if its disk turns out to be an old copy.
+What the process of a real peer does around its Replica is done here in the same order: start, wait for the identity to be
+confirmed, serve, and stop for good if its disk turns out to be an old copy.
 """
 
 from __future__ import annotations
@@ -10,16 +9,15 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
 import msgpack
 
-from peer.errors import AtollError, Conflict, Full, Unavailable
+from peer.errors import AtollError, Conflict, Full, NotFound, Unavailable, UnknownOutcome
 from peer.jobs.workers import Workers
-from peer.replication import meta
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.agreement.levels import READS
 from peer.replication.healing.antientropy import AntiEntropy
@@ -27,21 +25,20 @@ from peer.replication.healing.departure import Departure, Removed
 from peer.replication.healing.eviction import Eviction
 from peer.replication.healing.indexing import Indexing
 from peer.replication.healing.transition import Transition
-from peer.replication.hints import Hints
 from peer.replication.messages import EPOCH_GET
 from peer.replication.quorum import Round
-from peer.replication.replica import Listeners, Replica
+from peer.replication.replica import Replica
 from peer.runtime import dispatch
 from ring.changes import joined
 from ring.epoch import Epoch
 from ring.members import LEAVING
-from tools.lab.sim import spell
-from tools.lab.sim.disk import DiskTraits, SimDisk, SimRows
+from tools.lab.sim import linear, spell
+from tools.lab.sim.disk import SimRows
 from tools.lab.sim.env import SimEnv
 from tools.lab.sim.founding import REPLICAS, founding_epoch, member
-from tools.lab.sim.loop import VirtualLoop
+from tools.lab.sim.machine import ReplicaMachine
 from tools.lab.sim.network import SimNetwork, Weather
-from tools.lab.sim.story import Story
+from tools.lab.sim.run import Run
 
 CLIENT_DELAY_S = 0.0005
 BAD_START_S = 10.0
@@ -62,28 +59,24 @@ class Gone(Unavailable):
     """The connection broke, or no answer came in time. The request may have taken effect or not."""
 
 
-class SimPeer:
-    """One machine, and the process that runs on it now, if there is one. `name` is for stories, `id` for protocols."""
+def outcome_of(error: AtollError) -> str:
+    """The outcome of `linear` that the error of a request stands for."""
+    if isinstance(error, UnknownOutcome | Gone):
+        return linear.UNKNOWN
+    if isinstance(error, NotFound):
+        return linear.ABSENT
+    contended = error.code == "ConditionalRequestConflict"
+    return linear.MISMATCH if isinstance(error, Conflict) and not contended else linear.FAILED
+
+
+class SimPeer(ReplicaMachine):
+    """A machine of a `Cluster`, to which clients send requests. Its member id never changes."""
 
     def __init__(self, cluster: Cluster, index: int, zone: str) -> None:
-        """Make machine number `index`, with an empty disk and a clock that is off by up to 0.1 s. No process runs yet."""
+        super().__init__(cluster.run, cluster.network, index)
         self.cluster = cluster
         self.member = replace(member(index), zone=zone)
-        self.name = self.member.name
-        self.rng = random.Random(f"machine {cluster.seed} {index}")
-        self.disk = SimDisk()
-        self.traits = DiskTraits()
-        self.skew_s = (self.rng.random() - 0.5) * 0.2
-        self.starts = 0
-        self.env: SimEnv | None = None
-        self.rows: SimRows | None = None
-        self.replica: Replica | None = None
-        self.serving = False
         self.refused = ""
-        self.hints: Hints | None = None
-        self.on_epoch: Callable[[Epoch], None] = lambda _: None
-        """Called with each new epoch that the process installs."""
-        self.transition: Transition | None = None
         self.eviction: Eviction | None = None
         self.removed = False  # removed from the ring for good
         self.evicted = False  # removed automatically, while it was dead
@@ -92,11 +85,6 @@ class SimPeer:
         self.destroyed: set[bytes] = set()
         """The keys of the references that faults have destroyed on its disk."""
         self._requests: dict[asyncio.Future[Any], None] = {}
-
-    @property
-    def id(self) -> str:
-        """The machine's member id, which never changes."""
-        return self.member.id
 
     def remembers(self, other: str) -> int:
         """The highest boot of member `other` that this machine has durably recorded; 0 if none."""
@@ -107,42 +95,23 @@ class SimPeer:
             else 0
         )
 
-    @property
-    def running(self) -> bool:
-        """Whether the peer has a process, even one that is paused or does not serve yet."""
-        return self.env is not None
-
-    def start(self, founding: Epoch | None = None) -> None:
-        """Start a process on this machine's disk. None may be running. Returns before it serves. `founding` is the
-        first epoch of a new ring; without it a peer that has no epoch joins. Raises Corrupt if a row of the meta table
-        is damaged."""
-        assert self.env is None, f"{self.name} runs already"
-        cluster = self.cluster
-        self.starts += 1
+    def _opened(self, env: SimEnv, rows: SimRows, replica: Replica) -> None:
         self.refused = ""
-        env = SimEnv(cluster.loop, self.name, f"{cluster.seed} {self.name} {self.starts}", self.skew_s)
-        env.on_task_failure = lambda name, error: cluster.task_failed(self, name, error)
-        self.env = env
-        self.rows = SimRows(self.disk, env, self.rng, cluster.story, self.traits)
-        meta.check(self.rows)
-        link = cluster.network.link(self.id, env)
-        listeners = Listeners(
-            lambda epoch: self.on_epoch(epoch), lambda error: cluster.stop_outdated(self, error), self._missed
-        )
-        replica = Replica(env, link, self.rows, self.id, listeners)
-        self.replica = replica
-        cluster.on_start(self)
-        cluster.story.event(self.name, f"starts, boot {replica.identity.boot}")
-        env.spawn(self._live(env, replica, founding), "life")
+        self.cluster.on_start(self)
+        self.run.story.event(self.name, f"starts, boot {replica.identity.boot}")
 
-    def _missed(self, member_id: str, row_key: bytes, ballot: bytes) -> None:
-        """Record a hint that a member missed a write, if this process keeps hints."""
-        if self.hints is not None:
-            self.hints.missed(member_id, row_key, ballot)
+    def _outdated(self, error: Amnesia) -> None:
+        self.run.story.safeguards["amnesia detected late"] += 1
+        self.run.story.event(self.name, "stops: it turns out to run on an old disk")
+        self.stop(str(error))
+
+    def _task_failed(self, name: str, error: BaseException) -> None:
+        if not isinstance(error, AtollError):  # that is the answer to some request
+            super()._task_failed(name, error)
 
     async def _live(self, env: SimEnv, replica: Replica, founding: Epoch | None) -> None:
-        """Found, join or rejoin the ring, have the identity confirmed, then serve and, if the cluster `heals`, start
-        the workers. Ends the process if its disk is an old copy, or if the ring has removed the peer meanwhile. The
+        """Found, join or rejoin the ring, have the identity confirmed, then serve and call the cluster's
+        `on_serving`. Ends the process if its disk is an old copy, or if the ring has removed the peer meanwhile. The
         peer checks for its removal only if eviction is on or it was leaving."""
         cluster = self.cluster
         while True:
@@ -171,16 +140,14 @@ class SimPeer:
             return self.stop(str(error))
         cluster.story.event(self.name, "serves")
         self.serving = True
-        cluster.on_serving(self)
-        if cluster.heals:
-            self._heal(env, replica)
-        return None
+        return cluster.on_serving(self)
 
-    def _heal(self, env: SimEnv, replica: Replica) -> None:
+    def heal(self) -> None:
         """Start the transition worker, anti-entropy if the cluster is `sweeping`, and eviction if it has
         `evict_after_s`. Replaces `on_epoch` with a listener that wakes the first two and watches for this peer's
         removal."""
-        assert self.rows is not None
+        assert self.env is not None and self.rows is not None
+        env, replica = self.env, self.live_replica
         workers = Workers(env, replica.notes, replica.throttle)
         transition = Transition(replica, self.rows, lambda gone: 0)
         sweep = AntiEntropy(
@@ -188,15 +155,14 @@ class SimPeer:
         )
         departure = Departure(replica, self._removed)
         workers.add(transition)
-        indexing = Indexing(
-            replica, self.rows
-        )  # some peers list from their rows for a while, beside others that do not
+        indexing = Indexing(replica, self.rows)
+        # Some peers list from their rows for a while, beside others that do not.
         env.call_later(self.rng.choice((0.0, 0.0, 0.0, 5.0)), partial(workers.add, indexing))
         if self.cluster.sweeping:
             workers.add(sweep)
         self.transition = transition
         if self.cluster.evict_after_s:
-            view = partial(believes_alive, self.cluster, self.id)
+            view = self.believes_alive
             self.eviction = Eviction(replica, view, self.cluster.evict_after_s)
             workers.add(self.eviction)
 
@@ -216,12 +182,7 @@ class SimPeer:
         try:
             if not seeds:
                 raise NotServing("no seed is up")
-            seed = seeds[self.rng.randrange(len(seeds))]
-            seed_replica = seed.replica
-            assert seed_replica is not None
-            epoch = await seed.request(
-                lambda: seed_replica.change_ring(lambda base: joined(base, self.member))
-            )
+            epoch = await self.rng.choice(seeds).change_ring(lambda base: joined(base, self.member))
             await replica.epochs.install(epoch)
         except Conflict as error:
             self.cluster.story.safeguards["change refused"] += 1
@@ -243,7 +204,7 @@ class SimPeer:
 
         def end() -> None:
             """Crash the process, unless it has ended already. Take a removed peer out of the cluster, and report that."""
-            if self.env is env and env is not None:
+            if self.env is env:
                 self.crash()
             if self.removed and self in self.cluster.peers:
                 self.cluster.peers.remove(self)
@@ -252,16 +213,10 @@ class SimPeer:
         self.cluster.loop.call_soon(end)
 
     def crash(self) -> None:
-        """End the process as in a power loss: queued commits are lost, and one that is being written may survive. Its
-        counters are added to the cluster's, and its open requests fail with Gone. A process must be running."""
-        assert self.env is not None and self.rows is not None
+        """Also add the counters of the process to the cluster's, and fail its open requests with Gone."""
         self.cluster.collect(self)
-        self.env.kill()
-        self.rows.crash()
-        self.cluster.network.died(self.id)
-        self.env = self.rows = self.replica = self.hints = self.transition = self.eviction = None
-        self.on_epoch = lambda _: None
-        self.serving = False
+        super().crash()
+        self.eviction = None
         requests, self._requests = self._requests, {}
         for answer in requests:
             if not answer.done():
@@ -298,6 +253,18 @@ class SimPeer:
             return await answer
         finally:
             timer.cancel()
+
+    async def change_ring(self, change: Callable[[Epoch], Epoch]) -> Epoch:
+        """Ask this peer, which must be running, for a change of the ring. Raises like `request`."""
+        epoch: Epoch = await self.request(partial(self.live_replica.change_ring, change))
+        return epoch
+
+    def believes_alive(self, other: str) -> bool:
+        """Whether member `other` runs, is not paused, and is reached, directly or through a third peer. Pairs in
+        `doubted` are believed dead in any case."""
+        up = {peer.id for peer in self.cluster.peers if peer.awake}
+        doubted = (self.id, other) in self.network.doubted
+        return not doubted and other in up and self.network.connects(self.id, other, up)
 
     def _watched(self, replica: Replica) -> Callable[[str, list[Any], Callable[[Any], None]], None]:
         """The replica's message handler, wrapped to count refusals (`spell.REFUSALS`) and delayed answers to
@@ -336,20 +303,15 @@ class SimPeer:
 class Cluster:
     """All machines of one run. It begins with `peers` machines that do not run yet; `found` starts them."""
 
-    def __init__(
-        self, loop: VirtualLoop, story: Story, seed: int, peers: int,
-        chunk_bytes: int = 4 << 20, disks: int = 1,
-    ) -> None:  # fmt: skip
+    def __init__(self, run: Run, peers: int, chunk_bytes: int = 4 << 20, disks: int = 1) -> None:
         """Create the network and the machines. `chunk_bytes` is the chunk size of the ring that `found` makes. With
         `disks`, each of `peers` is a zone of so many."""
         self.disks = disks
-        self.loop = loop
+        self.run = run
+        self.loop, self.story, self.failures = run.loop, run.story, run.problems
         self.chunk_bytes = chunk_bytes
-        self.story = story
-        self.seed = seed
-        self.network = SimNetwork(loop, random.Random(f"network {seed}"), story)
+        self.network = SimNetwork(run.loop, run.stream("network"), run.story)
         self.level = READS  # with which it is founded
-        self.heals = True  # peers run the workers that heal registers
         self.evict_after_s = 0.0  # seconds after which a dead member is removed automatically; 0: never
         # Whether anti-entropy runs; directed schedules need differences that it would repair.
         self.sweeping = True
@@ -359,14 +321,13 @@ class Cluster:
         self.peers: list[SimPeer] = []
         for _ in range(peers * disks):
             self.add()
-        self.failures: list[str] = []
         self.counts: Counter[str] = Counter()
         self.on_start: Callable[[SimPeer], None] = lambda peer: None
         """Called for each new process, once its replica exists and before anything runs."""
         self.on_removed: Callable[[SimPeer], None] = lambda peer: None
         """Called for each peer that finds out that it is no longer in the ring, and ends."""
-        self.on_serving: Callable[[SimPeer], None] = lambda peer: None
-        """Called for each process that begins to serve."""
+        self.on_serving: Callable[[SimPeer], None] = SimPeer.heal
+        """Starts the workers of each process that begins to serve."""
 
     def add(self, zone: str = "") -> SimPeer:
         """Add a machine with an empty disk. By default each `disks` in a row share a zone."""
@@ -383,24 +344,65 @@ class Cluster:
         )
 
     @property
+    def epoch(self) -> Epoch:
+        """The newest epoch, where a running peer must have one."""
+        newest = self.newest()
+        assert newest is not None
+        return newest
+
+    def members(self) -> list[SimPeer]:
+        """The machines that the newest epoch contains; in a joint epoch only the new members count."""
+        newest = self.newest()
+        return [peer for peer in self.peers if newest and newest.member(peer.id) is not None]
+
+    def is_out(self, peer: SimPeer) -> bool:
+        """Whether the newest epoch is final and does not have this peer."""
+        return self.whole and self.epoch.member(peer.id) is None
+
+    def any_serving(self, rng: random.Random) -> SimPeer:
+        """A random machine; one that serves, if there is any."""
+        return rng.choice([peer for peer in self.peers if peer.serving] or self.peers)
+
+    @property
     def whole(self) -> bool:
         """Whether no change of the ring is under way, as far as the running peers know. False if no running peer has an
         epoch."""
         newest = self.newest()
         return newest is not None and newest.kind == "final"
 
+    @property
+    def ready(self) -> bool:
+        """Whether all peers serve, and no change of the ring is under way."""
+        return all(peer.serving for peer in self.peers) and self.whole
+
+    async def until_serving(
+        self, most_s: float, excused: Callable[[SimPeer], bool] = lambda _: False
+    ) -> bool:
+        """After the faults, wait until the ring is final and all peers serve that are not `excused`. After `most_s`, add
+        a failure and return False."""
+        until_s = self.loop.time() + most_s
+        while True:
+            expected = (peer for peer in self.peers if not excused(peer))
+            down = [f"{peer.name} ({peer.refused or 'starting'})" for peer in expected if not peer.serving]
+            if not down and self.whole:
+                return True
+            await asyncio.sleep(0.1)
+            if self.loop.time() > until_s:
+                late = ", ".join(down) or "the ring"
+                self.failures.append(f"not serving {most_s:.0f} s after the last fault: {late}")
+                return False
+
     async def found(self) -> None:
         """Found the ring on the first peer, and let the others join through any peer. In most runs the network is bad
         at first, for up to BAD_START_S. Returns when all peers serve and the epoch is final."""
         if self.network.rng.random() < 0.7:
             self.network.weather = Weather(loss=0.15, duplicate=0.1, straggle=0.2, straggle_s=0.5)
-        self.peers[0].start(
-            replace(founding_epoch(self.peers[0].member, self.chunk_bytes), format_level=self.level)
-        )
+        epoch = founding_epoch(self.peers[0].member)
+        self.peers[0].start(replace(epoch, chunk_bytes=self.chunk_bytes, format_level=self.level))
         for peer in self.peers[1:]:
             peer.start()
         until = self.loop.time() + BAD_START_S
-        while not (all(peer.serving for peer in self.peers) and self.whole):
+        while not self.ready:
             if self.loop.time() > until:
                 self.network.weather = Weather()
             await asyncio.sleep(0.05)
@@ -418,16 +420,11 @@ class Cluster:
         """The machine with this member id. Raises StopIteration if it is not, or no longer, in `peers`."""
         return next(peer for peer in self.peers if peer.id == member_id)
 
-    def stop_outdated(self, peer: SimPeer, error: Amnesia) -> None:
-        """A serving peer has learned from others that its disk is an old copy. Stop it."""
-        self.story.safeguards["amnesia detected late"] += 1
-        self.story.event(peer.name, "stops: it turns out to run on an old disk")
-        peer.stop(str(error))
-
-    def task_failed(self, peer: SimPeer, name: str, error: BaseException) -> None:
-        """Record a task's error as a failure of the run. An AtollError is ignored: it is the answer to some request."""
-        if not isinstance(error, AtollError):
-            self.failures.append(f"{peer.name}: task {name} ended with {error!r}")
+    def lose(self, peer: SimPeer) -> None:
+        """Crash a machine for good. The ring is not told."""
+        peer.crash()
+        peer.removed = True
+        self.peers.remove(peer)
 
     def collect(self, peer: SimPeer) -> None:
         """Add the counters of the peer's process, if it has one, to `counts`. A second call counts them again."""
@@ -447,22 +444,11 @@ class Cluster:
         self.counts["damaged rows met"] += replica.acceptor.damaged
 
 
-def believes_alive(cluster: Cluster, viewer: str, other: str) -> bool:
-    """Whether `viewer` believes `other` alive: `other` runs, is not paused, and the two reach each other, directly or
-    through a third peer. Pairs in `doubted` are believed dead in any case."""
-    if (viewer, other) in cluster.network.doubted:
-        return False
-    up = {peer.id for peer in cluster.peers if peer.env is not None and not peer.env.paused}
-    cut = cluster.network.cut
-
-    def linked(one: str, two: str) -> bool:
-        """Whether the link between two members is cut in neither direction."""
-        return (one, two) not in cut and (two, one) not in cut
-
-    thirds = up - {viewer, other}
-    return other in up and (
-        linked(viewer, other) or any(linked(viewer, third) and linked(third, other) for third in thirds)
-    )
+def links_between(ones: Iterable[SimPeer], others: Sequence[SimPeer]) -> set[tuple[str, str]]:
+    """The links from each of `ones` to each of `others` that is not among them, and back, as `SimNetwork.cut` has them."""
+    ids = {one.id for one in ones}
+    pairs = {(one, other.id) for one in ids for other in others if other.id not in ids}
+    return pairs | {(other, one) for one, other in pairs}
 
 
 def was_leaving(replica: Replica) -> bool:

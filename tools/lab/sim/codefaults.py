@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
-from typing import Any
 
 from ring.changes import drained, undrained, with_code
 from ring.code import Code
@@ -22,17 +20,9 @@ LEAST_BYTES = 32
 class CodeFaults(MachineFaults):
     """The faults of `MachineFaults`, and those of codes."""
 
-    def actions(self) -> dict[str, Callable[[], Coroutine[Any, Any, None]]]:
-        return super().actions() | {
-            "code changes": self.code_changes,
-            "peer stays drained": self.stays_drained,
-            "disk at its floor": self.is_at_floor,
-            "holders lost": self.lose_holders,
-        }
-
     async def code_changes(self) -> None:
         """Set a code that fits the ring, or now and then none. Wide codes and those with the present k are preferred."""
-        newest, rng = self._cluster.newest(), self._n.rng
+        newest, rng = self.cluster.newest(), self.rng
         if newest is None:
             return
         before = newest.code
@@ -40,74 +30,74 @@ class CodeFaults(MachineFaults):
         weights = [code.width * (2 if before and code.k == before.k else 1) for code in codes]
         code = None if not codes or (before and rng.random() < 0.25) else rng.choices(codes, weights)[0]
         if code != before and await self.set_code(code):
-            self._n.note("code changes", None, f"from {before} to {code}")
+            self.note("code changes", None, f"from {before} to {code}")
             if before is not None:
                 how = "off" if code is None else "another m" if code.k == before.k else "another k"
-                self._cluster.story.faults[f"code: {how}"] += 1
+                self.cluster.story.faults[f"code: {how}"] += 1
 
     async def set_code(self, code: Code | None) -> bool:
         """Whether the change was decided. It is given up if some chunk has more damage than the code would survive."""
 
         def change(base: Epoch) -> Epoch:
-            assert self._n.survival is not None
-            if code is not None and not self._n.survival.admits(code):
+            assert self.survival is not None
+            if code is not None and not self.survival.admits(code):
                 return base
             if code is not None:
-                self._cluster.least_parity = min(self._cluster.least_parity, code.m)
+                self.cluster.least_parity = min(self.cluster.least_parity, code.m)
             return with_code(base, code, least_bytes=LEAST_BYTES)
 
         return await self.change(change)
 
-    async def lose_holders(self) -> None:
+    async def holders_lost(self) -> None:
         """Set a code that needs every member, if there is one, and lose a machine or a peer as soon as that is allowed. So
         seats become vacant, which random removals seldom achieve."""
-        newest, faults = self._cluster.newest(), self._cluster.story.faults
+        newest, faults = self.cluster.newest(), self.cluster.story.faults
         codes = [code for code in CODES if newest is not None and code.width == _active(newest)]
         if codes:
-            await self.set_code(self._n.rng.choice(codes))
+            await self.set_code(self.rng.choice(codes))
         before = faults["machine removed"] + faults["peer removed"]
         for tried in range(TRIES):
             await asyncio.sleep(0.5)
             await (
-                self.machine_is_removed()
-                if self._cluster.disks > 1 and 2 * tried < TRIES
-                else self.is_removed()
+                self.machine_removed()
+                if self.cluster.disks > 1 and 2 * tried < TRIES
+                else self.peer_removed()
             )
             if faults["machine removed"] + faults["peer removed"] > before:
                 faults["holders lost"] += 1
                 return
 
-    async def stays_drained(self) -> None:
+    async def peer_stays_drained(self) -> None:
         """A peer is drained, and stays a member without partitions and seats: for a while, or for good."""
-        peer = self._n.peer()
+        peer = self.peer()
         if (
             self._may_spare(peer)
             and not self._busy
             and await self.change(lambda base: drained(base, peer.id))
         ):
-            self._n.note("peer stays drained", peer, "owns nothing")
-            if self._n.rng.random() < 0.5:
-                await asyncio.sleep(self._n.short_s(20))
+            self.note("peer stays drained", peer, "owns nothing")
+            if self.rng.random() < 0.5:
+                await asyncio.sleep(self.short_s(20))
                 await self.change(lambda base: undrained(base, peer.id))
 
-    async def is_at_floor(self) -> None:
+    async def disk_at_its_floor(self) -> None:
         """For a while a disk takes rows, and bytes only from coders."""
-        peer = self._n.peer()
-        self._n.note("disk at its floor", peer, "takes bytes only from coders")
+        peer = self.peer()
+        self.note("disk at its floor", peer, "takes bytes only from coders")
         disk = peer.disk  # the machine may have another disk by then
         disk.at_floor = True
-        await asyncio.sleep(1.0 + self._n.short_s(15))
+        await asyncio.sleep(1.0 + self.short_s(15))
         disk.at_floor = False
 
     async def fill_seats(self) -> None:
         """What an operator does about vacant seats: add machines, or switch the code off. Call it after all faults."""
-        newest = self._cluster.newest()
+        newest = self.cluster.newest()
         if newest is None or newest.code is None or (vacant := newest.code.width - _active(newest)) <= 0:
             return
-        self._n.note("seats vacant", None, f"{vacant} of {newest.code}")
-        if self._n.rng.random() < 0.5:
+        self.note("seats vacant", None, f"{vacant} of {newest.code}")
+        if self.rng.random() < 0.5:
             for _ in range(vacant):
-                self._cluster.add().start()
+                self.cluster.add().start()
         else:
             await self.set_code(None)
 

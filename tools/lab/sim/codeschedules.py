@@ -20,9 +20,9 @@ from tools.lab.sim import linear
 from tools.lab.sim.bulk import BULK_PUT
 from tools.lab.sim.cluster import SimPeer
 from tools.lab.sim.object_end import BUCKET
-from tools.lab.sim.object_world import CHUNK_BYTES, ObjectWorld
+from tools.lab.sim.object_run import CHUNK_BYTES
+from tools.lab.sim.object_world import ObjectWorld
 
-LOST = -1.0
 PATIENCE_S = 180.0
 
 
@@ -33,13 +33,7 @@ class Stage:
         self.world = world
         self.cluster = world.cluster
         self.peers = list(world.cluster.peers)
-        self.change = world.nemesis.ring.change
-
-    @property
-    def epoch(self) -> Epoch:
-        newest = self.cluster.newest()
-        assert newest is not None
-        return newest
+        self.change = world.nemesis.change
 
     async def until(self, reached: Callable[[], object], most_s: float = PATIENCE_S) -> None:
         await self.world.nemesis.until(lambda: bool(reached()), most_s)
@@ -47,17 +41,15 @@ class Stage:
 
     async def spread(self) -> None:
         """Wait until all running peers are in the same final epoch."""
-        await self.until(
-            lambda: (
-                self.cluster.whole
-                and all(
-                    peer.replica.epochs.current == self.epoch for peer in self.cluster.peers if peer.replica
-                )
-            )
-        )
+        cluster = self.cluster
+
+        def agree() -> bool:
+            return all(peer.replica.epochs.current == cluster.epoch for peer in cluster.peers if peer.replica)
+
+        await self.until(lambda: cluster.whole and agree())
 
     async def set_code(self, text: str) -> None:
-        assert await self.world.nemesis.ring.set_code(None if text == "off" else Code.parse(text))
+        assert await self.world.nemesis.set_code(None if text == "off" else Code.parse(text))
         await self.spread()
 
     async def put(self, key: str = "k0", content: int = 0, through: SimPeer | None = None) -> str:
@@ -118,7 +110,7 @@ class Stage:
 
     async def rotate_seats(self) -> None:
         """Give every holder the next index, so that all fragments are misplaced. Real changes do that to some."""
-        seats = self.epoch.seats
+        seats = self.cluster.epoch.seats
         assert seats is not None
         rotated = replace(seats, rows=tuple((row[-1], *row[:-1]) for row in seats.rows))
 
@@ -171,9 +163,8 @@ async def referred_without_a_holder(world: ObjectWorld) -> None:
     await stage.stored("2+1")
     await stage.stop(stage.peers[-1:])
     peer = stage.peers[0]
-    assert peer.replica is not None
     store, key = world.stores[peer.name].chunks.store.fragments, peer.disk.tables[FRAGMENTS.chunks].keys()[0]
-    with peer.replica.attempts.one() as attempt:
+    with peer.live_replica.attempts.one() as attempt:
         await world.stores[peer.name].chunks.refer_all(
             [key[4:]], attempt, store.references_of(key, 1)[0][1] or b""
         )
@@ -197,7 +188,7 @@ async def every_index_changes(world: ObjectWorld) -> None:
     stage = Stage(world)
     await stage.stored("2+1")
     await stage.rotate_seats()
-    await stage.until(lambda: not stage.epoch.unsettled)
+    await stage.until(lambda: not stage.cluster.epoch.unsettled)
 
 
 async def coded_without_a_holder(world: ObjectWorld) -> None:
@@ -309,8 +300,8 @@ async def put_during_an_aborted_join(world: ObjectWorld) -> None:
     """Three peers join, objects are put, and the join is aborted."""
     stage = Stage(world)
     await stage.stored("2+1")
-    seats, new = stage.epoch.seats, [stage.cluster.add() for _ in range(3)]
-    stage.cluster.network.rule = lambda sender, target, what: LOST if what == MERGED else None
+    seats, new = stage.cluster.epoch.seats, [stage.cluster.add() for _ in range(3)]
+    stage.cluster.network.lose(lambda sender, target, what: what == MERGED)
     assert await stage.change(lambda base: admitted(base, [Arrival(peer.member) for peer in new]))
     for peer in new:
         peer.start()
@@ -318,7 +309,7 @@ async def put_during_an_aborted_join(world: ObjectWorld) -> None:
     await asyncio.sleep(3.0)
     for content, key in enumerate(world.keys, 1):
         assert await stage.put(key, content) == linear.OK
-    joint = stage.epoch
+    joint = stage.cluster.epoch
     assert await stage.change(lambda base: aborted(replace(base, seats=seats)) if base == joint else base)
     assert world.margins is not None
     for peer in new:

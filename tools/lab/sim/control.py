@@ -11,8 +11,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from unittest.mock import patch
+
+from tools.lab.sim.result import Result
 
 
 @dataclass(frozen=True)
@@ -61,8 +63,8 @@ class Control:
     name: str
     breaks: str
     replaced: Sequence[Replaced]
-    simulate: Callable[..., Any]
-    """(seed, story=...) -> a result with `problems`."""
+    simulate: Callable[..., Result]
+    """(seed, story=...)"""
     seeds: int
     """If so many seeds do not notice, the control has failed."""
     shows: tuple[str, ...] = ("",)
@@ -75,7 +77,7 @@ class Control:
             undo.enter_context(patch.object(one.owner, one.name, one.by))
         return undo
 
-    def run(self, seed: int, unsafe: bool, story: bool = False, **more: bool) -> Any:
+    def run(self, seed: int, unsafe: bool, story: bool = False, **more: bool) -> Result:
         """Run one seed: without the safeguard if `unsafe`, otherwise with it."""
         with self.removed() if unsafe else ExitStack():
             return self.simulate(seed, story=story, **more)

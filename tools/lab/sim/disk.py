@@ -46,6 +46,14 @@ class DiskTraits:
     queue_hard: int = 65536
 
 
+def flipped(data: bytes, rng: random.Random) -> bytes:
+    """The bytes with one random bit flipped, unless there are none."""
+    damaged = bytearray(data)
+    if damaged:
+        damaged[rng.randrange(len(damaged))] ^= 1 << rng.randrange(8)
+    return bytes(damaged)
+
+
 class OrderedRows(dict[Any, bytes]):
     """One table: a dict whose keys, values and items are lists in key order."""
 
@@ -183,10 +191,7 @@ class SimDisk:
         if not rows:
             return None
         key = rows.keys()[rng.randrange(len(rows))]
-        value = bytearray(rows[key])
-        if value:
-            value[rng.randrange(len(value))] ^= 1 << rng.randrange(8)
-            rows[key] = bytes(value)
+        rows[key] = flipped(rows[key], rng)
         return key  # type: ignore[no-any-return]
 
 

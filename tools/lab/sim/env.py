@@ -39,10 +39,7 @@ class Timer(loop.Timer):
     def cancel(self) -> None:
         """Prevent the callback from running, even if it is due already or held back by a pause."""
         self.callback = None
-        if self.todo is not None:
-            self.todo = None
-            if self.loop is not None:
-                self.loop.cancelled += 1
+        super().cancel()
 
 
 class SimEnv:
@@ -106,6 +103,14 @@ class SimEnv:
     def spawn_loop(self, run: Callable[[], Coroutine[Any, Any, Any]], name: str) -> asyncio.Task[Any]:
         """Run it once, so that a bug in the software fails the run."""
         return self.spawn(run(), name)
+
+    async def answer(self, ask: Callable[[Callable[[Any], None]], object]) -> Any:
+        """Call `ask` with a callback, and wait for the first value that this gets. An AtollError is raised."""
+        future = self.future()
+        ask(lambda got: None if future.done() else future.set_result(got))
+        if isinstance(got := await future, AtollError):
+            raise got
+        return got
 
     async def sleep(self, seconds: float) -> None:
         """Sleep in virtual time. If the peer is paused at the end, sleep on until it resumes."""

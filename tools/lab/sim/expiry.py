@@ -7,9 +7,11 @@ worker pauses between looking at an object and deleting it, as a real peer may a
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
 
-from peer.errors import AtollError, Conflict, NotFound, UnknownOutcome
+from peer.errors import AtollError, UnknownOutcome
 from peer.jobs.clocks import AGREE_S
 from peer.objects.conditions import Conditions
 from peer.objects.heads import Bucket, Head
@@ -19,6 +21,7 @@ from peer.objects.store import Objects
 from peer.replication.env import RowStore
 from peer.replication.replica import Replica
 from tools.lab.sim import linear, versioned
+from tools.lab.sim.cluster import outcome_of
 from tools.lab.sim.env import WALL_START_S
 from tools.lab.sim.linear import Op
 
@@ -56,35 +59,37 @@ class Expiry:
         if self.judges_time and early_s > 2 * AGREE_S:
             self.problems.append(f"CLOCK-2 broken: {who} lets {key.decode()} expire {early_s:,.0f} s early")
 
-    def begins(self, who: str, key: bytes, head: Head) -> int:
-        """Record that a peer begins to delete an object on the condition that it still is `head`. The outcome is
-        UNKNOWN until `ends`. Returns the number that `ends` needs."""
-        now = self._now()
+    @contextmanager
+    def deleting(self, who: str, key: bytes, head: Head) -> Iterator[None]:
+        """Record that the block deletes an object on the condition that it still is `head`, and how that ends."""
+        now, at = self._now(), len(self.operations)
         op = Op(who, linear.DELETE_IF_MATCH, key.decode(), now, now, linear.UNKNOWN, expect=head.content_type)
         self.operations.append(op)
-        return len(self.operations) - 1
+        try:
+            yield
+        except AtollError as error:
+            self.operations[at] = replace(op, end=self._now(), outcome=outcome_of(error))
+            raise
+        self.operations[at] = replace(op, end=self._now(), outcome=linear.OK)
 
-    def ends(self, number: int, outcome: str) -> None:
-        """Record the outcome of deletion `number`."""
-        op = self.operations[number]
-        self.operations[number] = Op(
-            op.client, op.kind, op.key, op.start, self._now(), outcome, expect=op.expect
-        )
-
-    def removes(self, who: str, key: bytes, expired: Conditions) -> int:
-        """Record that a peer begins to remove a version. Returns the number that `removed` needs."""
+    @contextmanager
+    def removing(self, who: str, key: bytes, expired: Conditions) -> Iterator[None]:
+        """Record that the block removes a version, and how that ends."""
         assert expired.judged is not None
-        name = expired.judged.version
-        act = versioned.Expire(name) if expired.old else versioned.Remove(name)
-        self.removals.append((key.decode(), versioned.Op(act, self._now(), client=who)))
-        return len(self.removals) - 1
-
-    def removed(self, number: int, done: bool) -> None:
-        """Record whether removal `number` succeeded (`done`) or failed without effect."""
-        key, op = self.removals[number]
-        # A removal without effect is replaced by one of a version that does not exist.
-        act = op.act if done else versioned.Remove("")
-        self.removals[number] = key, versioned.Op(act, op.start, self._now(), op.client)
+        name, at = expired.judged.version, len(self.removals)
+        op = versioned.Op(
+            versioned.Expire(name) if expired.old else versioned.Remove(name), self._now(), client=who
+        )
+        self.removals.append((key.decode(), op))
+        try:
+            yield
+        except AtollError as error:
+            if not isinstance(
+                error, UnknownOutcome
+            ):  # no effect, like the removal of a version that does not exist
+                self.removals[at] = key.decode(), replace(op, act=versioned.Remove(""), end=self._now())
+            raise
+        self.removals[at] = key.decode(), replace(op, end=self._now())
 
 
 class JudgedUpkeep(Upkeep):
@@ -105,32 +110,12 @@ class JudgedUpkeep(Upkeep):
         deletion's AtollError."""
         await self.env.sleep(PAUSE_S * self._chance.random())
         self._expiry.judge_time(self._who, key, head, self._day_s)
-        number = self._expiry.begins(self._who, key, head)
-        try:
+        with self._expiry.deleting(self._who, key, head):
             await super()._expire(bucket, key, head)
-        except AtollError as error:
-            if not isinstance(error, UnknownOutcome):
-                self._expiry.ends(number, _outcome(error))
-            raise
-        self._expiry.ends(number, linear.OK)
 
     async def _remove(self, bucket: Bucket, key: bytes, expired: Conditions) -> None:
         """Remove an expired version after a random pause, and record the outcome unless it is unknown. Raises the
         removal's AtollError."""
         await self.env.sleep(PAUSE_S * self._chance.random())
-        number = self._expiry.removes(self._who, key, expired)
-        try:
+        with self._expiry.removing(self._who, key, expired):
             await super()._remove(bucket, key, expired)
-        except AtollError as error:
-            if not isinstance(error, UnknownOutcome):
-                self._expiry.removed(number, False)
-            raise
-        self._expiry.removed(number, True)
-
-
-def _outcome(error: AtollError) -> str:
-    """The outcome of a deletion that raised `error`: ABSENT, MISMATCH or FAILED of `linear`."""
-    if isinstance(error, NotFound):
-        return linear.ABSENT
-    contended = error.code == "ConditionalRequestConflict"
-    return linear.MISMATCH if isinstance(error, Conflict) and not contended else linear.FAILED

@@ -9,20 +9,18 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Any
 
 from peer.replication.agreement.levels import READS
 from peer.replication.registers.index import INDEX_TABLE
 from ring.changes import upgraded
-from tools.lab.sim.cluster import Cluster, SimPeer
+from tools.lab.sim.cluster import Cluster, SimPeer, links_between
 from tools.lab.sim.codefaults import CODE_FAULTS, CodeFaults
 from tools.lab.sim.disk import DiskTraits
 from tools.lab.sim.founding import REPLICAS
 from tools.lab.sim.machinefaults import MACHINE_FAULTS
 from tools.lab.sim.network import Weather
-from tools.lab.sim.striking import Striking
 
 FAULTS = {
     "bad weather": 16,
@@ -70,8 +68,9 @@ class Climate:
     weights: dict[str, int] = field(default_factory=lambda: dict(FAULTS))
 
 
-class Nemesis(Striking):
-    """Begins random faults while `running`. `calm` ends all of them."""
+class Nemesis(CodeFaults):
+    """Begins random faults while `running`. `calm` ends all of them. A fault is the method of its name: "one-way cut" is
+    `one_way_cut`."""
 
     def __init__(self, cluster: Cluster, rng: random.Random, climate: Climate) -> None:
         """`climate` sets which faults occur, how often and for how long. None begins before `run`."""
@@ -79,7 +78,6 @@ class Nemesis(Striking):
         self.climate = climate
         self.running = True
         self.raise_gates: Callable[[], Awaitable[None]] | None = None
-        self.ring = CodeFaults(self)
         self._wrong_zone = ""
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -93,32 +91,7 @@ class Nemesis(Striking):
         drawn |= MACHINE_FAULTS if self.cluster.disks > 1 else {}
         drawn |= CODE_FAULTS if self.cluster.coding else {}
         kinds, weights = list(drawn), list(drawn.values())
-        actions: dict[str, Callable[[], Coroutine[Any, Any, None]]] = {
-            "bad weather": self.bad_weather,
-            "stragglers": self.stragglers,
-            "partition": self.partition,
-            "one-way cut": self.one_way_cut,
-            "reset": self.reset,
-            "crash": self.crash,
-            "crash beside a pause": self.crash_beside_a_pause,
-            "power loss": self.power_loss,
-            "pause": self.pause,
-            "clock jump": self.clock_jump,
-            "wrong clock": self.wrong_clock,
-            "slow disks": self.slow_disks,
-            "full disk": self.full_disk,
-            "short queue": self.short_queue,
-            "false suspicion": self.false_suspicion,
-            "old disk": self.old_disk,
-            "rotten row": self.rotten_row,
-            "damaged index": self.damaged_index,
-            "ring upgraded": self.ring_upgraded,
-            "gates raised": self.gates_raised,
-            "rotten chunk": self.rotten_chunk,
-            "rotten rows": self.rotten_rows,
-            "lost rows of chunks": self.lost_rows,
-            **self.ring.actions(),
-        }
+        actions = {kind: getattr(self, kind.replace(" ", "_").replace("-", "_")) for kind in kinds}
         while self.running:
             await asyncio.sleep(self.rng.expovariate(1 / self.climate.every_s))
             if not self.running:
@@ -143,8 +116,7 @@ class Nemesis(Striking):
         self.cluster.network.heal()
         for peer in self.cluster.peers:
             peer.disk.full = peer.disk.at_floor = False
-            if peer.env is not None and peer.env.paused:
-                peer.env.resume()
+            peer.resume()
             if not peer.running and not self.holds_back(peer):
                 peer.start()
 
@@ -182,10 +154,8 @@ class Nemesis(Striking):
         peers = self.cluster.peers[:]
         self.rng.shuffle(peers)
         split = self.rng.randint(1, len(peers) - 1)
-        pairs = {(a.id, b.id) for a in peers[:split] for b in peers[split:]}
-        cut = pairs | {(b, a) for a, b in pairs}
         names = " ".join(p.name for p in peers[:split]) + " | " + " ".join(p.name for p in peers[split:])
-        await self._cut("partition", cut, names)
+        await self._cut("partition", links_between(peers[:split], peers), names)
 
     async def one_way_cut(self) -> None:
         """Cut the link between two random peers in one direction, for a random time."""
@@ -219,7 +189,7 @@ class Nemesis(Striking):
     # --- machines
 
     async def crash(self) -> None:
-        """Crash a random peer, if it runs, and start it again after a random time if `_start_after` allows it."""
+        """Crash a random peer, if it runs, and start it again after a random time (`revive`)."""
         peer = self.peer()
         if peer.running:
             self.note("crash", peer, "loses what was not durable")
@@ -227,7 +197,7 @@ class Nemesis(Striking):
             await self._start_after(peer, self.short_s(4))
 
     async def power_loss(self) -> None:
-        """Crash all running peers at once, and start each again after a random time if `_start_after` allows it."""
+        """Crash all running peers at once, and start each again after a random time (`revive`)."""
         up = [peer for peer in self.cluster.peers if peer.running]
         self.note("power loss", None, "every machine at once")
         for peer in up:
@@ -235,11 +205,8 @@ class Nemesis(Striking):
         await asyncio.gather(*(self._start_after(peer, self.short_s(2)) for peer in up))
 
     async def _start_after(self, peer: SimPeer, delay_s: float) -> None:
-        """Start the peer after this delay, unless it runs, was removed, or another fault is swapping its disk or
-        removing it (`wrong_disk`)."""
         await asyncio.sleep(delay_s)
-        if not peer.running and not self.holds_back(peer) and not peer.removed:
-            peer.start()
+        self.revive(peer)
 
     async def pause(self, most_s: float = 6.0) -> None:
         """Pause the process of a random peer for a random time, then resume it. The time is at most `most_s`,
@@ -266,8 +233,6 @@ class Nemesis(Striking):
         jump_s = self.rng.choice([-1, 1]) * self.rng.choice([0.01, 1, 60, 3600])
         self.note("clock jump", peer, f"{jump_s:+} s")
         peer.skew_s += jump_s
-        if peer.env is not None:
-            peer.env.skew_s = peer.skew_s
 
     async def wrong_clock(self) -> None:
         """Set the clock of one machine, always the same, to the right time or far from it, with or without a restart."""
@@ -277,11 +242,8 @@ class Nemesis(Striking):
             if peer.member.zone == zone:
                 self.note("wrong clock", peer, f"{days:+} days")
                 peer.skew_s = days * 86_400.0
-                if peer.env is not None:
-                    peer.env.skew_s = peer.skew_s
-                    if restarts and not self.holds_back(peer):
-                        peer.crash()
-                        peer.start()
+                if restarts and peer.running and not self.holds_back(peer):
+                    peer.restart()
 
     # --- disks
 
@@ -334,14 +296,11 @@ class Nemesis(Striking):
         backup, starts = peer.disk.copy(), peer.starts
         await asyncio.sleep(0.5 + self.short_s(4))
         if peer.starts == starts:
-            if peer.running:
-                peer.crash()
-            peer.start()
+            peer.restart()
             await self.until(lambda: peer.serving, 5)
         await self.until(lambda: self._start_is_known(peer) or not peer.running, 10)
         confirmed = peer.serving and peer.starts > starts and self._start_is_known(peer)
-        if peer.running:
-            peer.crash()
+        peer.crash()
         if confirmed:
             right, peer.disk = peer.disk, backup
             self.note("old disk", peer, "comes back on a copy of its disk from an earlier start")
@@ -353,8 +312,7 @@ class Nemesis(Striking):
                     self.cluster.failures.append(
                         f"{peer.name} was let vote on an old copy of its disk at {self.cluster.loop.time():.3f}"
                     )
-                if peer.running:
-                    peer.crash()
+                peer.crash()
             peer.disk = right
             peer.doubtful = True
         self.wrong_disk = None
@@ -399,7 +357,7 @@ class Nemesis(Striking):
         newest = self.cluster.newest()
         if newest is not None and newest.format_level < READS:
             self.note("ring upgraded", None, f"to format level {READS}")
-            await self.ring.change(lambda base: upgraded(base, READS))
+            await self.change(lambda base: upgraded(base, READS))
 
     async def rotten_chunk(self) -> None:
         """On a random machine, flip a bit of a chunk that has a good copy elsewhere, if there is one. Does nothing in
@@ -421,7 +379,7 @@ class Nemesis(Striking):
             if key is not None:
                 self.note("rotten rows", peer, f"a bit of {key!r} of {table} flipped")
 
-    async def lost_rows(self) -> None:
+    async def lost_rows_of_chunks(self) -> None:
         """Crash a random machine, delete all its rows of chunks and references, and start it again (`_start_after`). It
         has to learn from its segments what it holds. Does nothing unless that machine runs, the cluster would survive
         its loss, and `wrong_disk` is None."""

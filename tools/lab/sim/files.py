@@ -14,11 +14,11 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 BLOCK_BYTES = 4096
 ZEROS = bytes(BLOCK_BYTES)
-OK = None
 Done = Callable[[Exception | None], None]
 
 
@@ -62,14 +62,14 @@ class SimFiles:
     def create(self, name: str, length: int, done: Done) -> None:
         """Create and preallocate. The bytes read as zeros. `done` gets FileExistsError if the file exists."""
 
-        def act() -> None:
-            """Add the file, unless it exists, and call `done`."""
+        def act() -> Exception | None:
+            """Add the file, unless it exists."""
             if name in self._files and not self._files[name].removed:
-                return done(FileExistsError(name))
+                return FileExistsError(name)
             self._files[name] = _File(length=length)
-            done(OK)
+            return None
 
-        self._when_alive(act)
+        self._end_later(act, done)
 
     def write(self, name: str, offset: int, data: bytes, done: Done) -> None:
         """Write whole blocks at a block boundary. They are readable once `done` runs. Until a sync covers them, a crash
@@ -84,15 +84,14 @@ class SimFiles:
             file.loose.setdefault(number, []).append(version)
 
         def act() -> None:
-            """Make the blocks readable, extend the file if they end beyond it, and call `done`."""
+            """Make the blocks readable, extend the file if they end beyond it."""
             self.writes += 1
             for number, version in versions.items():
                 version.order = self.writes
                 file.current[number] = version
             file.length = max(file.length, offset + len(data))
-            done(OK)
 
-        self._when_alive(act)
+        self._end_later(act, done)
 
     def punch(self, name: str, offset: int, length: int, done: Done) -> None:
         """Simulate punching a hole by writing zeros over the range, which must be whole blocks."""
@@ -105,7 +104,7 @@ class SimFiles:
         length = file.length
 
         def act() -> None:
-            """Make durable the blocks and the length that the sync covers, and call `done`."""
+            """Make durable the blocks and the length that the sync covers."""
             for number, version in covered.items():
                 if version.order > file.durable.get(number, NEVER_WRITTEN).order:
                     file.durable[number] = version
@@ -115,9 +114,8 @@ class SimFiles:
                 else:
                     file.loose.pop(number, None)
             file.durable_length = max(file.durable_length, length)
-            done(OK)
 
-        self._when_alive(act)
+        self._end_later(act, done)
 
     def sync_directory(self, done: Done) -> None:
         """Make durable the creations and removals that returned before this call (BLOCK-3)."""
@@ -125,40 +123,26 @@ class SimFiles:
         gone = [name for name, file in self._files.items() if file.removed]
 
         def act() -> None:
-            """Make durable the creations and removals that the sync covers, and call `done`."""
+            """Make durable the creations and removals that the sync covers."""
             for name in present:
                 if name in self._files:
                     self._files[name].named = True
             for name in gone:
                 if name in self._files and self._files[name].removed:
                     del self._files[name]
-            done(OK)
 
-        self._when_alive(act)
+        self._end_later(act, done)
 
     def remove(self, name: str, done: Done) -> None:
         """Remove the file, then call `done`. Until `sync_directory`, a crash may bring it back (BLOCK-3). Raises
         FileNotFoundError at once if there is none."""
         file = self._open(name)
-
-        def act() -> None:
-            """Mark the file as removed, and call `done`."""
-            file.removed = True
-            done(OK)
-
-        self._when_alive(act)
+        self._end_later(lambda: setattr(file, "removed", True), done)
 
     def truncate(self, name: str, length: int, done: Done) -> None:
         """Set the file's length in bytes, a multiple of BLOCK_BYTES. That is durable when `done` runs, without a sync."""
         assert length % BLOCK_BYTES == 0
-        file = self._open(name)
-
-        def act() -> None:
-            """Set the length durably, and call `done`."""
-            self._truncate(file, length)
-            done(OK)
-
-        self._when_alive(act)
+        self._end_later(partial(self._truncate, self._open(name), length), done)
 
     @staticmethod
     def _truncate(file: _File, length: int) -> None:
@@ -234,12 +218,6 @@ class SimFiles:
             raise FileNotFoundError(name)
         return file
 
-    def _when_alive(self, act: Callable[[], None]) -> None:
-        """Run `act` later, unless the machine has crashed by then."""
-
-        def run() -> None:
-            """Run `act`, unless the machine has crashed."""
-            if self.alive:
-                act()
-
-        self._later(run)
+    def _end_later(self, act: Callable[[], Exception | None], done: Done) -> None:
+        """Run `act` later and give its error to `done`, unless the machine has crashed by then."""
+        self._later(lambda: done(act()) if self.alive else None)

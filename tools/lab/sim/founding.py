@@ -9,7 +9,6 @@ from peer.replication.agreement.levels import READS
 from ring.epoch import Epoch
 from ring.members import Member
 from ring.placement import place
-from ring.table import Table
 
 PARTITION_POWER = 8
 REPLICAS = 3
@@ -23,24 +22,19 @@ def member(index: int) -> Member:
 
 
 @lru_cache(maxsize=64)
-def _table(previous: Table | None, members: tuple[Member, ...]) -> Table:
-    """The placement of partitions on `members`, starting from `previous`; cached."""
-    return place(previous, members, REPLICAS, PARTITION_POWER)
-
-
-def founding_epoch(first: Member, chunk_bytes: int = 4 << 20) -> Epoch:
-    """The first epoch of a cluster, of which `first` is the only member."""
+def founding_epoch(*members: Member, replicas: int = REPLICAS, power: int = PARTITION_POWER) -> Epoch:
+    """The first epoch of a cluster of these members."""
     return Epoch(
         generation=0,
         number=1,
         kind="final",
         cluster_id="a7" * 16,
-        members=(first,),
-        replicas=REPLICAS,
-        partition_power=PARTITION_POWER,
+        members=members,
+        replicas=replicas,
+        partition_power=power,
         format_level=READS,
-        chunk_bytes=chunk_bytes,
-        table=_table(None, (first,)),
+        chunk_bytes=4 << 20,
+        table=place(None, members, replicas, power),
         previous=None,
         root_access_key="",
         root_secret_key="",

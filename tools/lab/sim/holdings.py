@@ -1,9 +1,9 @@
-"""Reads from simulated disks which copies and fragments they hold, whatever their peers believe."""
+"""Reads from simulated disks which registers, copies and fragments they hold, whatever their peers believe."""
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import combinations
 from typing import NamedTuple
@@ -18,9 +18,12 @@ from peer.replication.chunks.rows import (
     decode_reference,
 )
 from peer.replication.fragments.names import COPY
+from peer.replication.keys import partition_in
+from peer.replication.value import BALLOT_SLICE
 from peer.storage.records import NAME_BYTES, Extent, unpack_trailer
 from ring.epoch import Epoch
-from tools.lab.sim.cluster import SimPeer
+from tools.lab.sim.cluster import Cluster, SimPeer
+from tools.lab.sim.damage import fails
 from tools.lab.sim.disk import SimDisk
 
 Form = tuple[int, int]
@@ -67,15 +70,30 @@ def holdings(peers: Iterable[SimPeer]) -> dict[tuple[int, bytes], list[Held]]:
             attempts: dict[bytes, dict[bytes, bool]] = {key: {} for key in peer.disk.tables[tables.chunks]}
             for key, row in peer.disk.tables[tables.refs].items():
                 of_chunk = attempts.setdefault(key[: tables.name_end], {})
-                of_chunk[key[tables.name_end :]] = False
-                with suppress(Corrupt):
-                    decode_reference(key, row)
-                    of_chunk[key[tables.name_end :]] = True
+                of_chunk[key[tables.name_end :]] = not fails(decode_reference, key, row)
             good = good_records(peer.disk, tables)
             for key, of_chunk in attempts.items():
                 name, form = split_key(key)
                 found[chunk_partition(key), name].append(Held(peer, form, key in good, of_chunk))
     return found
+
+
+def rows_apart(
+    cluster: Cluster, peers: Iterable[SimPeer], compared: Collection[str]
+) -> Iterator[tuple[int, str]]:
+    """(partition, what is wrong) for each of `peers` that holds registers which it does not own, and for each partition
+    whose owners hold different keys or ballots. Only owners in `compared` count."""
+    held: dict[int, dict[str, list[tuple[bytes, bytes]]]] = {}
+    for peer in peers:
+        for key, row in peer.disk.tables["rows"].items():
+            held.setdefault(partition_in(key), {}).setdefault(peer.id, []).append((key, row[BALLOT_SLICE]))
+    table = cluster.epoch.table
+    for at, holders in sorted(held.items()):
+        owners = table.owners(at)
+        for holder in sorted(holders.keys() - owners):
+            yield at, f"{cluster.names[holder]} holds rows of partition {at}, which it does not own"
+        if len({tuple(holders.get(owner, ())) for owner in owners if owner in compared}) > 1:
+            yield at, f"the owners of partition {at} hold different rows"
 
 
 def places(epoch: Epoch, partition: int, coded: bool) -> set[tuple[str | None, Form]]:

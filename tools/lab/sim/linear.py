@@ -25,6 +25,7 @@ import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from typing import Generic, TypeVar
 
 GET, SEEN, PUT, DELETE = "get", "seen", "put", "delete"
 PUT_IF_ABSENT, PUT_IF_MATCH, DELETE_IF_MATCH = "put-if-absent", "put-if-match", "delete-if-match"
@@ -40,6 +41,8 @@ MAX_STEPS = 2_000_000
 
 
 State = str | None  # a register's value
+Placed = TypeVar("Placed")
+Held = TypeVar("Held")
 
 
 class Undecided(Exception):
@@ -75,16 +78,15 @@ class Op:
         return f"[{self.start:.6f} {end}] {self.client}: {text} -> {answer}"
 
 
-@dataclass(frozen=True, slots=True)
-class Verdict:
+@dataclass(frozen=True)
+class Verdict(Generic[Placed, Held]):
     """If `ok`, `order` is one that explains every answer. Otherwise it is the longest order found, and none of the
     operations in `stuck` can follow it."""
 
     ok: bool
-    order: tuple[Op, ...]
-    state: State
-    stuck: tuple[Op, ...]
-    steps: int
+    order: tuple[Placed, ...]
+    state: Held
+    stuck: tuple[Placed, ...]
 
     def explain(self, last: int = 8) -> str:
         """The reason for a bad verdict: the `last` operations of the longest order, the value after it, and the
@@ -316,7 +318,7 @@ class _Search:
         return True
 
 
-def check_key(history: Iterable[Op], initial: State = None, max_steps: int = MAX_STEPS) -> Verdict:
+def check_key(history: Iterable[Op], initial: State = None, max_steps: int = MAX_STEPS) -> Verdict[Op, State]:
     """Verdict on the operations of one key, whose register held `initial` before them.
 
     Raises ValueError for a malformed operation, and Undecided after `max_steps` configurations.
@@ -327,10 +329,10 @@ def check_key(history: Iterable[Op], initial: State = None, max_steps: int = MAX
     search = _Search(ops, max_steps)
     ok = search.run(initial)
     order, state, stuck = search.best
-    return Verdict(ok, order, state, () if ok else stuck, search.steps)
+    return Verdict(ok, order, state, () if ok else stuck)
 
 
-def check(history: Iterable[Op], max_steps: int = MAX_STEPS) -> dict[str, Verdict]:
+def check(history: Iterable[Op], max_steps: int = MAX_STEPS) -> dict[str, Verdict[Op, State]]:
     """The verdict on each key. Linearizability is local: a history is linearizable if the history of each key is. All
     keys are absent at first. Raises ValueError for a malformed operation, and Undecided after `max_steps`
     configurations of one key."""

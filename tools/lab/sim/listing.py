@@ -128,7 +128,7 @@ def judge(history: Iterable[Op], pages: Sequence[PageSeen], keys: Iterable[str])
     return faults
 
 
-def _classify(key: str, ops: list[Op], listed: list[Op], together: Verdict) -> Fault:
+def _classify(key: str, ops: list[Op], listed: list[Op], together: Verdict[Op, str | None]) -> Fault:
     """The fault of a key whose `ops` and `listed`, the pages' reads, are not linearizable (the verdict `together`). Its
     kind is "P3" if `ops` alone are not, "P4" if one read of `listed` contradicts `ops`, and "order" if only several
     reads together do."""

@@ -13,7 +13,7 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, cast
 
@@ -32,13 +32,13 @@ from ring.changes import Arrival, ChangeRefused
 from ring.epoch import Epoch
 from ring.eviction import lost_majorities
 from ring.members import Member
-from ring.placement import place
 from tools.lab.sim.batch import Totals
 from tools.lab.sim.env import SimEnv
-from tools.lab.sim.founding import PARTITION_POWER, founding_epoch, member
+from tools.lab.sim.founding import founding_epoch
 from tools.lab.sim.loop import VirtualLoop
+from tools.lab.sim.machine import Machine
 from tools.lab.sim.result import Result
-from tools.lab.sim.story import Story
+from tools.lab.sim.run import Run
 
 PORT = 7402
 DISKS_MOST = 3
@@ -67,21 +67,24 @@ class Disk:
     epoch: Epoch | None = None
 
 
-@dataclass
-class Machine:
-    """A machine and its present process, if it has one."""
+class Founder(Machine):
+    """A machine with several disks, of which only `Disk` is modelled."""
 
-    host: str
-    disks: list[Disk]
-    entries: tuple[Entry, ...] = ()
-    terms: dict[str, str] = field(default_factory=lambda: {"--replicas": "3"})
-    away: list[Disk] | None = None
-    """Its former volumes, which may come back."""
-    noted: bool = False
-    """It has a note of having been a member, and its disks are not mounted."""
-    env: SimEnv | None = None
-    founding: Founding | None = None
-    said: str = ""
+    def __init__(self, run: Run, name: str, rng: random.Random) -> None:
+        super().__init__(run, name, rng)
+        self.disks = [Disk() for _ in range(rng.randint(1, DISKS_MOST))]
+        self.entries: tuple[Entry, ...] = ()
+        self.terms = {"--replicas": "3"}
+        self.away: list[Disk] | None = None
+        """Its former volumes, which may come back."""
+        self.noted = False
+        """It has a note of having been a member, and its disks are not mounted."""
+        self.founding: Founding | None = None
+        self.said = ""
+
+    def crash(self) -> None:
+        super().crash()
+        self.founding = None
 
     def member_at(self, port: int) -> Disk | None:
         """The disk whose peer listens at this port."""
@@ -89,26 +92,20 @@ class Machine:
         return self.disks[at] if self.env and at < len(self.disks) and self.disks[at].epoch else None
 
 
-class MachineWorld:
+class MachineWorld(Run):
     """One run."""
 
     def __init__(self, seed: int, story: bool = False) -> None:
-        self.seed = seed
-        self.rng = rng = random.Random(f"machines {seed}")
-        self.loop = VirtualLoop()
-        self.story = Story(self.loop.time, story)
-        self.machines = [
-            Machine(f"m{number}", [Disk() for _ in range(rng.randint(1, DISKS_MOST))])
-            for number in range(rng.choice((2, 3, 3, 3, 4)))
-        ]
-        entries = [(machine.host, PORT) for machine in self.machines]
+        super().__init__(seed, VirtualLoop(), story)
+        self.rng = rng = self.stream("machines")
+        self.machines = [Founder(self, f"m{number}", rng) for number in range(rng.choice((2, 3, 3, 3, 4)))]
+        entries = [(machine.name, PORT) for machine in self.machines]
         for machine in self.machines:
             machine.entries = tuple(rng.sample(entries, len(entries)))
         self.keeper = rng.choice(self.machines)
         self.differing = self._misconfigure()
         self.rings: dict[str, Epoch] = {}
         """Cluster id -> its newest ring, from when a disk holds one."""
-        self.problems: list[str] = []
         self.faulty = True
         self.strikes = rng.choice((0.0, 0.1, 0.3, 0.6))
         """The chance of a fault at a step of a founding: too short a moment for faults at random times."""
@@ -118,24 +115,20 @@ class MachineWorld:
         odd, draw = self.rng.choice(self.machines), self.rng.random()
         if draw < 0.05:
             odd.terms = {"--replicas": "2"}
-            self.story.fault("other options", odd.host, "--replicas 2")
+            self.story.fault("other options", odd.name, "--replicas 2")
         elif draw < 0.1 and len(self.machines) > 2:
-            without = self.rng.choice([one for one in odd.entries if one[0] != odd.host])
+            without = self.rng.choice([one for one in odd.entries if one[0] != odd.name])
             odd.entries = tuple(one for one in odd.entries if one != without)
-            self.story.fault("other list", odd.host, f"it lacks {without[0]}")
+            self.story.fault("other list", odd.name, f"it lacks {without[0]}")
         else:
             return False
         return True
 
     def run(self) -> Result:
         """Run and judge."""
-        self.loop.run(self._main())
+        self.simulate(self._main())
         members = sum(disk.epoch is not None for machine in self.machines for disk in machine.disks)
-        story, outcome = self.story, Counter({"founded" if self.rings else "not founded": 1})
-        return Result(
-            self.seed, self.problems, members, self.loop.now, story.digest(), story.faults, story.safeguards, outcome,
-            story.lines,
-        )  # fmt: skip
+        return self.result(members, Counter({"founded" if self.rings else "not founded": 1}))
 
     async def _main(self) -> None:
         for machine in self.machines:
@@ -152,10 +145,10 @@ class MachineWorld:
         while self.loop.now < FAULTY_S + CALM_S and not (self.problems or self._settled()):  # noqa: ASYNC110 - virtual time
             await asyncio.sleep(1.0)
         if not (self.problems or self._settled()):
-            waits = "; ".join(f"{one.host} is {one.said}" for one in self.machines if one.founding)
+            waits = "; ".join(f"{one.name} is {one.said}" for one in self.machines if one.founding)
             self.problems.append(f"some disks never become members: {waits}")
         for machine in self.machines:
-            self._stop(machine)
+            machine.crash()
 
     def _settled(self) -> bool:
         """Whether all disks are members, or never can be."""
@@ -164,9 +157,8 @@ class MachineWorld:
             return self.loop.now > FAULTY_S + 5
         accepted = {disk.accepted.cluster_id: disk.accepted for disk in disks if disk.accepted}
         if len(accepted) > 1 and self.story.faults["volumes back"]:
-            return (
-                True  # either epoch may be in force on volumes that are away: the machines say so, and wait
-            )
+            # Either epoch may be in force on volumes that are away: the machines say so, and wait.
+            return True
         rings = [*self.rings.values()] or [*accepted.values()] * (len(accepted) == 1)
         ids = {disk.id for disk in disks}
         lost = any(
@@ -177,60 +169,54 @@ class MachineWorld:
 
     # --- faults
 
-    def _strike(self, machine: Machine) -> None:
+    def _strike(self, machine: Founder) -> None:
         """Crash the machine, perhaps change its volumes, and start it again later."""
         if not self.faulty:
             return
-        self._stop(machine)
-        self.story.fault("crash", machine.host, "stops")
+        machine.crash()
+        self.story.fault("crash", machine.name, "stops")
         draw = self.rng.random()
         if machine.noted or (machine.away and draw < 0.15):
             self._bring_back(machine)
         elif draw < 0.6 and (machine is not self.keeper or any(disk.epoch for disk in machine.disks)):
             machine.noted = machine is self.keeper
             machine.away, machine.disks = machine.disks, [Disk() for _ in machine.disks]
-            self.story.fault("not mounted" if machine.noted else "volumes lost", machine.host, "is empty")
+            self.story.fault("not mounted" if machine.noted else "volumes lost", machine.name, "is empty")
         elif (
             draw < 0.7 and len(machine.disks) > 1 and (machine is not self.keeper or machine.disks[-1].epoch)
         ):
             machine.disks[0] = Disk()
-            self.story.fault("disk lost", machine.host, "its first disk is empty")
+            self.story.fault("disk lost", machine.name, "its first disk is empty")
         self.loop.call_later(
             self.rng.choice((0.01, 0.01, 1.0, 5.0)) * self.rng.random(), self._start, machine
         )
 
-    def _bring_back(self, machine: Machine) -> None:
+    def _bring_back(self, machine: Founder) -> None:
         assert machine.away is not None
-        self._stop(machine)
+        machine.crash()
         machine.disks, machine.away, machine.noted = machine.away, None, False
-        self.story.fault("volumes back", machine.host, "has its former disks")
+        self.story.fault("volumes back", machine.name, "has its former disks")
 
-    def _perhaps_strike(self, machine: Machine) -> None:
+    def _perhaps_strike(self, machine: Founder) -> None:
         if self.faulty and self.rng.random() < self.strikes:
             self.loop.call_later(0.004 * self.rng.random(), self._strike, machine)
 
     # --- a machine's process
 
-    def _start(self, machine: Machine) -> None:
-        if machine.env is None:
-            machine.env = env = SimEnv(self.loop, machine.host, f"{self.seed} {self.rng.random()}")
-            env.on_task_failure = lambda name, error: self.problems.append(f"{name} failed: {error!r}")
-            self.story.event(machine.host, "starts")
+    def _start(self, machine: Founder) -> None:
+        if not machine.running:
+            env, _ = machine.boot(f"{self.seed} {self.rng.random()}")
+            self.story.event(machine.name, "starts")
             env.spawn(self._serve(machine, env), "serve")
 
-    def _stop(self, machine: Machine) -> None:
-        if machine.env is not None:
-            machine.env.kill()
-        machine.env = machine.founding = None
-
-    async def _serve(self, machine: Machine, env: SimEnv) -> None:
+    async def _serve(self, machine: Founder, env: SimEnv) -> None:
         """What the supervisor and `entering.enter` do."""
         while new := {PORT + at: disk for at, disk in enumerate(machine.disks) if disk.epoch is None}:
-            held = [(machine.host, PORT + at) for at, disk in enumerate(machine.disks) if disk.epoch]
+            held = [(machine.name, PORT + at) for at, disk in enumerate(machine.disks) if disk.epoch]
             for disk in new.values():
                 disk.id = disk.id or f"{self.rng.getrandbits(64):016x}"
             members = tuple(
-                Member(disk.id, f"{machine.host}-{port}", machine.host, port, 1, 2, machine.host, 10**12)
+                Member(disk.id, f"{machine.name}-{port}", machine.name, port, 1, 2, machine.name, 10**12)
                 for port, disk in new.items()
             )
             me = Candidate(
@@ -250,30 +236,27 @@ class MachineWorld:
                     await env.sleep(0.002 * self.rng.random())
                     self._install(machine, disk, epoch)
 
-    def _say(self, machine: Machine, text: str) -> None:
+    def _say(self, machine: Founder, text: str) -> None:
         machine.said = text
-        self.story.event(machine.host, text)
+        self.story.event(machine.name, text)
 
     def _first_epoch(self, members: Sequence[Member]) -> Epoch:
-        replicas = min(3, len(members))
-        return replace(
-            founding_epoch(member(0)), cluster_id=f"{self.rng.getrandbits(128):032x}", members=tuple(members),
-            replicas=replicas, table=place(None, members, replicas, PARTITION_POWER),
-        )  # fmt: skip
+        epoch = founding_epoch(*members, replicas=min(3, len(members)))
+        return replace(epoch, cluster_id=f"{self.rng.getrandbits(128):032x}")
 
-    async def _keep(self, machine: Machine, env: SimEnv, disks: list[Disk], epoch: Epoch) -> None:
+    async def _keep(self, machine: Founder, env: SimEnv, disks: list[Disk], epoch: Epoch) -> None:
         for disk in disks:
             await env.sleep(0.002 * self.rng.random())
             disk.accepted = epoch
-        self.story.event(machine.host, f"accepts cluster {epoch.cluster_id[:6]}")
+        self.story.event(machine.name, f"accepts cluster {epoch.cluster_id[:6]}")
 
-    def _install(self, machine: Machine, disk: Disk, epoch: Epoch) -> None:
+    def _install(self, machine: Founder, disk: Disk, epoch: Epoch) -> None:
         disk.epoch, disk.accepted = epoch, None
-        self.story.event(machine.host, f"a disk enters cluster {epoch.cluster_id[:6]}, epoch {epoch.number}")
+        self.story.event(machine.name, f"a disk enters cluster {epoch.cluster_id[:6]}, epoch {epoch.number}")
         if epoch.cluster_id in self.rings:
             return
         if self.rings:
-            self.problems.append(f"{machine.host} holds a second cluster")
+            self.problems.append(f"{machine.name} holds a second cluster")
         if self.differing:
             self.problems.append("machines with different lists or options have founded a cluster")
         self.rings[epoch.cluster_id] = epoch
@@ -284,7 +267,7 @@ class MachineWorld:
 
     # --- the network
 
-    def send(self, sender: Machine, to: Entry, message: tuple[Any, ...], done: Reply) -> None:
+    def send(self, sender: Founder, to: Entry, message: tuple[Any, ...], done: Reply) -> None:
         """Deliver a message and its reply; either may be late or lost."""
         record = messages.decode(msgpack.unpackb(msgpack.packb(message)))
         proposal = isinstance(record, messages.Founding) and record.epoch is not None
@@ -297,7 +280,7 @@ class MachineWorld:
                 answer = msgpack.unpackb(msgpack.packb(answer))
             self._carry(partial(done, answer), 0.02)
 
-        receiver = next(one for one in self.machines if one.host == to[0])
+        receiver = next(one for one in self.machines if one.name == to[0])
         self._carry(partial(self._deliver, receiver, to[1], record, reply), self.late if proposal else 0.02)
 
     def _carry(self, arrive: Callable[[], None], late: float) -> None:
@@ -310,7 +293,7 @@ class MachineWorld:
         self.loop.call_later(delay_s, arrive)
         return None
 
-    def _deliver(self, machine: Machine, port: int, record: messages.Message, reply: Reply) -> None:
+    def _deliver(self, machine: Founder, port: int, record: messages.Message, reply: Reply) -> None:
         disk = machine.member_at(port)
         if machine.founding is not None and port == PORT:
             if isinstance(record, messages.Founding):
@@ -344,19 +327,11 @@ class _Caller:
     async def call_address(
         self, host: str, port: int, message: tuple[Any, ...], deadline_s: float
     ) -> list[Any]:
-        answer = self.env.future()
+        def ask(done: Reply) -> None:
+            self.env.call_later(deadline_s, partial(done, Unavailable("no answer in time")))
+            self.world.send(self.machine, (host, port), message, done)
 
-        def done(result: Any) -> None:
-            if not answer.done():
-                answer.set_result(result)
-
-        timer = self.env.call_later(deadline_s, partial(done, Unavailable("no answer in time")))
-        self.world.send(self.machine, (host, port), message, done)
-        result = await answer
-        timer.cancel()
-        if isinstance(result, AtollError):
-            raise result
-        return list(result)
+        return list(await self.env.answer(ask))
 
 
 @dataclass

@@ -85,8 +85,7 @@ class Margins:
     async def _acknowledge(
         self, peer: SimPeer, store: Callable[..., Awaitable[bytes | None]], what: Any, attempt: bytes, back: bytes
     ) -> bytes | None:  # fmt: skip
-        replica = peer.replica
-        assert replica is not None
+        replica = peer.live_replica
         epoch = replica.epoch
         stored = await store(what, attempt, back)
         for name in [stored] if stored else [what] if isinstance(what, bytes) else what:

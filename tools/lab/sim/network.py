@@ -9,7 +9,7 @@ overtake each other, come twice, and may reach a process that has restarted sinc
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -21,6 +21,9 @@ from peer.rpc.frames import MAX_MESSAGE_BYTES
 from tools.lab.sim.env import SimEnv, Timer
 from tools.lab.sim.loop import VirtualLoop
 from tools.lab.sim.story import Story
+
+LOST = -1.0
+"""The delay with which a `rule` drops a message."""
 
 Reply = Callable[[Any], None]
 Handler = Callable[[str, list[Any], Reply], None]
@@ -78,7 +81,7 @@ class SimNetwork:
         self.doubted: set[tuple[str, str]] = set()  # (viewer, other): `viewer` wrongly believes `other` dead
         # (viewer, other): `viewer` cannot reach `other` and believes it dead (`belief`).
         self.given_up: set[tuple[str, str]] = set()
-        # Directed schedules: (from, to, kind of request) -> None, or extra delay in seconds, < 0 to lose it.
+        # Directed schedules: (from, to, kind of request) -> None, or extra delay in seconds, or LOST.
         self.rule: Callable[[str, str, Any], float | None] | None = None
         self.answer_rule: Callable[[str, str, Any], float | None] | None = None  # the same for the answers
         self._calls: dict[_Call, None] = {}
@@ -133,6 +136,21 @@ class SimNetwork:
         self.cut.clear()
         self.doubted.clear()
 
+    def lose(self, which: Callable[[str, str, Any], bool]) -> None:
+        """Replace `rule` by one that drops the requests for which `which(from, to, kind)` is true."""
+        self.rule = lambda *what: LOST if which(*what) else None
+
+    def is_cut(self, sender: str, target: str) -> bool:
+        return (sender, target) in self.cut
+
+    def connects(self, one: str, other: str, thirds: Iterable[str]) -> bool:
+        """Whether two members reach each other in both directions, directly or through one of `thirds`."""
+
+        def linked(a: str, b: str) -> bool:
+            return (a, b) not in self.cut and (b, a) not in self.cut
+
+        return linked(one, other) or any(linked(one, third) and linked(third, other) for third in thirds)
+
     # Transport of one message
 
     def _carry(self, sender: str, target: str, data: bytes, arrive: Callable[[bytes], None]) -> None:
@@ -158,7 +176,7 @@ class SimNetwork:
 
     def _cross(self, sender: str, target: str, data: bytes, arrive: Callable[[bytes], None]) -> None:
         """The message arrives, unless the link is cut now. That also loses messages that were sent before the cut."""
-        if (sender, target) in self.cut:
+        if self.is_cut(sender, target):
             self.story.fault("message cut off", sender, "", quiet=True)
         else:
             arrive(data)

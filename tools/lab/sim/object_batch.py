@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tools.lab.sim.batch import EXPECTED_FAULTS as OF_REGISTERS
+from tools.lab.sim import batch
 from tools.lab.sim.batch import Totals
 from tools.lab.sim.codefaults import CODE_FAULTS
 from tools.lab.sim.faults import CHUNK_FAULTS
@@ -10,7 +10,7 @@ from tools.lab.sim.object_world import LEFT_OUT
 
 ENOUGH_OBJECT_SEEDS = 300  # from here on, a zero is a failure
 EXPECTED_FAULTS = (
-    *(name for name in OF_REGISTERS if name not in LEFT_OUT),
+    *(name for name in batch.EXPECTED_FAULTS if name not in LEFT_OUT),
     *CHUNK_FAULTS,
     "peer leaves",
     "peer returns",
@@ -23,21 +23,7 @@ EXPECTED_FAULTS = (
     "machine removed",
 )
 EXPECTED_SAFEGUARDS = {
-    "conflict refused": "a request was refused because of a promise or a newer ballot",
-    "identities": "owners disagreed, and a read had its answer chosen first",
-    "answer waited for a commit": "a read waited for a pending commit",
-    "abstained": "a peer without confirmed identity, or with a bad row, did not vote",
-    "amnesia detected": "a peer on an old copy of its disk was refused",
-    "change refused": "a change of the ring was not begun beside another, or left too few peers",
-    "joint": "a request needed a majority of the old and of the new owners",
-    "stale epoch refused": "an older epoch's request was refused",
-    "full disk refused": "a full disk refused a write without changing anything",
-    "overload refused": "an owner with too many writes queued took no more",
-    "partitions or rows merged": "a new owner took a partition over",
-    "partitions or rows discarded": "rows of a partition that is not owned any more were forgotten",
-    "removed by itself": "a member that was dead for long was removed automatically",
-    "removal held back": "a dead member stayed: too few would be left, or a majority is lost, or another change comes first",
-    "came back removed": "a peer that had been removed while it was away found that out and stopped",
+    **batch.COMMON_SAFEGUARDS,
     "duplicates": "two puts of one chunk named one extent",
     "chunk corrupt": "damaged bytes were not served",
     "chunk read_repairs": "a read told an owner that its copy is damaged",

@@ -38,7 +38,7 @@ from peer.replication.replica import Replica
 from peer.replication.value import REMOVING
 from ring.code import tolerated_losses
 from tools.lab.sim import codeschedules, linear, object_store
-from tools.lab.sim.cluster import SimPeer
+from tools.lab.sim.cluster import SimPeer, links_between
 from tools.lab.sim.control import Control, Replaced, answering, built_with, by_name, wrapped
 from tools.lab.sim.object_world import ObjectOptions, ObjectWorld, Schedule, run_object_seed
 
@@ -101,8 +101,7 @@ async def deleted_while_away(world: ObjectWorld) -> None:
     for key in world.keys:
         await world.operate("c1", a, linear.PUT, key, chunks=1)
     await asyncio.sleep(2.0)
-    cut = {(c.id, other.id) for other in world.cluster.peers if other is not c}
-    world.cluster.network.cut |= cut | {(other, one) for one, other in cut}
+    world.cluster.network.cut |= links_between([c], world.cluster.peers)
     for key in world.keys:
         await world.operate("c1", a, linear.DELETE, key)
     await asyncio.sleep(4 * world.options.purge_s)
@@ -123,12 +122,11 @@ async def read_beside_deletion(world: ObjectWorld) -> None:
 
 async def _pause_when(world: ObjectWorld, peer: SimPeer, done: Callable[[Replica], int], more: int) -> None:
     """Pause a peer as soon as its counter `done` has grown by `more`."""
-    assert peer.replica is not None and peer.env is not None
-    until = done(peer.replica) + more
-    while done(peer.replica) < until:  # noqa: ASYNC110 - virtual time
+    until = done(peer.live_replica) + more
+    while done(peer.live_replica) < until:  # noqa: ASYNC110 - virtual time
         await asyncio.sleep(0.00005)
     world.story.fault("pause", peer.name, "stands still")
-    peer.env.pause()
+    peer.pause()
 
 
 async def _three_versions(world: ObjectWorld) -> tuple[SimPeer, SimPeer, str, str]:
@@ -154,8 +152,7 @@ async def _remove_halfway(
 
     async def complete() -> None:
         """Resume the peer, and wait until its removal of the version has ended."""
-        assert peer.env is not None
-        peer.env.resume()
+        peer.resume()
         await removal
 
     return complete
@@ -166,12 +163,12 @@ async def copied_after_removal(world: ObjectWorld) -> None:
     version is removed."""
     a, b, _ = world.cluster.peers
     versions = world.versions
-    assert versions is not None and b.env is not None
+    assert versions is not None
     await versions.put("c1", a, "v0")
     put = world.loop.create_task(versions.put("c2", b, "v0"))
     await _pause_when(world, b, lambda replica: replica.registers.counts["changes"], 2)
     await versions.remove("c1", a, "v0", versions.known["v0"][0])
-    b.env.resume()
+    b.resume()
     await put
 
 
@@ -222,8 +219,8 @@ async def completed_by_two(world: ObjectWorld) -> None:
 async def clocks_apart(world: ObjectWorld) -> None:
     """A peer whose clock is ahead writes a version, then other peers write."""
     first = world.cluster.peers[0]
-    assert world.versions is not None and first.env is not None
-    first.env.skew_s = 600.0
+    assert world.versions is not None
+    first.skew_s = 600.0
     for peer in world.cluster.peers:
         await world.versions.put("c1", peer, "v0")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 from blake3 import blake3
 
@@ -32,12 +31,10 @@ from peer.replication.registers.sums import Totals
 from peer.replication.value import BALLOT_SLICE, decode_row, is_tombstone, payload_of
 from peer.storage.records import TRAILER_BYTES, unpack_trailer
 from ring.epoch import Epoch
+from tools.lab.sim.cluster import Cluster, SimPeer
 from tools.lab.sim.damage import damaged
-from tools.lab.sim.holdings import Form, good_records, length_of, places, split_key
-
-if TYPE_CHECKING:
-    from tools.lab.sim.cluster import Cluster, SimPeer
-    from tools.lab.sim.object_store import Store
+from tools.lab.sim.holdings import Form, good_records, length_of, places, rows_apart, split_key
+from tools.lab.sim.object_store import Store
 
 BUCKET = "bucket"
 Wanted = dict[bytes, set[bytes]]
@@ -57,13 +54,14 @@ class Ending:
         newest = self._cluster.newest()
         if newest is None or newest.kind != "final" or newest.unsettled:
             return ["the ring is changing"]
-        members = self._members()
+        members = self._cluster.members()
         for peer in members:
             if peer.replica is None or peer.replica.epochs.current != newest or not peer.serving:
                 return [f"{peer.name} is not in epoch {newest.number}"]
         broken = [(peer.name, count) for peer in self._cluster.peers if (count := damaged(peer.disk))]
         wrong = [f"{name} has {count} damaged rows or chunks" for name, count in broken]
-        if wrong := wrong or self._rows(newest) or self._unfinished():
+        apart = rows_apart(self._cluster, self._cluster.peers, newest.table.member_ids)
+        if wrong := wrong or [what for _, what in apart] or self._unfinished():
             return wrong
         store, wanted = self._stores[members[0].name], Wanted()
         try:
@@ -78,18 +76,13 @@ class Ending:
         wrong = wrong or self._decoded()
         return wrong or self._digests(members) or self._sums(members) or await self._usage(store)
 
-    def _members(self) -> list[SimPeer]:
-        """The peers that are members of the newest epoch."""
-        newest = self._cluster.newest()
-        return [peer for peer in self._cluster.peers if newest and newest.member(peer.id) is not None]
-
     # --- objects and their versions
 
     def _payloads(self) -> dict[bytes, bytes]:
         """Row key -> payload, for the rows of heads, histories and parts. Tombstones are left out. Reads the members'
         disks, so the result is valid only once the owners agree. Raises Corrupt for a damaged row."""
         found = {}
-        for peer in self._members():
+        for peer in self._cluster.members():
             for key, row in peer.disk.tables["rows"].items():
                 payload = (
                     payload_of(decode_row(key, row).value) if key[0] in (OBJECT, HISTORY, PART) else None
@@ -128,7 +121,7 @@ class Ending:
     async def standing(self, bucket: str) -> dict[str, list[Head]]:
         """The versions and delete markers of each key of a bucket, oldest first. Reads the members' disks, so the
         result is valid only once the owners agree. Raises Corrupt for a damaged row or an unsettled head."""
-        store = self._stores[self._members()[0].name]
+        store = self._stores[self._cluster.members()[0].name]
         known = await store.objects.buckets.find(bucket)
         found: dict[str, dict[bytes, Head]] = {}
         for row, head in sorted(self._heads().items(), reverse=True):  # the head hides its own row of history
@@ -216,32 +209,11 @@ class Ending:
         found = ((stones, "tombstones"), (len(tables["hints"]), "hints"), (dropped, "dropped leases"))
         return [f"{peer.name} has {count} {what}" for count, what in found if count]
 
-    def _rows(self, newest: Epoch) -> list[str]:
-        """A message for each partition whose owners hold different keys or ballots, and for each holder of its
-        registers that is not an owner."""
-        held: dict[int, dict[str, list[tuple[bytes, bytes]]]] = {}
-        for peer in self._cluster.peers:
-            for key, row in peer.disk.tables["rows"].items():
-                rows = held.setdefault(partition_in(key), {}).setdefault(peer.id, [])
-                rows.append((key, row[BALLOT_SLICE]))
-        wrong, names = [], self._cluster.names
-        for partition, holders in sorted(held.items()):
-            owners = newest.table.owners(partition)
-            wrong += [
-                f"{names[holder]} holds rows of partition {partition}, which it does not own"
-                for holder in holders
-                if holder not in owners
-            ]
-            if any(holders.get(owner) != holders.get(owners[0]) for owner in owners):
-                wrong.append(f"the owners of partition {partition} hold different rows")
-        return wrong
-
     def _digests(self, members: list[SimPeer]) -> list[str]:
         """A message for each partition digest of a member that does not match its disk. Digests that are not computed
         yet are skipped."""
         wrong = []
         for peer in members:
-            assert peer.replica is not None
             rows = ((key, row[BALLOT_SLICE]) for key, row in peer.disk.tables["rows"].items())
             references = ((key, b"") for key in peer.disk.tables["refs"])
             seated = (
@@ -253,13 +225,13 @@ class Ending:
                 (messages.CHUNKS, references),
                 (messages.FRAGMENTS, seated),
             ):
-                digests, leaves = peer.replica.copies.dataset(side).digests, dict[int, list[int]]()
+                digests, leaves = peer.live_replica.copies.dataset(side).digests, dict[int, list[int]]()
                 for key, version in found:
                     partition = partition_in(key) if side == messages.REGISTERS else chunk_partition(key)
                     leaves.setdefault(partition, [0] * LEAVES)[leaf_of(key)] ^= entry_of(key, version)
                 wrong += [
                     f"{peer.name} has a wrong digest of partition {partition}, side {side}"
-                    for partition in range(1 << peer.replica.epoch.partition_power)
+                    for partition in range(1 << peer.live_replica.epoch.partition_power)
                     if digests.ready(partition)
                     and digests.leaves(partition) != _encoded(leaves.get(partition, [0] * LEAVES))
                 ]
@@ -275,7 +247,7 @@ class Ending:
                 wrong.append(f"{peer.name} has not counted its rows")
                 continue
             found = weighed(peer.disk.tables["rows"])
-            partitions = range(1 << self._epoch_of(peer).partition_power)
+            partitions = range(1 << peer.live_replica.epoch.partition_power)
             wrong += [
                 f"{peer.name} has counted {sums.held(partition)} in partition {partition}, not {found.get(partition)}"
                 for partition in partitions
@@ -303,12 +275,6 @@ class Ending:
         return (
             [] if complete and found == right else [f"the usage is told as {found}, {complete}, not {right}"]
         )
-
-    @staticmethod
-    def _epoch_of(peer: SimPeer) -> Epoch:
-        """The epoch in force on a peer, which must be running."""
-        assert peer.replica is not None
-        return peer.replica.epoch
 
     @staticmethod
     async def _names(store: Store, head: Head) -> list[bytes]:

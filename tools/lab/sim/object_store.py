@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
-from functools import partial
 
 from peer.accounts.quotas.counting import Counting
 from peer.accounts.quotas.usage import Usage, lacks_of
@@ -28,7 +27,7 @@ from peer.replication.healing.storage import Storage
 from peer.replication.hints import Hints
 from peer.replication.timekeeper import Timekeeper
 from tools.lab.sim.bulk import SimBulk
-from tools.lab.sim.cluster import SimPeer, believes_alive
+from tools.lab.sim.cluster import SimPeer
 from tools.lab.sim.expiry import Expiry, JudgedUpkeep
 from tools.lab.sim.extents import SimExtents
 from tools.lab.sim.margins import Margins
@@ -90,7 +89,7 @@ class Store:
             scrub_every_s=options.scrub_s,
             evict_after_s=peer.cluster.evict_after_s,
         )
-        storage, view = Storage(rows, self.files, self.pool), partial(believes_alive, peer.cluster, peer.id)
+        storage, view = Storage(rows, self.files, self.pool), peer.believes_alive
         self.healing = Healing(replica, self.chunks, storage, NAMING, view, self._removed, healing)
         peer.on_epoch = self.healing.ring_changed
         garbage = self.healing.garbage
@@ -113,10 +112,9 @@ class Store:
         self.healing.workers.add(self.counting)
         if self.sender is not None:
             self.healing.workers.add(self.sender)
-        assert self.peer.replica is not None
         if self._timekeeper is not None:
-            self.peer.replica.env.spawn(self._timekeeper.run(), "clocks")
-        self.healing.ring_changed(self.peer.replica.epoch)
+            self.peer.live_replica.env.spawn(self._timekeeper.run(), "clocks")
+        self.healing.ring_changed(self.peer.live_replica.epoch)
 
     def _removed(self, why: Removed) -> None:
         """Mark the peer as removed from the ring, and as evicted if `why` says so, and stop it. Records a failure if it
@@ -155,20 +153,7 @@ class Store:
             ("fragments", self.chunks.store.fragments.counts),
         ):
             found |= {f"{word} {name}": count for name, count in group.items() if count}
-        named = (
-            "fallbacks",
-            "read_repairs",
-            "hedges",
-            "corrupt",
-            "missed",
-            "coded_puts",
-            "puts_as_copies",
-            "decoded",
-            "searches",
-        )
-        return found | {
-            f"chunk {name}": self.chunks.counts[name] for name in named if self.chunks.counts[name]
-        }
+        return found | {f"chunk {name}": count for name, count in self.chunks.counts.items() if count}
 
 
 ISSUED: ContextVar[list[bytes] | None] = ContextVar("issued", default=None)

@@ -7,7 +7,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
@@ -17,7 +17,7 @@ from peer.objects.heads import Head, place_in
 from peer.objects.multipart.completion import RequestedPart
 from peer.objects.multipart.parts import Part
 from peer.objects.store import Objects
-from tools.lab.sim.cluster import Cluster, Gone, NotServing, SimPeer
+from tools.lab.sim.cluster import Cluster, Gone, NotServing
 from tools.lab.sim.object_store import ISSUED, Body, Store
 
 PARTS_MOST = 4
@@ -87,7 +87,7 @@ class SimUploads:
                 return head
             except (UnknownOutcome, Gone):
                 doubtful = True
-            except (Unavailable, NotServing):
+            except Unavailable:
                 pass
             except AtollError as error:
                 if doubtful:
@@ -116,17 +116,14 @@ class SimUploads:
         for _ in range(TRIES):
             try:
                 return await self._ask(work)
-            except (Unavailable, NotServing, Gone):
+            except Unavailable:
                 await asyncio.sleep(self._rng.random())
         raise Unavailable("no peer took the part")
 
     async def _ask(self, work: Callable[[Objects], Any]) -> Any:
         """Run `work` on a random peer, if possible on one that serves, and return its result. Raises the AtollError of
         `work`; NotServing if it was not begun; Gone if the peer crashes or does not answer within PATIENCE_S."""
-        peers: Sequence[SimPeer] = [
-            peer for peer in self._cluster.peers if peer.serving
-        ] or self._cluster.peers
-        peer = peers[self._rng.randrange(len(peers))]
+        peer = self._cluster.any_serving(self._rng)
         store = self._stores.get(peer.name)
         if store is None:
             raise NotServing(f"{peer.name} is down")
@@ -141,7 +138,7 @@ class SimUploads:
                 try:
                     await self._ask(partial(self._remove, key, upload))
                     break
-                except (AtollError, NotServing, Gone):
+                except AtollError:
                     await asyncio.sleep(5.0)
 
     async def _remove(self, key: bytes, upload: str, objects: Objects) -> None:

@@ -7,26 +7,24 @@ completely.
 
 from __future__ import annotations
 
-import random
+import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Generic, TypeVar
 
 from peer.errors import AtollError
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Moved
-from peer.objects.heads import ENABLED, NULL, SUSPENDED, Found, Head, version_at
+from peer.objects.heads import ENABLED, NULL, SUSPENDED, Head, version_at
 from peer.objects.store import DeleteMarker
 from peer.objects.versions.listing import Listed
 from peer.replication.garbage.attempts import place_of
 from tools.lab.sim import linear
-from tools.lab.sim.cluster import Cluster, SimPeer
-from tools.lab.sim.expiry import Expiry
-from tools.lab.sim.loop import VirtualLoop
-from tools.lab.sim.object_store import ISSUED, Body, Store
+from tools.lab.sim.cluster import SimPeer
+from tools.lab.sim.object_run import ObjectRun
+from tools.lab.sim.object_store import ISSUED, Store
 from tools.lab.sim.object_uploads import SimUploads
-from tools.lab.sim.story import Story
 from tools.lab.sim.versioned import (
     NEVER,
     Act,
@@ -59,50 +57,6 @@ class _Answer(Generic[T]):
     error: AtollError | None = None
     issued: list[bytes] = field(default_factory=list)
     """The attempts that the peer issued for the request."""
-
-
-class Run(Protocol):
-    """The parts of the surrounding run that these clients use (`object_world`)."""
-
-    seed: int
-    loop: VirtualLoop
-    story: Story
-    cluster: Cluster
-    stores: dict[str, Store]
-    expiry: Expiry
-
-    def new_value(self, count: int | None = None) -> str:
-        """Register a unique value with `count` shared chunks (random by default), and return its name."""
-        ...
-
-    def body(self, value: str) -> Body:
-        """The bytes of the value with this name, as a request body."""
-        ...
-
-    def bytes_of(self, value: str) -> bytes:
-        """The bytes of the value with this name."""
-        ...
-
-    async def pause(self) -> None:
-        """Wait briefly before a retry."""
-        ...
-
-    async def read_whole(self, store: Store, found: Found) -> None:
-        """Read the object's bytes, and record a problem if they are not those that were written."""
-        ...
-
-    async def ask(
-        self, client: str, peer: SimPeer, where: str, work: Callable[[Store], Awaitable[T]]
-    ) -> tuple[str, T | None, AtollError | None]:
-        """Run `work` on the peer and count its outcome. Returns (outcome, result or None, error or None)."""
-        ...
-
-    async def outcome(
-        self, client: str, through: str, where: str, request: Callable[[], Awaitable[T]]
-    ) -> tuple[str, T | None, AtollError | None]:
-        """Await `request()` and count its outcome. Returns (outcome, result or None, error or None). In messages,
-        `through` names the peers and `where` the key or bucket."""
-        ...
 
 
 VERSIONED = "versions"
@@ -139,10 +93,10 @@ class _Listing:
 class VersionClients:
     """The clients' operations on the versions of a run's bucket, and their answers."""
 
-    def __init__(self, world: Run, keys: int, *, switched: bool) -> None:
+    def __init__(self, world: ObjectRun, keys: int, *, switched: bool) -> None:
         """`keys`: how many keys the clients use. `switched`: whether the bucket's versioning changes during the run."""
         self._world = world
-        self._rng = random.Random(f"versions {world.seed}")
+        self._rng = world.stream("versions")
         self._keys = [f"v{number}" for number in range(keys)]
         self.known: dict[str, list[str]] = {key: [] for key in self._keys}
         """Version ids that clients have seen and not removed, the oldest first."""
@@ -162,8 +116,8 @@ class VersionClients:
             if not self._switched:
                 await store.objects.buckets.set_versioning(VERSIONED, ENABLED)
 
-        while (await self._world.ask("first", peer, VERSIONED, create))[0] != linear.OK:
-            await self._world.pause()
+        while (await self._world.ask("first", peer, VERSIONED, create))[0] != linear.OK:  # noqa: ASYNC110 - virtual time
+            await asyncio.sleep(0.1)
 
     async def operate(self, client: str, peer: SimPeer) -> None:
         """Run one random operation through `peer`. An upload in parts uses random peers instead."""
@@ -237,7 +191,7 @@ class VersionClients:
         """Upload an object in parts, through random peers. `peer` is not used."""
         value = self._world.new_value()
         answer = _Answer[Head](client, key, self._world.loop.time())
-        put = partial(self.uploads.put, key.encode(), self._world.bytes_of(value), value, None, answer.issued)
+        put = partial(self.uploads.put, key.encode(), self._world.values[value], value, None, answer.issued)
         answer.outcome, answer.result, answer.error = await self._world.outcome(
             client, "several peers", key, put
         )

@@ -15,35 +15,31 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TypeVar
 
-from peer.errors import AtollError, Conflict, Corrupt, NotFound, UnknownOutcome
+from peer.errors import AtollError, NotFound
 from peer.objects.callers import as_system
 from peer.objects.conditions import Conditions
-from peer.objects.heads import Found
 from peer.objects.lifecycle.rules import SETTING, Lifecycle
 from peer.objects.notifications import RULES, stored
 from tools.lab.sim import expiry, linear
 from tools.lab.sim.belief import Belief
-from tools.lab.sim.cluster import Cluster, Gone, NotServing, SimPeer
-from tools.lab.sim.expiry import Expiry
+from tools.lab.sim.cluster import Cluster, SimPeer
 from tools.lab.sim.faults import CHUNK_FAULTS, CLOCK_FAULTS, FAULTS, Climate, Nemesis
 from tools.lab.sim.founding import REPLICAS
 from tools.lab.sim.linear import Op
-from tools.lab.sim.loop import Crashed, Deadlock, Stuck, VirtualLoop
+from tools.lab.sim.loop import VirtualLoop
 from tools.lab.sim.margins import Margins
 from tools.lab.sim.notified import RULE, Receiver
 from tools.lab.sim.object_end import BUCKET, Ending
+from tools.lab.sim.object_run import CHUNK_BYTES, ObjectRun
 from tools.lab.sim.object_store import Body, Store, StoreOptions
 from tools.lab.sim.object_uploads import SimUploads
 from tools.lab.sim.object_versions import VERSIONED, VersionClients
 from tools.lab.sim.result import Result
-from tools.lab.sim.story import Story
+from tools.lab.sim.run import end_watchers
 from tools.lab.sim.survival import Survival
 from tools.lab.sim.wholeness import Wholeness
 
-CHUNK_BYTES = 256
-CONTENTS = 8
 PEERS = range(3, 13)
 MACHINES = range(2, 5)
 CODED_SHAPES = ((3, 1), (4, 1), (5, 1), (6, 1), (8, 1), (2, 2), (3, 2), (3, 2), (4, 2), (3, 3))
@@ -58,7 +54,6 @@ LEFT_OUT = ("rotten row", "gates raised", "ring upgraded")
 WEIGHTS = {name: weight for name, weight in FAULTS.items() if name not in LEFT_OUT} | CHUNK_FAULTS
 MIX = {linear.GET: 30, linear.PUT: 30, linear.DELETE: 12, linear.PUT_IF_ABSENT: 8}
 
-T = TypeVar("T")
 Schedule = Callable[["ObjectWorld"], Awaitable[None]]
 
 
@@ -89,12 +84,11 @@ class ObjectOptions(StoreOptions):
     """The share of seeds in which an erasure code is set and changed. A schedule has one only with 1."""
 
 
-class ObjectWorld:
+class ObjectWorld(ObjectRun):
     """The parts of one run, wired together."""
 
     def __init__(self, seed: int, options: ObjectOptions, story: bool = False) -> None:
         """Build the run without starting it. The seed decides what `options` leave open. `story` keeps events as lines."""
-        self.seed = seed
         if not options.day_s and options.schedule is None and _drawn(f"expiry {seed}") < options.expiring:
             options = replace(options, day_s=DAY_S)
         if options.expiring and options.schedule is None and _drawn(f"clocks {seed}") < options.wrong_clocks:
@@ -104,50 +98,37 @@ class ObjectWorld:
             )
         self.options = options
         limit_s = options.faulty_s + options.calm_s + 300
-        self.loop = VirtualLoop(limit_s, max_turns=20_000_000 + int(2000 * limit_s))
-        self.story = Story(self.loop.time, story)
-        peers = options.peers or random.Random(f"size {seed}").choice(
-            PEERS if options.disks == 1 else MACHINES
-        )
+        super().__init__(seed, VirtualLoop(limit_s, max_turns=20_000_000 + int(2000 * limit_s)), story)
+        peers = options.peers or self.stream("size").choice(PEERS if options.disks == 1 else MACHINES)
         coding = _drawn(f"coding {seed}") < options.coding and (
             options.schedule is None or options.coding == 1
         )
         disks = options.disks
         if coding and options.peers is None and disks == 1:
-            peers, disks = random.Random(f"shape {seed}").choice(CODED_SHAPES)
-        self.cluster = Cluster(self.loop, self.story, seed, peers, CHUNK_BYTES, disks)
+            peers, disks = self.stream("shape").choice(CODED_SHAPES)
+        self.cluster = Cluster(self, peers, CHUNK_BYTES, disks)
         self.cluster.coding = coding and peers * disks >= REPLICAS
         self.margins = Margins(self.cluster) if self.cluster.coding else None
         self.cluster.evict_after_s = _evict_after_s(seed, options)
         self.cluster.on_removed = self._on_removed
-        self.cluster.heals = False  # a store brings its own workers
         self.cluster.on_start = self._on_start
         self.cluster.on_serving = lambda peer: self.stores[peer.name].begin()
-        self.nemesis = Nemesis(self.cluster, random.Random(f"nemesis {seed}"), options.climate)
+        self.nemesis = Nemesis(self.cluster, self.stream("nemesis"), options.climate)
         self.nemesis.survival = Survival(self.cluster)
-        self.belief = Belief(self.cluster, random.Random(f"belief {seed}"), self._on_news)
-        self.rng = random.Random(f"objects {seed}")
-        self.stores: dict[str, Store] = {}
-        self.expiry = Expiry(self.loop.time)
+        self.belief = Belief(self.cluster, self.stream("belief"), self._on_news)
         self.expiry.judges_time = options.compares_clocks
         self.receiver: Receiver | None = None
         if options.schedule is None and _drawn(f"notifications {seed}") < options.notifying:
-            self.receiver = Receiver(random.Random(f"receiver {seed}"))
-        self.uploads = SimUploads(BUCKET, self.cluster, self.stores, random.Random(f"uploads {seed}"))
-        self.contents = [self.rng.randbytes(CHUNK_BYTES) for _ in range(CONTENTS)]
+            self.receiver = Receiver(self.stream("receiver"))
+        self.uploads = SimUploads(BUCKET, self.cluster, self.stores, self.stream("uploads"))
         self.keys = [f"k{number}" for number in range(options.keys)]
-        self.values: dict[str, bytes] = {}  # name of a value -> the object's bytes
         self.history: list[Op] = []
-        self.outcomes: Counter[str] = Counter()
         self.versions: VersionClients | None = None
         if options.versions:
             switched = options.schedule is None and _drawn(f"versioning {seed}") < 0.5
             self.versions = VersionClients(self, max(2, options.keys // 2), switched=switched)
         self.counts: Counter[str] = Counter()
-        self.problems: list[str] = []
         self.stopping = False
-        self.stall_s = 0.0
-        """Each body pauses for this long before its last bytes."""
 
     def _on_start(self, peer: SimPeer) -> None:
         """A peer has started: create its `Store`. The counters of its former one are added to the totals."""
@@ -177,27 +158,15 @@ class ObjectWorld:
     def run(self) -> Result:
         """Run the simulation and check its history. Crashed, Deadlock, Stuck and failed assertions are returned in
         `problems`; any other error is raised."""
-        try:
-            with as_system():
-                self.loop.run(self._main())
-        except (Crashed, Deadlock, Stuck, AssertionError) as error:
-            self.problems.append(f"the run broke: {type(error).__name__}: {error}; {error.__cause__!r}")
+        with as_system():
+            self.simulate(self._main())
         for peer in self.cluster.peers:
             self._collect(peer)
             self.cluster.collect(peer)
-        self.problems += self.cluster.failures + self.expiry.problems
+        self.problems += self.expiry.problems
         self._judge()
-        return Result(
-            seed=self.seed,
-            problems=self.problems,
-            operations=sum(self.outcomes[name] for name in (linear.OK, linear.ABSENT, linear.MISMATCH)),
-            virtual_s=self.loop.time(),
-            digest=self.story.digest(),
-            faults=self.story.faults,
-            safeguards=self.counts + self.cluster.counts + self.story.safeguards,
-            outcomes=self.outcomes,
-            lines=self.story.lines,
-        )
+        completed = sum(self.outcomes[name] for name in (linear.OK, linear.ABSENT, linear.MISMATCH))
+        return self.result(completed, self.outcomes, self.counts, self.cluster.counts)
 
     async def _main(self) -> None:
         """Set up cluster and buckets, run the workload, end all faults, then do the final reads and checks."""
@@ -209,30 +178,22 @@ class ObjectWorld:
             watchers.append(self.loop.create_task(wholeness.run(), name="status"))
         await self._create_bucket()
         if self.versions is not None:
-            peer = self.cluster.peers[0]
-            await self.versions.create_bucket(peer)
-            if self.options.day_s:
-                await peer.request(partial(self._set_rules, peer, VERSIONED, expiry.rules_of_versions()))
-            if self.receiver is not None:
-                await peer.request(partial(self._notify, peer, VERSIONED))
+            await self.versions.create_bucket(self.cluster.peers[0])
+            await self._configure(VERSIONED, expiry.rules_of_versions())
         await (self._work_under_faults() if self.options.schedule is None else self.options.schedule(self))
         await self.nemesis.calm()
         self.story.event("world", "all faults are over")
         self._restart_rotten()
-        await self._until_serving()
-        await self.nemesis.ring.fill_seats()
-        await self._until_serving()
+        await self.cluster.until_serving(SERVING_S)
+        await self.nemesis.fill_seats()
+        await self.cluster.until_serving(SERVING_S)
         await asyncio.sleep(6.0)  # longer than any deadline and any delayed message
         await self._check_the_end()
-        for watcher in watchers:
-            if watcher.done():
-                watcher.result()
-            watcher.cancel()
+        end_watchers(watchers)
 
     async def _check_the_end(self) -> None:
         """Read everything through every peer, and wait until the disks are clean."""
-        newest = self.cluster.newest()
-        for peer in [peer for peer in self.cluster.peers if newest and newest.member(peer.id) is not None]:
+        for peer in self.cluster.members():
             for key in self.keys:
                 await self.operate("final", peer, linear.GET, key)
         await self.uploads.end()
@@ -255,14 +216,13 @@ class ObjectWorld:
         assert self.nemesis.survival is not None
         for peer in self.cluster.peers:
             if peer.name in self.nemesis.survival.rotten and peer.running:
-                peer.crash()
-                peer.start()
+                peer.restart()
 
     async def _work_under_faults(self) -> None:
         """Run clients and faults for at least `faulty_s`, and until `operations` requests have ended, failed ones
         included. Then begin no more faults, and wait until the clients have stopped. Faults under way go on."""
         if self.cluster.coding and _drawn(f"code at first {self.seed}") < 0.7:
-            await self.nemesis.ring.code_changes()
+            await self.nemesis.code_changes()
         clients = [self.loop.create_task(self._client(f"c{n}")) for n in range(self.options.clients)]
         nemesis = self.loop.create_task(self.nemesis.run())
         until_s = self.loop.time() + self.options.faulty_s
@@ -272,48 +232,29 @@ class ObjectWorld:
         self.nemesis.running = False
         await asyncio.gather(nemesis, *clients)
 
-    async def pause(self) -> None:
-        """Wait before something is tried again."""
-        await asyncio.sleep(0.1)
-
     async def _create_bucket(self) -> None:
         """Create the bucket with the run's lifecycle and notification rules, retrying until that succeeds."""
         peer = self.cluster.peers[0]
         while True:
             try:
                 await peer.request(lambda: self.stores[peer.name].objects.buckets.create(BUCKET, shards=3))
-                if self.options.day_s:
-                    await peer.request(partial(self._set_rules, peer, BUCKET, expiry.rules()))
-                if self.receiver is not None:
-                    await peer.request(partial(self._notify, peer, BUCKET))
-                return
+                return await self._configure(BUCKET, expiry.rules())
             except AtollError:
                 await asyncio.sleep(0.1)
 
-    async def _set_rules(self, peer: SimPeer, bucket: str, rules: Lifecycle) -> None:
-        """Set the bucket's lifecycle rules through this peer."""
-        await self.stores[peer.name].objects.settings.set(bucket, SETTING, rules.encode())
+    async def _configure(self, bucket: str, rules: Lifecycle) -> None:
+        """Give the bucket these lifecycle rules if objects expire, and have it notify the run's target if there is one."""
+        peer = self.cluster.peers[0]
+        objects = self.stores[peer.name].objects
 
-    async def _notify(self, peer: SimPeer, bucket: str) -> None:
-        """Configure the bucket to send its events to the run's target."""
-        buckets = self.stores[peer.name].objects.buckets
-        await buckets.set_more(await buckets.find(bucket, fresh=True), RULES, stored([RULE]), obeyed=True)
+        async def notify() -> None:
+            known = await objects.buckets.find(bucket, fresh=True)
+            await objects.buckets.set_more(known, RULES, stored([RULE]), obeyed=True)
 
-    async def _until_serving(self) -> None:
-        """Wait until every peer serves and the ring is final. After SERVING_S, add a problem and return."""
-        until_s = self.loop.time() + SERVING_S
-        while not (all(peer.serving for peer in self.cluster.peers) and self.cluster.whole):
-            await asyncio.sleep(0.1)
-            if self.loop.time() > until_s:
-                down = [
-                    f"{peer.name} ({peer.refused or 'starting'})"
-                    for peer in self.cluster.peers
-                    if not peer.serving
-                ]
-                self.problems.append(
-                    f"not serving {SERVING_S:.0f} s after the last fault: {', '.join(down) or 'the ring'}"
-                )
-                return
+        if self.options.day_s:
+            await peer.request(lambda: objects.settings.set(bucket, SETTING, rules.encode()))
+        if self.receiver is not None:
+            await peer.request(notify)
 
     async def _until_clean(self, ending: Ending) -> bool:
         """Wait until `ending` finds no differences, and return True. After `calm_s`, add a problem and return False:
@@ -337,25 +278,12 @@ class ObjectWorld:
         until `stopping` is set."""
         while not self.stopping:
             await asyncio.sleep(self.rng.expovariate(1 / self.options.think_s))
-            serving = [peer for peer in self.cluster.peers if peer.serving] or self.cluster.peers
-            peer = serving[self.rng.randrange(len(serving))]
+            peer = self.cluster.any_serving(self.rng)
             if self.versions is not None and self.rng.random() < self.options.versions:
                 await self.versions.operate(name, peer)
                 continue
             kind = self.rng.choices(list(MIX), list(MIX.values()))[0]
             await self.operate(name, peer, kind, self.keys[self.rng.randrange(len(self.keys))])
-
-    def new_value(self, count: int | None = None) -> str:
-        """Add a value that was never written before to `values`, and return its name. It has `count` chunks drawn from
-        `contents`, which all values share, followed by bytes of its own. By default `count` is random, and now and then
-        so high that manifests list the chunks."""
-        value = f"v{len(self.values) + 1}"
-        if count is None:
-            count = self.rng.choice([0, 0, 1, 2, 3, 5]) if self.rng.random() < 0.97 else 65
-        chunks = [self.contents[self.rng.randrange(CONTENTS)] for _ in range(count)]
-        own = value.encode() * (1 if self.rng.random() < 0.3 else 20)
-        self.values[value] = b"".join(chunks) + own
-        return value
 
     async def operate(
         self, client: str, peer: SimPeer, kind: str, key: str, chunks: int | None = None
@@ -378,7 +306,7 @@ class ObjectWorld:
 
         if kind.startswith("put") and self.rng.random() < self.options.in_parts:
             put = partial(
-                self.uploads.put, key.encode(), self.bytes_of(value or ""), value or "", _conditions(kind)
+                self.uploads.put, key.encode(), self.values[value or ""], value or "", _conditions(kind)
             )
             outcome, _, _ = await self.outcome(client, "several peers", key, put)
         else:
@@ -389,63 +317,6 @@ class ObjectWorld:
         self.history.append(op)
         self.story.bytes(f"{op.kind}{op.key}{op.outcome}{op.output}".encode())
         self.story.note(client, str(op))
-
-    async def ask(
-        self, client: str, peer: SimPeer, where: str, work: Callable[[Store], Awaitable[T]]
-    ) -> tuple[str, T | None, AtollError | None]:
-        """Run a request on a peer and count its outcome. Returns (outcome of `linear`, result or None, AtollError or
-        None). Errors that must not happen are added to `problems`; `where` names the key or bucket there."""
-
-        async def request() -> T:
-            """Run `work` on the peer's store. Raises NotServing if the peer does not serve, Gone after a crash or 60 s."""
-            store = self.stores.get(peer.name)
-            if store is None:
-                raise NotServing(f"{peer.name} is down")
-            answer: T = await peer.request(partial(work, store), 60.0)
-            return answer
-
-        return await self.outcome(client, peer.name, where, request)
-
-    async def outcome(
-        self, client: str, through: str, where: str, request: Callable[[], Awaitable[T]]
-    ) -> tuple[str, T | None, AtollError | None]:
-        """Await `request()` and count its outcome. Returns (outcome of `linear`, result or None, AtollError or None).
-        Errors that must not happen are added to `problems`, where `through` names the peers and `where` the key or
-        bucket."""
-        outcome, result, error = linear.OK, None, None
-        try:
-            result = await request()
-        except AtollError as caught:
-            outcome, error = self._meaning(client, through, where, caught), caught
-        self.outcomes[outcome] += 1
-        return outcome, result, error
-
-    def _meaning(self, client: str, through: str, where: str, error: AtollError) -> str:
-        """The outcome that an error stands for. Adds a problem for Corrupt, for ObjectReplaced, and for a FAILED
-        request of the client "final", unless the error is a Conflict."""
-        if isinstance(error, UnknownOutcome | Gone):
-            return linear.UNKNOWN
-        if isinstance(error, NotFound):
-            return linear.ABSENT
-        if isinstance(error, Conflict):
-            contended = error.code == "ConditionalRequestConflict"
-            return linear.FAILED if contended else linear.MISMATCH
-        what = f"at {where}, through {through}, {self.loop.time():.3f}: {error}"
-        if isinstance(error, Corrupt):
-            self.problems.append(f"P2 broken {what}")
-        elif error.code == "ObjectReplaced":
-            self.problems.append(f"P5 broken: a read was cut short {what}")
-        if client == "final":
-            self.problems.append(f"not readable in a healed cluster {what}")
-        return linear.FAILED
-
-    def bytes_of(self, value: str) -> bytes:
-        """The bytes of the value that `new_value` registered under this name."""
-        return self.values[value]
-
-    def body(self, value: str) -> Body:
-        """The bytes of a value as a request body, which pauses for `stall_s` shortly before its end."""
-        return Body(self.values[value], self.rng, self.stall_s)
 
     async def _put(self, store: Store, kind: str, key: str, value: str) -> None:
         """Put a value. In some cases the size is not announced, or the body ends too early."""
@@ -467,27 +338,6 @@ class ObjectWorld:
             return None
         await self.read_whole(store, found)
         return found.head.content_type
-
-    async def read_whole(self, store: Store, found: Found) -> None:
-        """Read an object's bytes and add a problem if they are not those that were written. Some clients read
-        slowly. With a code the others read a range, too."""
-        slow_s = 3.0 * self.rng.random() if self.rng.random() < 0.1 else 0.0
-        data, slow = bytearray(), bool(slow_s)
-        async for piece in store.objects.read(found, 0, found.head.size):
-            data += piece.data
-            piece.release()
-            if slow_s:
-                await store.peer.env.sleep(min(slow_s, 1.0))  # type: ignore[union-attr]
-                slow_s = max(0.0, slow_s - 1.0)
-        value = found.head.content_type
-        expected = self.values[value]
-        if self.cluster.coding and not slow:
-            start, stop = sorted(self.rng.randrange(len(expected) + 1) for _ in range(2))
-            expected += expected[start:stop]
-            async for piece in store.objects.read(found, start, stop):
-                data += piece.data
-        if bytes(data) != expected:
-            self.problems.append(f"P5 broken at {found.key.decode()}: {value} was read as other bytes")
 
     def _judge(self) -> None:
         """Check the history of every key, the versions and the notifications. Findings are added to `problems`. If a

@@ -1,4 +1,4 @@
-"""`python -m tools.lab.sim.ring_table`: measures how even the ring is and how little it moves, on real tables.
+"""`atoll sim ring`: measures how even the ring is and how little it moves, on real tables.
 
 For every size, number of zones and kind of weights one cluster is founded. Then one member joins, and, from the same start,
 one leaves. The output is the lowest and the highest load in relation to the fair share (`ring.shares`), the number of
@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import math
 import random
-import sys
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -213,15 +212,5 @@ def ring_table(
         raise click.ClickException("a member is outside 2 % and one partition of its fair share")
 
 
-def main(argv: Sequence[str] | None = None) -> int:
-    """Run the command with `argv` (default: the process's own arguments). Returns its exit code."""
-    try:
-        code = ring_table.main(args=None if argv is None else list(argv), standalone_mode=False)
-    except click.ClickException as error:
-        error.show()
-        return error.exit_code
-    return int(code or 0)
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    ring_table()

@@ -7,14 +7,14 @@ slow and full disks. At most one machine at a time is lost for good, and the nex
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
-from typing import Any
+import random
+from collections.abc import Callable
 
 from peer.errors import AtollError, Conflict
 from ring.changes import aborted, drained, removed, replaced, undrained
 from ring.epoch import Epoch
 from ring.members import ACTIVE
-from tools.lab.sim.cluster import SimPeer
+from tools.lab.sim.cluster import Cluster, SimPeer
 from tools.lab.sim.founding import REPLICAS
 from tools.lab.sim.striking import Striking
 
@@ -23,143 +23,128 @@ PATIENCE_S = 20.0
 AWAY_S = 8.0
 
 
-class RingFaults:
+class RingFaults(Striking):
     """The part of a nemesis that changes the ring. Each action does nothing if the cluster cannot afford it now. Only
     one drain, removal or replacement runs at a time."""
 
-    def __init__(self, nemesis: Striking) -> None:
+    def __init__(self, cluster: Cluster, rng: random.Random, scale: float) -> None:
         """The cluster's present size decides how far it may grow, and whether it is large enough to change."""
-        self._n = nemesis
-        self._cluster = nemesis.cluster
-        self._most = len(nemesis.cluster.peers) + MACHINES_MORE
-        self._large = len(nemesis.cluster.peers) >= REPLICAS
+        super().__init__(cluster, rng, scale)
+        self._most = len(cluster.peers) + MACHINES_MORE + 2 * (cluster.disks - 1)
+        self._large = len(cluster.peers) >= REPLICAS
         self._busy = False
 
-    def actions(self) -> dict[str, Callable[[], Coroutine[Any, Any, None]]]:
-        """Maps the name of each membership fault to the method that injects it."""
-        return {
-            "peer joins": self.joins,
-            "peer drains": self.drains,
-            "peer removed": self.is_removed,
-            "peer replaced": self.is_replaced,
-            "change aborted": self.is_aborted,
-            "peer stays away": self.stays_away,
-            "peer held for dead": self.is_held_for_dead,
-        }
-
-    async def joins(self) -> None:
+    async def peer_joins(self) -> None:
         """Start a new machine, which asks for admission, and wait up to PATIENCE_S until it serves. Does nothing if the
         cluster has grown by MACHINES_MORE, or began with fewer than REPLICAS."""
-        if len(self._cluster.peers) < self._most and self._large:
-            peer = self._cluster.add()
-            self._n.note("peer joins", peer, "a new machine")
+        if len(self.cluster.peers) < self._most and self._large:
+            peer = self.cluster.add()
+            self.note("peer joins", peer, "a new machine")
             peer.start()
-            await self._n.until(lambda: peer.serving, PATIENCE_S)
+            await self.until(lambda: peer.serving, PATIENCE_S)
 
-    async def drains(self) -> None:
+    async def peer_drains(self) -> None:
         """Drain a random peer, if the ring can spare it. It is then undrained, or removed from the ring; it stays
         drained if its removal would not be safe. In runs with chunks, half of the peers are instead asked to drain and
         leave by themselves."""
-        peer = self._n.peer()
+        peer = self.peer()
         if not self._may_spare(peer) or self._busy:
             return
         self._busy = True
-        if self._n.survival is not None and self._n.rng.random() < 0.5:
+        if self.survival is not None and self.rng.random() < 0.5:
             await self._leaves(peer)
             self._busy = False
             return
-        self._n.note("peer drains", peer, "is asked to give its partitions away")
+        self.note("peer drains", peer, "is asked to give its partitions away")
         if await self.change(lambda base: drained(base, peer.id)):
-            await asyncio.sleep(self._n.short_s(3))
-            if self._n.rng.random() < 0.5:
+            await asyncio.sleep(self.short_s(3))
+            if self.rng.random() < 0.5:
                 await self.change(lambda base: undrained(base, peer.id))
             else:
                 await self._whole()
-                await self._n.until(lambda: self._n.survives(peer), PATIENCE_S)
-                if self._n.may_lose() and self._n.survives(peer) and self._owns_nothing(peer):
+                await self.until(lambda: self.survives(peer), PATIENCE_S)
+                if self.may_lose() and self.survives(peer) and self._owns_nothing(peer):
                     await self._let_go(peer, "drained, now removed")
         self._busy = False
 
-    async def is_removed(self) -> None:
+    async def peer_removed(self) -> None:
         """Crash a random peer and remove it from the ring, if the cluster can afford that. Its machine may then run for
         a short time under the old id. In runs with chunks it may also join again under a new one."""
-        peer = self._n.peer()
-        if not self._n.may_lose() or not self._may_spare(peer) or self._busy or not self._n.survives(peer):
+        peer = self.peer()
+        if not self.may_lose() or not self._may_spare(peer) or self._busy or not self.survives(peer):
             return
         self._busy = True
-        self._n.note("peer removed", peer, "dies for good")
+        self.note("peer removed", peer, "dies for good")
         await self._let_go(peer, "removed")
-        if peer.removed and self._n.rng.random() < 0.5:
+        if peer.removed and self.rng.random() < 0.5:
             peer.start()
-            await asyncio.sleep(1.0 + self._n.short_s(4))
-            if peer.running:
-                peer.crash()
+            await asyncio.sleep(1.0 + self.short_s(4))
+            peer.crash()
         self._busy = False
-        if peer.removed and self._n.survival is not None and self._n.rng.random() < 0.5:
+        if peer.removed and self.survival is not None and self.rng.random() < 0.5:
             await self._joins_again(peer)
 
-    async def is_replaced(self) -> None:
+    async def peer_replaced(self) -> None:
         """If the cluster can afford it, a random machine is lost for good, and one change removes its peer and adds a
         new machine."""
-        peer = self._n.peer()
-        if not self._n.may_lose() or not self._large or self._busy or not peer.serving:
+        peer = self.peer()
+        if not self.may_lose() or not self._large or self._busy or not peer.serving:
             return
-        if not self._n.survives(peer):
+        if not self.survives(peer):
             return
         self._busy = True
-        self._n.note("peer replaced", peer, "dies for good; a new machine takes its place")
+        self.note("peer replaced", peer, "dies for good; a new machine takes its place")
         await self._let_go(peer, "replaced", replace=True)
         self._busy = False
 
-    async def stays_away(self) -> None:
+    async def peer_stays_away(self) -> None:
         """Crash a random peer, if the ring can spare it. Start it again once the ring has removed it, or after
         `evict_after_s` plus AWAY_S, unless another fault has started it, removed it or holds its disk
         (`wrong_disk`)."""
-        peer = self._n.peer()
+        peer = self.peer()
         if not peer.running or not self._may_spare(peer):
             return
-        self._n.note("peer stays away", peer, "is off until the others may have removed it")
+        self.note("peer stays away", peer, "is off until the others may have removed it")
         peer.crash()
-        most_s = self._cluster.evict_after_s + AWAY_S
-        await self._n.until(lambda: self._is_out(peer), most_s)
-        if not peer.running and not self._n.holds_back(peer) and not peer.removed:
-            peer.start()
+        most_s = self.cluster.evict_after_s + AWAY_S
+        await self.until(lambda: self.cluster.is_out(peer), most_s)
+        self.revive(peer)
 
-    async def is_held_for_dead(self) -> None:
+    async def peer_held_for_dead(self) -> None:
         """All other peers wrongly believe a random peer dead, although it answers their calls. This lasts for
         `evict_after_s` plus AWAY_S: long enough to remove it, if eviction is on. Does nothing unless the ring can spare
         that peer."""
-        peer = self._n.peer()
+        peer = self.peer()
         if not self._may_spare(peer):
             return
-        self._n.note("peer held for dead", peer, "by all the others, and lives")
-        pairs = {(other.id, peer.id) for other in self._cluster.peers if other is not peer}
-        self._cluster.network.doubted |= pairs
-        await asyncio.sleep(self._cluster.evict_after_s + AWAY_S)
-        self._cluster.network.doubted -= pairs
+        self.note("peer held for dead", peer, "by all the others, and lives")
+        pairs = {(other.id, peer.id) for other in self.cluster.peers if other is not peer}
+        self.cluster.network.doubted |= pairs
+        await asyncio.sleep(self.cluster.evict_after_s + AWAY_S)
+        self.cluster.network.doubted -= pairs
 
-    async def is_aborted(self) -> None:
+    async def change_aborted(self) -> None:
         """Try to abort the change of the ring that is under way, if there is one. It may complete first."""
-        epoch = self._cluster.newest()
+        epoch = self.cluster.newest()
         if epoch is not None and epoch.kind == "joint":
-            self._n.note("change aborted", None, f"epoch {epoch.number}")
+            self.note("change aborted", None, f"epoch {epoch.number}")
             await self.change(lambda base: aborted(base) if base == epoch else base)
 
     async def _leaves(self, peer: SimPeer) -> None:
         """Request that the peer drains and leaves the ring. If that is decided, wait up to 3 * PATIENCE_S until it is
         removed."""
-        self._n.note("peer leaves", peer, "is asked to give its partitions away and go")
+        self.note("peer leaves", peer, "is asked to give its partitions away and go")
         if await self.change(lambda base: drained(base, peer.id, leave=True)):
-            await self._n.until(lambda: peer.removed, 3 * PATIENCE_S)
+            await self.until(lambda: peer.removed, 3 * PATIENCE_S)
 
     async def _joins_again(self, gone: SimPeer) -> None:
         """The machine of a removed peer joins again: under a new id, without rows, but with the chunks in its segments.
         Does nothing if the cluster has already grown by MACHINES_MORE."""
-        if len(self._cluster.peers) < self._most:
-            again = self._cluster.readmit(gone)
-            self._n.note("peer returns", again, f"is the machine of {gone.name}, whose chunks it still has")
+        if len(self.cluster.peers) < self._most:
+            again = self.cluster.readmit(gone)
+            self.note("peer returns", again, f"is the machine of {gone.name}, whose chunks it still has")
             again.start()
-            await self._n.until(lambda: again.serving, PATIENCE_S)
+            await self.until(lambda: again.serving, PATIENCE_S)
 
     # --- inside
 
@@ -168,38 +153,37 @@ class RingFaults:
         cluster. With `replace`, or after a failed request, a new machine takes its place. Any change that is not final
         after PATIENCE_S is aborted. Meanwhile `wrong_disk` names the peer, so that no other machine is lost. `word` is
         the event for the story."""
-        self._n.wrong_disk = peer.name
-        if peer.running:
-            peer.crash()
+        self.wrong_disk = peer.name
+        peer.crash()
         other: SimPeer | None = None
         while not peer.removed:
             if other is not None:
                 self._put_back(other)
             if replace and (other is None or other.removed):  # its joining was aborted
-                other = self._cluster.add()
+                other = self.cluster.add()
             if not await self.change(self._without(peer, other)):
                 replace = True  # refused: without a replacement too few members would be left
             if other is not None and not other.running:
                 other.start()
             await self._whole()
-            if not self._cluster.whole:
+            if not self.cluster.whole:
                 await self.change(lambda base: aborted(base) if base.kind == "joint" else base)
-            peer.removed = self._is_out(peer)
+            peer.removed = self.cluster.is_out(peer)
         if other is not None:
             self._put_back(other)
-        if peer in self._cluster.peers:
-            self._cluster.peers.remove(peer)
-        self._cluster.story.event(peer.name, word)
-        self._n.wrong_disk = None
+        if peer in self.cluster.peers:
+            self.cluster.peers.remove(peer)
+        self.cluster.story.event(peer.name, word)
+        self.wrong_disk = None
 
     def _put_back(self, peer: SimPeer) -> None:
         """Return a machine to the cluster that stopped as removed, because its joining was aborted, but is in the
         newest epoch again. Clears its `removed` and does not start it. Does nothing for any other machine."""
-        newest = self._cluster.newest()
+        newest = self.cluster.newest()
         if peer.removed and not peer.running and newest is not None and newest.member(peer.id) is not None:
             peer.removed = False
-            if peer not in self._cluster.peers:
-                self._cluster.peers.append(peer)
+            if peer not in self.cluster.peers:
+                self.cluster.peers.append(peer)
 
     @staticmethod
     def _without(peer: SimPeer, other: SimPeer | None) -> Callable[[Epoch], Epoch]:
@@ -211,16 +195,15 @@ class RingFaults:
     async def change(self, change: Callable[[Epoch], Epoch]) -> bool:
         """Request the change from random peers. Returns True once it is decided. Returns False if it is refused, or
         after PATIENCE_S, when its outcome may be unknown. A refusal because another change is under way is retried."""
-        until = self._cluster.loop.time() + PATIENCE_S
-        while self._cluster.loop.time() < until:
-            peer = self._n.peer()
-            replica = peer.replica
-            if replica is not None and peer.serving:
+        until = self.cluster.loop.time() + PATIENCE_S
+        while self.cluster.loop.time() < until:
+            peer = self.peer()
+            if peer.serving:
                 try:
-                    await peer.request(lambda: replica.change_ring(change))  # noqa: B023
+                    await peer.change_ring(change)
                     return True
                 except Conflict as error:
-                    self._cluster.story.safeguards["change refused"] += 1
+                    self.cluster.story.safeguards["change refused"] += 1
                     if error.code != "ChangeUnderWay":
                         return False
                 except AtollError:
@@ -230,24 +213,18 @@ class RingFaults:
 
     async def _whole(self) -> None:
         """Wait up to PATIENCE_S until the ring is final."""
-        await self._n.until(lambda: self._cluster.whole, PATIENCE_S)
+        await self.until(lambda: self.cluster.whole, PATIENCE_S)
 
     def _may_spare(self, peer: SimPeer) -> bool:
         """Whether the peer is a serving member, and at least REPLICAS active members remain without it. Always False in
         a cluster that began with fewer than REPLICAS."""
-        newest = self._cluster.newest()
+        newest = self.cluster.newest()
         known = newest.member(peer.id) if newest is not None else None
         if newest is None or known is None or not self._large or not peer.serving:
             return False
         left = sum(member.state == ACTIVE and member.id != peer.id for member in newest.members)
         return left >= REPLICAS
 
-    def _is_out(self, peer: SimPeer) -> bool:
-        """Whether the newest epoch is final and does not have this peer."""
-        newest = self._cluster.newest()
-        return newest is not None and newest.kind == "final" and newest.member(peer.id) is None
-
     def _owns_nothing(self, peer: SimPeer) -> bool:
         """Whether the newest epoch is final and this peer owns no partition in it."""
-        newest = self._cluster.newest()
-        return newest is not None and newest.kind == "final" and newest.table.partitions_of(peer.id) == 0
+        return self.cluster.whole and self.cluster.epoch.table.partitions_of(peer.id) == 0

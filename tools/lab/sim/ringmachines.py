@@ -8,18 +8,15 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from peer.replication.healing.eviction import AGAIN_S
 from peer.replication.messages import OK, Info
 from ring.changes import Arrival, admitted
 from tools.lab.sim import linear
 from tools.lab.sim.cluster import SimPeer
+from tools.lab.sim.world import World
 
-if TYPE_CHECKING:
-    from tools.lab.sim.world import World
-
-LOST = -1.0
 WAIT_S = 40.0
 
 
@@ -35,7 +32,7 @@ async def one_of_four_dies(world: World, noticed_s: float = 2.0) -> None:
     goes to the other, and moves twice."""
     first, second = await _machines(world, 2, 2, 2, 2)
     before = len(_sizes(world))
-    world.cluster.network.rule = lambda *what: LOST if second.id in what[:2] else None
+    world.cluster.network.lose(lambda *what: second.id in what[:2])
     _dies(world, first)
     await asyncio.sleep(noticed_s)
     await _outage(world, [second])
@@ -51,9 +48,8 @@ async def disk_of_a_full_machine_dies(world: World) -> None:
     """Each disk is 60 % full. If the dead one is removed, the other disk of its machine must hold 120 %."""
     dead, _ = await _machines(world, 2, 2, 2)
     for peer in world.cluster.peers:
-        assert peer.replica is not None
         report = {"used_bytes": peer.member.weight * 6 // 10}
-        peer.replica.serve(Info, partial(_answer, report), votes=False)
+        peer.live_replica.serve(Info, partial(_answer, report), votes=False)
     await _outage(world, [dead])
     _expect(world, _members(world, [dead]) == 1, "a disk was removed, and its machine lacks the room")
 
@@ -104,21 +100,13 @@ async def _put(world: World) -> None:
 
 
 async def _admit(world: World, peers: Sequence[SimPeer]) -> None:
-    seed = world.cluster.peers[0]
-    replica = seed.replica
-    assert replica is not None
     await asyncio.sleep(2.0)  # until late messages of the founding have arrived
-    await seed.request(
-        lambda: replica.change_ring(partial(admitted, arrivals=[Arrival(p.member) for p in peers]))
-    )
+    await world.cluster.peers[0].change_ring(partial(admitted, arrivals=[Arrival(p.member) for p in peers]))
 
 
 def _dies(world: World, peer: SimPeer) -> None:
     world.story.fault("crash", peer.name, "for good")
-    if peer.running:
-        peer.crash()
-    peer.removed = True
-    world.cluster.peers.remove(peer)
+    world.cluster.lose(peer)
 
 
 async def _outage(world: World, peers: Sequence[SimPeer]) -> None:
@@ -139,16 +127,12 @@ def _answer(report: object, _: Info, reply: Callable[[Any], None]) -> None:
 
 
 def _members(world: World, peers: Sequence[SimPeer]) -> int:
-    newest = world.cluster.newest()
-    assert newest is not None
-    return sum(newest.member(peer.id) is not None for peer in peers)
+    return sum(world.cluster.epoch.member(peer.id) is not None for peer in peers)
 
 
 def _sizes(world: World) -> list[int]:
     """The number of members in each epoch that the last peer has had."""
-    replica = world.cluster.peers[-1].replica
-    assert replica is not None
-    return [len(past["members"]) for past in replica.epochs.history()]
+    return [len(past["members"]) for past in world.cluster.peers[-1].live_replica.epochs.history()]
 
 
 def _expect(world: World, holds: bool, otherwise: str) -> None:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from peer.errors import AtollError
 from peer.replication.keys import partition_in
@@ -28,13 +27,10 @@ from peer.replication.value import BALLOT_SLICE
 from ring.changes import drained, joined, replaced, undrained
 from ring.epoch import Epoch
 from tools.lab.sim import linear
-from tools.lab.sim.cluster import SimPeer
+from tools.lab.sim.cluster import SimPeer, links_between
 from tools.lab.sim.workload import SPACE
+from tools.lab.sim.world import World
 
-if TYPE_CHECKING:
-    from tools.lab.sim.world import World
-
-LOST = -1.0
 COPIES = (COPY_DIGESTS, COPY_LEAVES, COPY_LIST, COPY_FETCH)
 PATIENCE_S = 40.0
 GIVEN_UP_S = 6.0  # after this time no coordinator continues a change
@@ -49,14 +45,12 @@ async def old_owners_alone(world: World) -> None:
     x, a, b, d, key = await _joining(world)
     network, work = world.cluster.network, world.workload
     d.start()
-    network.rule = lambda *what: LOST if what[2] == EPOCH_ACCEPT and world.cluster.whole is False else None
+    network.lose(lambda *what: what[2] == EPOCH_ACCEPT and world.cluster.whole is False)
     await _until(world, lambda: d.serving and all(_merged(peer) for peer in world.cluster.peers))
     closed = {(x.id, b.id), (x.id, d.id)}
-    network.rule = lambda *what: (
-        LOST if what[2] == EPOCH_ACCEPT or (what[2] == ACCEPT and what[:2] in closed) else None
-    )
+    network.lose(lambda *what: what[2] == EPOCH_ACCEPT or (what[2] == ACCEPT and what[:2] in closed))
     await work.operate("c1", x, linear.PUT, key, patience_s=5.0)
-    network.rule = lambda *what: LOST if what[2] in COPIES else None
+    network.lose(lambda *what: what[2] in COPIES)
     await _until(world, lambda: world.cluster.whole)
     world.story.fault("crash", a.name, "takes what only it knows of the new owners with it")
     a.crash()
@@ -72,15 +66,15 @@ async def stale_source(world: World) -> None:
     """
     x, a, b, d, key = await _joining(world)
     network, work = world.cluster.network, world.workload
-    network.rule = lambda *what: LOST if what[1] == a.id and what[2] in (ACCEPT, *COPIES) else None
+    network.lose(lambda *what: what[1] == a.id and what[2] in (ACCEPT, *COPIES))
     await work.operate("c1", b, linear.PUT, key)
     d.start()
     hidden = {b.id, x.id}
-    network.rule = lambda *what: (
-        LOST if what[2] in COPIES and ((what[0] == d.id and what[1] in hidden) or what[0] == a.id) else None
+    network.lose(
+        lambda *what: what[2] in COPIES and ((what[0] == d.id and what[1] in hidden) or what[0] == a.id)
     )
     await _until(world, lambda: d.serving and world.cluster.whole)
-    network.rule = lambda *what: LOST if what[2] in COPIES else None
+    network.lose(lambda *what: what[2] in COPIES)
     world.story.fault("crash", b.name, "takes its copy with it")
     b.crash()
     await work.open_gates()  # so that a new owner that has merged nothing has the gates
@@ -98,23 +92,21 @@ async def two_halves(world: World) -> None:
     """
     _x, m, k, d, key = await _joining(world)
     network, work = world.cluster.network, world.workload
-    network.rule = lambda *what: (
-        LOST if (what[2] == ACCEPT and what[0] == m.id) or what[2] in COPIES else None
-    )
+    network.lose(lambda *what: (what[2] == ACCEPT and what[0] == m.id) or what[2] in COPIES)
     await work.operate("c1", m, linear.PUT_IF_ABSENT, key, patience_s=4.0)
     await asyncio.sleep(GIVEN_UP_S)
-    network.rule = lambda *what: (
-        LOST
-        if (what[0] == k.id and (what[2] == ACCEPT or what[1:] == (m.id, PREPARE))) or what[2] in COPIES
-        else None
+    network.lose(
+        lambda *what: (
+            (what[0] == k.id and (what[2] == ACCEPT or what[1:] == (m.id, PREPARE))) or what[2] in COPIES
+        )
     )
     await work.operate("c2", k, linear.PUT_IF_ABSENT, key, patience_s=4.0)
     await asyncio.sleep(GIVEN_UP_S)
     apart = {(d.id, k.id), (m.id, k.id), (k.id, m.id)}
-    network.rule = lambda *what: LOST if what[2] in COPIES and what[:2] in apart else None
+    network.lose(lambda *what: what[2] in COPIES and what[:2] in apart)
     d.start()
     await _until(world, lambda: d.serving and world.cluster.whole)
-    network.rule = lambda *what: LOST if what[2] in COPIES else None
+    network.lose(lambda *what: what[2] in COPIES)
     network.doubted |= {(m.id, k.id), (k.id, m.id)}
     for number, reader in enumerate((m, k)):
         await work.operate(f"r{number}", reader, linear.GET, key)
@@ -129,15 +121,11 @@ async def ballots_of_former_times(world: World) -> None:
     cluster, work, network = world.cluster, world.workload, world.cluster.network
     for _ in range(2):
         cluster.add().start()
-        await _until(world, lambda: all(peer.serving for peer in cluster.peers) and cluster.whole)
+        await _until(world, lambda: cluster.ready)
     key = world.rng.choice(work.keys)
     d, o, other = (cluster.by_id(owner) for owner in _owners(world, key))
     d.skew_s += 3600
-    assert d.env is not None
-    d.env.skew_s = d.skew_s
-    network.rule = lambda *what: (
-        LOST if what[0] == d.id and (what[2] == ACCEPT or what[1:] == (other.id, PREPARE)) else None
-    )
+    network.lose(lambda *what: what[0] == d.id and (what[2] == ACCEPT or what[1:] == (other.id, PREPARE)))
     network.doubted.add((d.id, other.id))
     await work.operate("c1", d, linear.PUT_IF_ABSENT, key, patience_s=2.0)
     await asyncio.sleep(GIVEN_UP_S)
@@ -163,7 +151,7 @@ async def restart_with_one_behind(world: World) -> None:
     is down."""
     cluster, work, network = world.cluster, world.workload, world.cluster.network
     down, behind, up = world.rng.sample(cluster.peers, 3)
-    network.rule = lambda *what: LOST if what[1:] == (down.id, ACCEPT) else None
+    network.lose(lambda *what: what[1:] == (down.id, ACCEPT))
     for key in work.keys:
         await work.operate("c1", up, linear.PUT, key)
     for peer in (down, behind, up):
@@ -172,8 +160,8 @@ async def restart_with_one_behind(world: World) -> None:
     for peer in (behind, up):
         peer.start()
     await _until(world, lambda: up.serving and behind.serving)
-    network.rule = lambda *what: (
-        LOST if what[1:] == (behind.id, EPOCH_DECIDED) or (what[2] in COPIES and cluster.whole) else None
+    network.lose(
+        lambda *what: what[1:] == (behind.id, EPOCH_DECIDED) or (what[2] in COPIES and cluster.whole)
     )
     network.doubted.add((cluster.peers[0].id, behind.id))
     joiner = cluster.add()
@@ -202,11 +190,10 @@ async def there_and_back(world: World) -> None:
     leaver, through, _ = world.rng.sample(cluster.peers, 3)
     cluster.sweeping = True
     for peer in cluster.peers:
-        peer.crash()
-        peer.start()
+        peer.restart()
     d = cluster.add()
     d.start()
-    await _until(world, lambda: all(peer.serving for peer in cluster.peers) and cluster.whole)
+    await _until(world, lambda: cluster.ready)
     for mover, change in ((leaver, drained), (leaver, undrained), (d, drained), (d, undrained)) * 2:
         deaf = world.rng.choice((leaver, d))
         _deafen(world, deaf)
@@ -233,7 +220,7 @@ async def accepted_on_two(world: World) -> None:
     keys = work.keys[:2]
     for key in keys:
         await work.operate("c1", c, linear.PUT, key)
-    network.rule = lambda *what: LOST if what[:2] == (a.id, c.id) and what[2] == ACCEPT else None
+    network.lose(lambda *what: what[:2] == (a.id, c.id) and what[2] == ACCEPT)
     puts = [
         world.loop.create_task(work.operate(f"c{key}", a, linear.PUT, key), name="scheduled request") for key in keys
     ]  # fmt: skip
@@ -247,12 +234,10 @@ async def accepted_on_two(world: World) -> None:
         for key in keys:
             await work.operate("r0", b, linear.GET, key)
         network.doubted.clear()
-    a.crash()
-    a.removed = True
-    cluster.peers.remove(a)
+    cluster.lose(a)
     d = cluster.add()
     apart = (d.id, b.id)
-    network.rule = lambda *what: LOST if what[:2] == apart and what[2] in COPIES else None
+    network.lose(lambda *what: what[:2] == apart and what[2] in COPIES)
     world.loop.call_later(5.0, network.heal)
     change = world.loop.create_task(
         _change(world, b, lambda base: replaced(base, a.id, d.member)), name="replacement"
@@ -284,14 +269,12 @@ async def dies_over_a_join(world: World) -> None:
     await _until(world, lambda: not cluster.whole)
     await asyncio.sleep(0.02 * world.rng.random())
     world.story.fault("crash", victim.name, "for good")
-    victim.crash()
-    victim.removed = True
-    cluster.peers.remove(victim)
+    cluster.lose(victim)
     key = world.rng.choice(work.keys)
-    while not (cluster.whole and _is_out(world, victim)) and world.loop.time() < PATIENCE_S:
+    while not cluster.is_out(victim) and world.loop.time() < PATIENCE_S:
         await work.operate("c2", world.rng.choice(cluster.peers), linear.PUT, key)
         await asyncio.sleep(0.2)
-    if not (cluster.whole and _is_out(world, victim)):
+    if not cluster.is_out(victim):
         world.problems.append(f"P7 the ring waits for {victim.name}, which is dead for good")
 
 
@@ -302,13 +285,12 @@ async def back_from_a_cut(world: World) -> None:
     cluster, network = world.cluster, world.cluster.network
     for _ in range(2):
         cluster.add().start()
-        await _until(world, lambda: all(peer.serving for peer in cluster.peers) and cluster.whole)
+        await _until(world, lambda: cluster.ready)
     # The member with the lowest id acts first.
     first, *others = sorted(cluster.peers, key=lambda peer: peer.id)
     world.rng.shuffle(others)
     second, other = others[:2]
-    far = {(one.id, two.id) for one in (first, second) for two in others[1:]}
-    network.cut |= far | {(b, a) for a, b in far}
+    network.cut |= links_between((first, second), others)
     world.story.fault("partition", first.name, f"and {second.name} are cut off")
     await asyncio.sleep(cluster.evict_after_s + 4.0 + 4.0 * world.rng.random())
     network.doubted.add((first.id, other.id))
@@ -316,7 +298,7 @@ async def back_from_a_cut(world: World) -> None:
     await asyncio.sleep(4.0)
     network.doubted.clear()
     await asyncio.sleep(2.0)
-    if _is_out(world, other):
+    if cluster.epoch.member(other.id) is None:
         world.problems.append(f"P6 {other.name} was removed, and had not been away")
 
 
@@ -326,18 +308,15 @@ async def back_from_a_cut(world: World) -> None:
 def _deafen(world: World, deaf: SimPeer) -> None:
     """Drop announcements of decided epochs to this peer, and its own requests for the epoch. Replaces the network's
     `rule`."""
-    world.cluster.network.rule = lambda *what: (
-        LOST
-        if what[1:] == (deaf.id, EPOCH_DECIDED) or (what[0] == deaf.id and what[2] == EPOCH_GET)
-        else None
+    world.cluster.network.lose(
+        lambda *what: what[1:] == (deaf.id, EPOCH_DECIDED) or (what[0] == deaf.id and what[2] == EPOCH_GET)
     )
 
 
 async def _joining(world: World) -> tuple[SimPeer, SimPeer, SimPeer, SimPeer, str]:
     """Add a machine D without starting it, and find a key of which D will replace X as an owner, beside A and B.
     Returns (X, A, B, D, key). Raises AssertionError if D gets none of the workload's keys."""
-    cluster, newest = world.cluster, world.cluster.newest()
-    assert newest is not None
+    cluster, newest = world.cluster, world.cluster.epoch
     d = cluster.add()
     table = joined(newest, d.member).table
     for key in world.workload.keys:
@@ -356,22 +335,12 @@ async def _joining(world: World) -> tuple[SimPeer, SimPeer, SimPeer, SimPeer, st
 
 def _owners(world: World, key: str) -> tuple[str, ...]:
     """The ids of the members that own a key in the newest epoch; the new owners if it is joint."""
-    newest = world.cluster.newest()
-    assert newest is not None
-    return newest.table.owners(partition_in(SPACE.row_key(key.encode())))
-
-
-def _is_out(world: World, peer: SimPeer) -> bool:
-    """Whether the newest epoch does not have this peer. In a joint epoch only the new members count. False if no
-    running peer has an epoch."""
-    newest = world.cluster.newest()
-    return newest is not None and newest.member(peer.id) is None
+    return world.cluster.epoch.table.owners(partition_in(SPACE.row_key(key.encode())))
 
 
 def _active(world: World) -> list[str]:
     """The ids of the members that own partitions in the newest epoch."""
-    newest = world.cluster.newest()
-    assert newest is not None
+    newest = world.cluster.epoch
     return [member.id for member in newest.members if newest.table.partitions_of(member.id)]
 
 
@@ -385,11 +354,9 @@ def _merged(peer: SimPeer) -> bool:
 async def _change(world: World, through: SimPeer, change: Callable[[Epoch], Epoch]) -> None:
     """Request a change of the ring through this peer, retrying after any AtollError. Then wait up to PATIENCE_S until
     the epoch is final."""
-    replica = through.replica
-    assert replica is not None
     while True:
         try:
-            await through.request(lambda: replica.change_ring(change))
+            await through.change_ring(change)
             break
         except AtollError:
             await asyncio.sleep(0.2)
@@ -398,6 +365,4 @@ async def _change(world: World, through: SimPeer, change: Callable[[Epoch], Epoc
 
 async def _until(world: World, condition: Callable[[], bool]) -> None:
     """Wait for a condition, but return after PATIENCE_S at the latest, because a safeguard may prevent it."""
-    until = world.loop.time() + PATIENCE_S
-    while not condition() and world.loop.time() < until:  # noqa: ASYNC110 - virtual time
-        await asyncio.sleep(0.02)
+    await world.nemesis.until(condition, PATIENCE_S, 0.02)

@@ -8,14 +8,13 @@ then heals, reads everything and judges as always.
 from __future__ import annotations
 
 import asyncio
-from typing import Any
 
 from peer.replication.messages import ACCEPT, PREPARE
 from tools.lab.sim import linear
-from tools.lab.sim.cluster import SimPeer
+from tools.lab.sim.cluster import SimPeer, links_between
+from tools.lab.sim.network import LOST
 from tools.lab.sim.world import World
 
-LOST = -1.0
 Rules = dict[tuple[SimPeer, SimPeer, int], float]
 
 
@@ -54,9 +53,9 @@ async def forgotten_promise(world: World) -> None:
         (a, b, ACCEPT): late_s, (a, c, ACCEPT): LOST, (c, b, ACCEPT): late_s + 0.5, (c, a, PREPARE): LOST,
     })  # fmt: skip
     for key in work.keys[:2]:
-        first = _start(world, work.operate("c1", a, linear.PUT_IF_ABSENT, key))
+        first = asyncio.create_task(work.operate("c1", a, linear.PUT_IF_ABSENT, key))
         await asyncio.sleep(0.02 + 0.02 * rng.random())
-        second = _start(world, work.operate("c2", c, linear.PUT_IF_ABSENT, key))
+        second = asyncio.create_task(work.operate("c2", c, linear.PUT_IF_ABSENT, key))
         await asyncio.sleep(0.05)
         world.story.fault("crash", b.name, "forgets what it did not write down")
         b.crash()
@@ -75,7 +74,7 @@ async def refused_by_a_ghost(world: World) -> None:
     _direct(world, {(a, b, ACCEPT): LOST, (a, c, ACCEPT): LOST})
     for key in work.keys[:2]:
         _prefer(world, b, c)
-        ghost = _start(world, work.operate("c1", a, linear.PUT_IF_ABSENT, key, patience_s=1.0))
+        ghost = asyncio.create_task(work.operate("c1", a, linear.PUT_IF_ABSENT, key, patience_s=1.0))
         await asyncio.sleep(0.03 + 0.03 * world.rng.random())
         await work.operate("c2", b, linear.PUT_IF_ABSENT, key)
         world.story.fault("crash", a.name, "takes what only it knows with it")
@@ -96,8 +95,7 @@ async def copy_of_a_disk(world: World) -> None:
     key = work.keys[0]
     await work.operate("c1", a, linear.PUT, key)
     copy = a.disk.copy()
-    a.crash()
-    a.start()
+    a.restart()
     await _until_serving(a)
     _direct(world, {(a, c, ACCEPT): LOST})
     for other in work.keys:
@@ -108,12 +106,11 @@ async def copy_of_a_disk(world: World) -> None:
     a.doubtful = True
     a.start()
     await asyncio.sleep(1.0 + world.rng.random())
-    network.cut |= {(b.id, a.id), (a.id, b.id), (b.id, c.id), (c.id, b.id)}
+    network.cut |= links_between([b], (a, c))
     for other in work.keys:
         await work.operate("c2", c, linear.GET, other)
     network.cut.clear()
-    if a.running:
-        a.crash()
+    a.crash()
     a.disk = right
     a.start()
 
@@ -126,10 +123,11 @@ async def seen_before_durable(world: World) -> None:
         await work.operate("c1", a, linear.PUT, key)
         for peer in (a, b, c):
             peer.traits.stall, peer.traits.stall_s = 1.0, 3.0
-        slow = _start(world, work.operate("c1", a, linear.PUT, key, patience_s=2.0))
+        slow = asyncio.create_task(work.operate("c1", a, linear.PUT, key, patience_s=2.0))
         await asyncio.sleep(0.02)
         reads = [
-            _start(world, work.operate(f"r{n}", peer, linear.GET, key)) for n, peer in enumerate((a, b, c))
+            asyncio.create_task(work.operate(f"r{n}", peer, linear.GET, key))
+            for n, peer in enumerate((a, b, c))
         ]
         await asyncio.sleep(0.02)
         world.story.fault("power loss", "world", "every machine at once")
@@ -141,11 +139,6 @@ async def seen_before_durable(world: World) -> None:
         for peer in (a, b, c):
             await _until_serving(peer)
         await work.operate("c2", b, linear.GET, key)
-
-
-def _start(world: World, work: Any) -> asyncio.Task[Any]:
-    """Run the coroutine `work` as a task, beside the schedule."""
-    return world.loop.create_task(work, name="scheduled request")
 
 
 async def _until_serving(peer: SimPeer) -> None:

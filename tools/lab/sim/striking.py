@@ -38,6 +38,11 @@ class Striking:
         """Whether the peer must not be started, because a fault is swapping or destroying its disk."""
         return self.wrong_disk in (peer.name, peer.member.zone)
 
+    def revive(self, peer: SimPeer) -> None:
+        """Start the peer, unless it runs, was removed, or is held back."""
+        if not peer.running and not peer.removed and not self.holds_back(peer):
+            peer.start()
+
     def survives(self, *peers: SimPeer) -> bool:
         """Whether everything would remain readable if these machines were lost for good. Always True in runs without
         chunks, where only `may_lose` decides."""
@@ -45,7 +50,7 @@ class Striking:
 
     def peer(self) -> SimPeer:
         """A random machine of the cluster, running or not."""
-        return self.cluster.peers[self.rng.randrange(len(self.cluster.peers))]
+        return self.rng.choice(self.cluster.peers)
 
     def note(self, fault: str, peer: SimPeer | None, what: str) -> None:
         """Record a fault in the story. `peer` is None if it does not concern a single peer."""
@@ -56,8 +61,8 @@ class Striking:
         that met them are still running."""
         return most_s * self.scale * float(self.rng.random() ** 2.5)
 
-    async def until(self, condition: Callable[[], bool], most_s: float) -> None:
+    async def until(self, condition: Callable[[], bool], most_s: float, every_s: float = 0.05) -> None:
         """Wait until the condition holds, but at most for `most_s` virtual seconds. A timeout is not reported."""
         until = self.cluster.loop.time() + most_s
         while not condition() and self.cluster.loop.time() < until:  # noqa: ASYNC110 - virtual time
-            await asyncio.sleep(0.05)
+            await asyncio.sleep(every_s)

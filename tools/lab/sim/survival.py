@@ -26,8 +26,8 @@ from peer.replication.value import decode_row, payload_of
 from peer.storage.records import Extent
 from ring.code import Code
 from tools.lab.sim.cluster import Cluster, SimPeer
-from tools.lab.sim.damage import damaged_rows
-from tools.lab.sim.disk import SimDisk
+from tools.lab.sim.damage import damaged_rows, fails
+from tools.lab.sim.disk import SimDisk, flipped
 from tools.lab.sim.founding import REPLICAS
 from tools.lab.sim.holdings import Held, good_records, holdings, places, readable, split_key
 
@@ -155,9 +155,7 @@ class Survival:
         if not extents:
             return None
         extent = extents[rng.randrange(len(extents))]
-        data = bytearray(disk.extents[extent])
-        data[rng.randrange(len(data))] ^= 1 << rng.randrange(8)
-        disk.extents[extent] = bytes(data)
+        disk.extents[extent] = flipped(disk.extents[extent], rng)
         return extent
 
     @staticmethod
@@ -180,9 +178,7 @@ class Survival:
             if tables and isinstance(key, bytes) and split_key(key[: tables.name_end])[0] in needed:
                 continue
             if not isinstance(key, bytes) or self._elsewhere(table, key, peer, others):
-                value = bytearray(rows[key])
-                value[rng.randrange(len(value))] ^= 1 << rng.randrange(8)
-                rows[key] = bytes(value)
+                rows[key] = flipped(rows[key], rng)
                 if tables and table == tables.chunks:
                     self.rotten.add(peer.name)
                 elif tables and isinstance(key, bytes):
@@ -202,27 +198,13 @@ class Survival:
     def _others(self, peer: SimPeer | None) -> list[SimPeer]:
         """The machines of the other members, running or not; empty if no running peer has an epoch. Non-members are
         left out, as their disks might never be read again."""
-        newest = self._cluster.newest()
-        return [
-            other
-            for other in self._cluster.peers
-            if other is not peer
-            and not other.removed
-            and newest is not None
-            and newest.member(other.id) is not None
-        ]
+        return [other for other in self._cluster.members() if other is not peer and not other.removed]
 
     @staticmethod
     def _referenced(key: bytes, others: Iterable[SimPeer]) -> bool:
         """Whether another machine has a readable copy of this reference."""
-        for other in others:
-            row = other.disk.tables["refs"].get(key)
-            try:
-                if row is not None and decode_reference(key, row) is not None:
-                    return True
-            except Corrupt:
-                continue
-        return False
+        rows = (other.disk.tables["refs"].get(key) for other in others)
+        return any(row is not None and not fails(decode_reference, key, row) for row in rows)
 
 
 def named_attempts(peers: Iterable[SimPeer]) -> set[bytes]:

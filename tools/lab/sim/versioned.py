@@ -18,6 +18,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from tools.lab.sim import linear
 from tools.lab.sim.linear import MAX_STEPS, Undecided
 
 NULL_NAME = "null"
@@ -159,25 +160,7 @@ class Op:
         return f"[{self.start:g} {end}] {self.client}: {self.act}"
 
 
-@dataclass(frozen=True, slots=True)
-class Verdict:
-    """If `ok`, `order` explains all answers. Otherwise it is the longest order found; it leads to `state`, and none of the
-    operations in `stuck` can follow."""
-
-    ok: bool
-    order: tuple[Op, ...]
-    state: State
-    stuck: tuple[Op, ...]
-
-    def explain(self, last: int = 8) -> str:
-        """The verdict as text. A failure shows the `last` operations ordered and those that cannot follow."""
-        if self.ok:
-            return "linearizable"
-        lines = [f"not linearizable: after {len(self.order)} operations, ending"]
-        lines += [f"    {op}" for op in self.order[-last:]]
-        lines += [f"  the versions are {list(self.state)}, and none of these can come next:"]
-        lines += [f"    {op}" for op in self.stuck]
-        return "\n".join(lines)
+Verdict = linear.Verdict[Op, State]
 
 
 def check(history: Iterable[Op], initial: State = (), max_steps: int = MAX_STEPS) -> Verdict:

@@ -13,13 +13,13 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
 
-from peer.errors import AtollError, Conflict, NotFound, UnknownOutcome
+from peer.errors import AtollError, Conflict, NotFound
 from peer.replication.keys import OBJECT, Space, gate_key_of
 from peer.replication.registers.coordinator import Assign, Current, Judge, Keep
 from peer.replication.registers.gates import OPEN, gate_payload
 from peer.replication.registers.seek import View
 from tools.lab.sim import linear
-from tools.lab.sim.cluster import Cluster, Gone, NotServing, SimPeer
+from tools.lab.sim.cluster import Cluster, NotServing, SimPeer, outcome_of
 from tools.lab.sim.founding import PARTITION_POWER
 from tools.lab.sim.linear import Op
 from tools.lab.sim.listing import PageSeen
@@ -155,10 +155,8 @@ class Workload:
 
     def _pick_peer(self) -> SimPeer:
         """A random peer. In most cases it is one that serves, as real clients learn to prefer these."""
-        peers = self.cluster.peers
-        if self.rng.random() < 0.9:
-            peers = [peer for peer in peers if peer.serving] or peers
-        return peers[self.rng.randrange(len(peers))]
+        careful = self.rng.random() < 0.9
+        return self.cluster.any_serving(self.rng) if careful else self.rng.choice(self.cluster.peers)
 
     def _pick_key(self) -> str:
         """A random key. The first one is chosen more often."""
@@ -205,14 +203,8 @@ class Workload:
             if kind == linear.GET:
                 output = self._found(key, current, with_side)
                 outcome = linear.OK if output is not None else linear.ABSENT
-        except (UnknownOutcome, Gone):
-            outcome = linear.UNKNOWN
-        except NotFound:
-            outcome = linear.ABSENT
-        except Conflict:
-            outcome = linear.MISMATCH
-        except AtollError:
-            outcome = linear.FAILED
+        except AtollError as error:
+            outcome = outcome_of(error)
         op = Op(client, kind, key, start, loop.time(), outcome, value, expect, output)
         return self._record(op)
 

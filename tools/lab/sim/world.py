@@ -7,23 +7,21 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections import Counter
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
-from peer.errors import Corrupt
 from peer.replication.agreement.levels import SEEKS_LEVEL
-from peer.replication.keys import partition_in
-from peer.replication.value import BALLOT_SLICE, decode_row
 from tools.lab.sim import linear
-from tools.lab.sim.cluster import Cluster
+from tools.lab.sim.cluster import Cluster, SimPeer
+from tools.lab.sim.damage import damaged_partitions
 from tools.lab.sim.faults import Climate, Nemesis
 from tools.lab.sim.founding import REPLICAS
+from tools.lab.sim.holdings import rows_apart
 from tools.lab.sim.linear import Undecided
 from tools.lab.sim.listing import is_indexed, judge
-from tools.lab.sim.loop import Crashed, Deadlock, Stuck, VirtualLoop
+from tools.lab.sim.loop import VirtualLoop
 from tools.lab.sim.result import Result
-from tools.lab.sim.story import Story
+from tools.lab.sim.run import Run
 from tools.lab.sim.workload import Habits, Workload
 
 LEAST_OPERATIONS = 500
@@ -49,56 +47,37 @@ class Options:
     disks: int = 1  # peers on each machine; `peers` then counts machines
 
 
-class World:
+class World(Run):
     """The parts of one run, wired together."""
 
     def __init__(self, seed: int, options: Options, story: bool = False, details: bool = False) -> None:
         """`story` and `details`: see `run_seed`. If the seed turns eviction on and `options.peers` equals REPLICAS, the
         cluster gets one more peer."""
-        self.seed = seed
+        super().__init__(seed, VirtualLoop(limit_s=MOST_S + 120 + CONVERGE_S), story, details)
         self.options = options
-        self.loop = VirtualLoop(limit_s=MOST_S + 120 + CONVERGE_S)
-        self.story = Story(self.loop.time, story, details)
         evict_after_s = _evict_after_s(seed, options)
         drawn = options.evict_after_s is None and evict_after_s > 0
         # One more, so that a member can be removed.
         peers = options.peers + (drawn and options.peers == REPLICAS)
-        self.cluster = Cluster(self.loop, self.story, seed, peers, disks=options.disks)
+        self.cluster = Cluster(self, peers, disks=options.disks)
         self.cluster.sweeping = options.schedule is None
         self.cluster.evict_after_s = evict_after_s
         if options.schedule is None and seed % 3 == 1:
             self.cluster.level = SEEKS_LEVEL - 1
-        self.workload = Workload(self.cluster, random.Random(f"workload {seed}"), options.habits)
-        self.nemesis = Nemesis(self.cluster, random.Random(f"nemesis {seed}"), options.climate)
+        self.workload = Workload(self.cluster, self.stream("workload"), options.habits)
+        self.nemesis = Nemesis(self.cluster, self.stream("nemesis"), options.climate)
         self.nemesis.raise_gates = self.workload.raise_gates
-        self.rng = random.Random(f"schedule {seed}")
-        self.problems: list[str] = []
+        self.rng = self.stream("schedule")
 
     def run(self) -> Result:
         """Run the simulation and check its history. Crashed, Deadlock, Stuck and failed assertions are returned in
         `problems`."""
-        try:
-            self.loop.run(self._main())
-        except (Crashed, Deadlock, Stuck, AssertionError) as error:
-            self.problems.append(f"the run broke: {type(error).__name__}: {error}")
+        self.simulate(self._main())
         for peer in self.cluster.peers:
             self.cluster.collect(peer)
-        self.problems += self.cluster.failures
         self.problems += self.workload.torn
         self._judge()
-        safeguards = Counter(self.story.safeguards)
-        safeguards.update({name: count for name, count in self.cluster.counts.items() if count})
-        return Result(
-            seed=self.seed,
-            problems=self.problems,
-            operations=self.workload.completed,
-            virtual_s=self.loop.time(),
-            digest=self.story.digest(),
-            faults=Counter(self.story.faults),
-            safeguards=safeguards,
-            outcomes=Counter(self.workload.outcomes),
-            lines=self.story.lines,
-        )
+        return self.result(self.workload.completed, self.workload.outcomes, self.cluster.counts)
 
     async def _main(self) -> None:
         """Found the cluster, run the workload or the given schedule, end all faults, then read everything."""
@@ -140,22 +119,11 @@ class World:
         First waits up to HEAL_S until the peers serve and the ring is final; nothing is read if that time runs out.
         `doubtful` peers that were refused are left out.
         """
-        until = self.loop.time() + HEAL_S
-        while True:
-            expected = [peer for peer in self.cluster.peers if not (peer.doubtful and peer.refused)]
-            down = [f"{peer.name} ({peer.refused or 'starting'})" for peer in expected if not peer.serving]
-            newest = self.cluster.newest()
-            assert newest is not None
-            if newest.kind != "final":
-                down.append(f"the ring ({newest.number} {newest.kind})")
-            if not down:
-                break
-            await asyncio.sleep(0.1)
-            if self.loop.time() > until:
-                self.problems.append(f"not serving {HEAL_S:.0f} s after the last fault: {', '.join(down)}")
-                return
+        if not await self.cluster.until_serving(HEAL_S, _is_shut_out):
+            return
+        members = [peer for peer in self.cluster.members() if not _is_shut_out(peer)]
         await asyncio.sleep(6.0)  # longer than any deadline and any delayed message
-        for peer in [peer for peer in expected if newest.member(peer.id) is not None]:
+        for peer in members:
             for key in self.workload.keys:
                 op = await self.workload.operate("final", peer, linear.GET, key)
                 if op.outcome not in (linear.OK, linear.ABSENT):
@@ -181,39 +149,19 @@ class World:
         """Why the replicas have not converged; "" if each member serves in the newest epoch, owners hold the same rows
         by key and ballot, and other members hold none. Ignores partitions with a damaged row, and `doubtful` peers that
         do not serve."""
-        newest = self.cluster.newest()
-        assert newest is not None
-        rows: dict[int, dict[str, list[tuple[bytes, bytes]]]] = {}
-        # partitions with a damaged row that its owner has not noticed yet; scrub will find it
-        rotten: set[int] = set()
-        for peer in self.cluster.peers:
-            if newest.member(peer.id) is None:
-                continue
-            if peer.replica is None or not peer.serving:
-                if peer.doubtful:
-                    continue
+        newest = self.cluster.epoch
+        members = [peer for peer in self.cluster.members() if peer.serving or not peer.doubtful]
+        for peer in members:
+            if not peer.serving:
                 return f"{peer.name} is down"
-            if peer.replica.epochs.current != newest:
+            if peer.live_replica.epochs.current != newest:
                 return f"{peer.name} is not in epoch {newest.number}"
             if newest.format_level >= SEEKS_LEVEL and not is_indexed(peer.disk):
                 return f"the index of {peer.name} differs from its rows"
-            for key, row in peer.disk.tables["rows"].items():
-                held = rows.setdefault(partition_in(key), {})
-                try:
-                    decode_row(key, row)
-                except Corrupt:
-                    rotten.add(partition_in(key))
-                held.setdefault(peer.id, []).append((key, row[BALLOT_SLICE]))
-        serving = {peer.id for peer in self.cluster.peers if peer.serving}
-        for partition in sorted(rows.keys() - rotten):
-            held = rows[partition]
-            owners = newest.table.owners(partition)
-            for holder in sorted(held):
-                if holder not in owners:
-                    return f"{self.cluster.names[holder]} holds rows of partition {partition}, which it does not own"
-            if any(held.get(owner) != next(iter(held.values())) for owner in owners if owner in serving):
-                return f"the owners of partition {partition} hold different rows"
-        return ""
+        # Their owners have not noticed the damage yet; scrub will find it.
+        rotten = {partition for peer in members for partition in damaged_partitions(peer.disk)}
+        apart = rows_apart(self.cluster, members, {peer.id for peer in members})
+        return next((what for partition, what in apart if partition not in rotten), "")
 
     def _judge(self) -> None:
         """Check the histories and listings, and that a run without a schedule contained enough operations and faults.
@@ -231,6 +179,10 @@ class World:
             self.problems.append(f"only {work.completed} operations completed in {self.loop.time():.0f} s")
         if self._faults() < LEAST_FAULTS:
             self.problems.append(f"only {self._faults()} kinds of faults struck")
+
+
+def _is_shut_out(peer: SimPeer) -> bool:
+    return peer.doubtful and bool(peer.refused)
 
 
 def _evict_after_s(seed: int, options: Options) -> float:
