@@ -116,6 +116,7 @@ def test_a_user_stores_organises_and_shares_files_that_another_user_does_not_see
         until(page, "Password forgotten?")
 
 
+@pytest.mark.slow
 def test_a_drive_says_how_long_its_own_rules_keep_deleted_files(
     cluster: ClusterWorld, browser: Browser
 ) -> None:
@@ -144,6 +145,7 @@ def test_a_drive_says_how_long_its_own_rules_keep_deleted_files(
         assert "30 days" not in until(page, "no deleted files", ".table-page")
 
 
+@pytest.mark.slow
 def test_a_file_deleted_while_versioning_is_suspended_can_be_restored(
     cluster: ClusterWorld, browser: Browser
 ) -> None:

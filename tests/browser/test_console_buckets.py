@@ -212,6 +212,7 @@ def test_every_setting_has_a_row_and_its_command_does_the_same(
     assert not (found := violations(page)), found
 
 
+@pytest.mark.slow
 def test_what_other_clients_set_is_shown_and_survives_an_edit(
     signed_in: tuple[Page, Owner], target: str
 ) -> None:

@@ -47,6 +47,7 @@ class HostsWorld(ClusterWorld):
         return base64.b64encode(hashlib.sha256(spki).digest()).decode()
 
 
+@pytest.mark.slow
 def test_the_page_fails_over_to_another_host_whose_certificate_is_accepted(tmp_path: Path) -> None:
     """Goal: the browser has accepted the certificates of two of three peers. The page names the third one, whose certificate
     is still to be accepted. When the page's peer is killed, listing, reading and writing go on at the other host."""

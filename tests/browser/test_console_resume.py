@@ -57,6 +57,7 @@ def dropped_but_unread(page: Page, files: list[Path]) -> Iterator[None]:
     held[0].continue_()
 
 
+@pytest.mark.slow
 def test_go_on_after_a_reload_sends_all_loose_files(
     cluster: ClusterWorld, browser: Browser, tmp_path: Path
 ) -> None:

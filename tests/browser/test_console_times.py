@@ -80,6 +80,7 @@ def finished(page: Page, words: str) -> None:
     page.locator(".tray").get_by_role("button", name="Close").click()
 
 
+@pytest.mark.slow
 def test_rclone_and_sync_do_not_send_what_the_page_stored(
     page: Page, ann: Owner, clients: tuple[Atoll, Program], tmp_path: Path
 ) -> None:

@@ -46,6 +46,7 @@ def test_an_hour_of_faults_among_40_members_removes_no_living_one_and_ends_in_ag
         assert result.safeguards["removed because it was dead"] > 0
 
 
+@pytest.mark.slow
 def test_a_seed_repeats_a_run_exactly() -> None:
     """Goal: the same seed gives the same run, message for message, and another seed another one."""
     options = Options(members=few(8, 16), seconds=few(60, 240), pace=QUICK)
@@ -68,6 +69,7 @@ def test_overlapping_absences_count_as_one(second: str) -> None:
     assert not fleet.is_away(machine)
 
 
+@pytest.mark.slow
 def test_gossip_traffic_is_counted_only_during_the_phase_of_faults(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: traffic is counted over the same time as the members' seconds, however long the run goes on afterwards."""
     run = ChurnRun(
@@ -89,6 +91,7 @@ def test_gossip_traffic_is_counted_only_during_the_phase_of_faults(monkeypatch: 
     assert [result.datagrams, result.udp_bytes, result.tcp_bytes] == sent
 
 
+@pytest.mark.slow
 def test_the_check_reports_members_that_are_removed_too_early() -> None:
     """Goal (negative control): if members are removed too early, the check reports false removals. With the normal wait the
     same run passes."""

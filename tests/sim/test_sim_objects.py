@@ -31,7 +31,8 @@ FOUND_BUGS = {
 SLOW = (
     "expired_by_age_alone", "confirm_bytes_only", "leave_with_fragments", "extents_chunks_only", "seats_in_joint",
     "fragment_remove_unchecked", "fragment_orphan_hasty", "fragment_held_by_owners", "references_k_only",
-    "coder_any_reference", "coder_any_epoch", "search_once", "fragments_any_seat",
+    "coder_any_reference", "coder_any_epoch", "search_once", "fragments_any_seat", "attempt_not_asked",
+    "attempt_only_read", "expired_by_own_clock", "completed_twice", "no_grace", "heads_alone", "purge_by_most",
 )  # fmt: skip
 """Controls that need many whole runs, or long ones, to be noticed."""
 RARE = (
@@ -45,15 +46,18 @@ def explain(totals: Totals) -> str:
     return "\n".join(f"seed {bad.seed}: " + "\n".join(bad.problems) for bad in totals.bad[:3])
 
 
-def test_referenced_data_survives_faults_and_all_garbage_is_collected() -> None:
+@pytest.mark.parametrize("count", only([2], [SEEDS]))
+def test_referenced_data_survives_faults_and_all_garbage_is_collected(count: int) -> None:
     """Goal (P2, P3, P5 to P8): clients put, copy, overwrite, remove and read objects and versions that share chunks.
     Meanwhile three to twelve peers join, leave and die. No object loses a byte, and in the end the owners hold exactly what
     heads and histories name, and no other peer holds anything."""
     totals = object_totals()
-    for result in run_seeds(range(SEEDS), run_object_seed, ObjectOptions(coding=0.0)):
+    for result in run_seeds(range(count), run_object_seed, ObjectOptions(coding=0.0)):
         totals.add(result)
     assert not totals.bad, explain(totals)
-    assert totals.seeds == SEEDS
+    assert totals.seeds == count
+    if count < SEEDS:  # too few for every fault and safeguard to occur
+        return
     never = [name for name in EXPECTED_SAFEGUARDS if not totals.safeguards[name] and name not in RARE]
     assert never == []
     assert sum(totals.faults[name] for name in ("peer joins", "peer drains", "peer leaves")) > 0
@@ -89,6 +93,7 @@ def test_expiry_removes_old_objects_and_spares_those_that_replaced_them() -> Non
     assert expired
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", FOUND_BUGS)
 def test_found_bugs_stay_fixed(seed: int) -> None:
     """Goal: seeds that once found a bug pass."""
@@ -107,6 +112,7 @@ def test_a_missing_safeguard_is_caught(name: str) -> None:
     assert control.run(caught[0], unsafe=False).problems == []
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_run_in_another_process() -> None:
     """Goal: the same seed gives the same run in another process, with and without its story."""
     told = run_object_seed(9, story=True)

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 from rich.console import Console
 
-from tests.support.effort import few, seeds
+from tests.support.effort import few, only, seeds
 from tests.support.sim_repeats import digests_elsewhere
 from tools.lab.sim import ringschedules
 from tools.lab.sim.batch import Totals, run_seeds
@@ -41,16 +41,18 @@ def explain(totals: Totals) -> str:
     return "\n".join(f"seed {bad.seed}: " + "\n".join(bad.problems) for bad in totals.bad[:3])
 
 
-def test_promises_hold_under_faults() -> None:
+@pytest.mark.parametrize("count", only([8], [SEEDS]))
+def test_promises_hold_under_faults(count: int) -> None:
     """Goal: P2 to P4 hold over many seeds with at least LEAST_OPERATIONS operations and LEAST_FAULTS kinds of faults each.
-    Every fault and safeguard occurred."""
+    In the larger batch every fault and safeguard occurred."""
     totals = Totals()
-    for result in run_seeds(range(SEEDS), run_seed, Options()):
+    for result in run_seeds(range(count), run_seed, Options()):
         totals.add(result)
         assert result.operations >= LEAST_OPERATIONS
         assert len(result.faults) >= LEAST_FAULTS
     assert not totals.bad, explain(totals)
-    assert totals.seeds == SEEDS and totals.missing() == []
+    assert totals.seeds == count
+    assert totals.missing() == [] or count < SEEDS
 
 
 @pytest.mark.parametrize("peers", OTHER_SIZES)
@@ -100,7 +102,9 @@ def test_the_same_seed_gives_the_same_run_in_another_process() -> None:
     assert digests_elsewhere("tools.lab.sim.world", "run_seed", 9) == {run_seed(9).digest}
 
 
-@pytest.mark.parametrize("name", REGISTER_CONTROLS)
+@pytest.mark.parametrize(
+    "name", only([name for name in REGISTER_CONTROLS if name != "lying_disk"], ["lying_disk"])
+)
 def test_a_missing_safeguard_is_caught(name: str) -> None:
     """Goal (negative controls): without the safeguard a check fails within a few seeds. With it the same seed passes."""
     control = REGISTER_CONTROLS[name]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 from functools import cache
 
 from tests import ROOT
@@ -23,6 +24,7 @@ MODULES = {
     "termios",
     "time",
 }
+IMPORTS_ONE = re.compile(rf"^ *(import|from) ({'|'.join(MODULES)})\b", re.MULTILINE)
 
 
 @cache
@@ -32,7 +34,9 @@ def used() -> dict[tuple[str, str], list[str]]:
     for path in (path for package in PACKAGES for path in sorted((ROOT / package).rglob("*.py"))):
         if path == ROOT / "peer" / "base" / "system.py":
             continue
-        nodes = list(ast.walk(ast.parse(path.read_text())))
+        if not IMPORTS_ONE.search(text := path.read_text()):
+            continue
+        nodes = list(ast.walk(ast.parse(text)))
         imported = {
             alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names
         } & MODULES

@@ -189,6 +189,7 @@ def test_enter_does_nothing_before_the_plan_arrives_or_while_the_action_runs() -
 REFUSAL = "without peer-2, 2 peers would be left for 3 replicas; add a peer first"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("when", ["remove plan", "remove"])
 def test_a_refused_plan_or_action_shows_the_message_of_the_server(when: str) -> None:
     """Goal: if the plan or the action is refused the server's message is shown, and the dialog can only be closed."""
@@ -259,6 +260,7 @@ def test_the_palette_finds_actions_on_all_peers_and_on_one_by_name() -> None:
     play([*healthy_events(), Event("repair", REPAIR)], story, client=client, size=(100, 30))
 
 
+@pytest.mark.slow
 def test_the_palette_breaks_running_peers_of_dev_and_offers_to_bring_back_broken_ones() -> None:
     """Goal: in a cluster of `atoll dev` the palette can break peers. A broken one can only be brought back."""
     client = Obeying()

@@ -14,6 +14,7 @@ from textual.pilot import Pilot
 
 from peer.client import Event
 from peer.errors import Denied
+from tests.support.effort import only
 from tests.support.tui_canned import (
     PEERS,
     Clock,
@@ -201,7 +202,7 @@ def test_keys_pause_the_display_open_the_help_and_quit() -> None:
     assert app._exit
 
 
-@pytest.mark.parametrize("key", ["colon", "ctrl+p"])
+@pytest.mark.parametrize("key", only(["colon"], ["ctrl+p"]))
 def test_the_palette_finds_commands_by_name_including_those_of_the_current_page(key: str) -> None:
     """Goal: both keys open the palette, which finds commands by name, also those of the current page."""
     done: list[str] = []
@@ -224,7 +225,7 @@ def test_the_palette_finds_commands_by_name_including_those_of_the_current_page(
         play(healthy_events(), story)
 
 
-@pytest.mark.parametrize("size", [(80, 24), (45, 14)])
+@pytest.mark.parametrize("size", [(80, 24), pytest.param((45, 14), marks=pytest.mark.slow)])
 def test_the_help_lists_the_keys_of_the_current_page(size: tuple[int, int]) -> None:
     """Goal: `?` lists the keys of the current page. Arrows scroll the help, and other keys close it."""
 
@@ -305,7 +306,17 @@ def test_the_panel_of_dev_is_shown_with_the_peers_until_it_is_emptied() -> None:
     play(healthy_events(), story, panel=lines)
 
 
-@pytest.mark.parametrize("size", [(80, 20), (80, 24), (100, 30), (120, 24), (120, 40), (60, 15)])
+@pytest.mark.parametrize(
+    "size",
+    [
+        pytest.param((80, 20), marks=pytest.mark.slow),
+        (80, 24),
+        pytest.param((100, 30), marks=pytest.mark.slow),
+        pytest.param((120, 24), marks=pytest.mark.slow),
+        pytest.param((120, 40), marks=pytest.mark.slow),
+        (60, 15),
+    ],
+)
 def test_all_peers_of_dev_stay_visible_beside_the_reasons_and_the_panel(size: tuple[int, int]) -> None:
     """Goal: at every size all peers stay visible beside the reasons and the panel."""
     lines = [

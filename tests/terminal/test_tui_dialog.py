@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from textual.pilot import Pilot
 
+from tests.support.effort import only
 from tests.support.tui_canned import TERMINALS, healthy_events, play, screen
 from tui.app import TopApp
 from tui.dialog import Ask, Confirm, Dialog
@@ -33,15 +34,16 @@ def answers(dialog: Dialog[Any], *keys: str, size: tuple[int, int] = (80, 24), u
 
 @pytest.mark.parametrize(
     ("keys", "answer"),
-    [
-        (["enter"], False),
-        (["escape"], False),
-        (["tab", "enter"], True),
-        (["right", "enter"], True),
-        (["right", "left", "enter"], False),
-        (["y"], "open"),
-        (["q"], "open"),
-    ],
+    only(
+        [(["enter"], False), (["tab", "enter"], True)],
+        [
+            (["escape"], False),
+            (["right", "enter"], True),
+            (["right", "left", "enter"], False),
+            (["y"], "open"),
+            (["q"], "open"),
+        ],
+    ),
 )
 def test_enter_and_escape_cancel_unless_the_other_button_is_focused(keys: list[str], answer: object) -> None:
     """Goal: Enter and Escape cancel. To confirm, one has to move to the other button."""
@@ -50,14 +52,15 @@ def test_enter_and_escape_cancel_unless_the_other_button_is_focused(keys: list[s
 
 @pytest.mark.parametrize(
     ("keys", "answer"),
-    [
-        (["enter"], False),
-        (["left", *"peer-2", "enter"], True),
-        (["shift+tab", *"peer-2", "tab", "tab", "enter"], True),
-        (["left", *"peer-3", "enter"], "open"),
-        (["left", *"peer-3", "tab", "tab", "enter"], "open"),
-        (["left", *"peer-2", "tab", "enter"], False),
-    ],
+    only(
+        [(["left", *"peer-2", "enter"], True), (["left", *"peer-3", "enter"], "open")],
+        [
+            (["enter"], False),
+            (["shift+tab", *"peer-2", "tab", "tab", "enter"], True),
+            (["left", *"peer-3", "tab", "tab", "enter"], "open"),
+            (["left", *"peer-2", "tab", "enter"], False),
+        ],
+    ),
 )
 def test_a_required_word_must_be_typed_before_confirming(keys: list[str], answer: object) -> None:
     """Goal: a dialog with a required word can be confirmed only after it was typed."""
@@ -72,16 +75,17 @@ def positive(words: str) -> str:
 
 @pytest.mark.parametrize(
     ("keys", "answer"),
-    [
-        (["enter"], "5"),
-        (["0", "enter"], "50"),
-        (["x", "enter"], "open"),
-        (["x", "enter", "backspace", "enter"], "5"),
-        (["escape"], None),
-        (["tab", "enter"], None),
-        (["tab", "tab", "enter"], "5"),
-        ([*"0q", "backspace", "enter"], "50"),
-    ],
+    only(
+        [(["x", "enter", "backspace", "enter"], "5"), (["escape"], None)],
+        [
+            (["enter"], "5"),
+            (["0", "enter"], "50"),
+            (["x", "enter"], "open"),
+            (["tab", "enter"], None),
+            (["tab", "tab", "enter"], "5"),
+            ([*"0q", "backspace", "enter"], "50"),
+        ],
+    ),
 )
 def test_typed_text_is_returned_only_if_it_passes_the_check(keys: list[str], answer: object) -> None:
     """Goal: the typed text is returned if it passes the check. Letters are not taken as the app's keys."""

@@ -19,6 +19,7 @@ from textual.widgets import Input
 
 from peer.base.etag import etag_of
 from peer.client import AsyncClient, ObjectInfo
+from tests.support.effort import only
 from tests.support.fake_api import ACCESS_KEY, CHUNK_BYTES, SECRET_KEY, ApiError, FakeCluster, Stored
 from tests.support.tui_canned import TERMINALS, Clock, finished, healthy_events, play, screen, tell, until
 from tui.app import TopApp
@@ -337,6 +338,7 @@ def test_a_download_replaces_an_existing_file_only_after_a_confirmation(
     browse(store, story, size=(120, 30))
 
 
+@pytest.mark.slow
 def test_a_file_that_appears_during_a_download_is_not_overwritten(store: FakeCluster, tmp_path: Path) -> None:
     """Goal: a file that appears during the download is kept, and the partial download is removed."""
     put(store, "readme", b"x" * 100_000)
@@ -411,7 +413,7 @@ def test_a_download_that_does_not_match_its_etag_shows_an_error_and_writes_no_fi
 
 
 @pytest.mark.parametrize(
-    ("keys", "gone"), [(["enter"], False), (["escape"], False), (["tab", "enter"], True)]
+    ("keys", "gone"), only([(["enter"], False), (["tab", "enter"], True)], [(["escape"], False)])
 )
 def test_an_object_is_deleted_only_after_a_confirmation(
     store: FakeCluster, keys: list[str], gone: bool

@@ -12,6 +12,7 @@ from textual.pilot import Pilot
 from peer.client import Event
 from peer.errors import AtollError, Unavailable
 from peer.status.work import left_s
+from tests.support.effort import only
 from tests.support.tui_canned import JSON, TERMINALS, cluster, finished, healthy_events, play, screen, tell
 from tui.app import TopApp
 from tui.dialog import Ask, Confirm
@@ -230,18 +231,22 @@ def test_enter_unfolds_a_worker_space_folds_it_and_c_copies_all_columns() -> Non
 
 @pytest.mark.parametrize(
     ("keys", "asked"),
-    [
-        (["P", "tab", "enter"], ("pause", "hints", None, None)),
-        (["R", "tab", "enter"], ("resume", "hints", None, None)),
-        (["S", "tab", "enter"], ("start", "hints", None, None)),
-        (["enter", "down", "P", "tab", "enter"], ("pause", "hints", f"{1:016x}", None)),
-        (["T", "backspace", "5", "enter", "tab", "enter"], ("throttle", "hints", None, 5.0)),
-        (["P", "enter"], None),
-        (["P", "escape"], None),
-        (["T", "escape"], None),
-        (["T", "backspace", "enter", "5"], None),
-        (["T", "enter", "enter"], None),
-    ],
+    only(
+        [
+            (["P", "tab", "enter"], ("pause", "hints", None, None)),
+            (["T", "backspace", "5", "enter", "tab", "enter"], ("throttle", "hints", None, 5.0)),
+            (["P", "escape"], None),
+        ],
+        [
+            (["R", "tab", "enter"], ("resume", "hints", None, None)),
+            (["S", "tab", "enter"], ("start", "hints", None, None)),
+            (["enter", "down", "P", "tab", "enter"], ("pause", "hints", f"{1:016x}", None)),
+            (["P", "enter"], None),
+            (["T", "escape"], None),
+            (["T", "backspace", "enter", "5"], None),
+            (["T", "enter", "enter"], None),
+        ],
+    ),
 )
 def test_a_command_is_sent_only_after_its_confirmation(
     keys: list[str], asked: tuple[Any, ...] | None
@@ -301,6 +306,7 @@ def test_readonly_hides_commands_and_a_recording_refuses_them() -> None:
     play(told(), replay)
 
 
+@pytest.mark.slow
 def test_with_300_peers_a_filter_finds_the_last_peer_of_a_worker() -> None:
     """Goal: with 300 peers each worker is one line, and a filter finds a worker's last peer."""
 

@@ -86,7 +86,15 @@ async def answered(app: TopApp, pilot: Pilot[None], holds: Callable[[], bool]) -
     await tell(app, pilot)
 
 
-@pytest.mark.parametrize("size", [(80, 24), (45, 14), (120, 40), (200, 60)])
+@pytest.mark.parametrize(
+    "size",
+    [
+        (80, 24),
+        (45, 14),
+        pytest.param((120, 40), marks=pytest.mark.slow),
+        pytest.param((200, 60), marks=pytest.mark.slow),
+    ],
+)
 def test_every_usual_size_shows_the_map_its_legend_and_the_selected_partition(size: tuple[int, int]) -> None:
     """Goal: at every usual size the page shows the map, its legend and the selected partition."""
 
@@ -428,6 +436,7 @@ def test_a_lookup_through_an_older_peer_shows_only_the_owners() -> None:
     play(events(), story, size=(140, 40), client=client)
 
 
+@pytest.mark.slow
 @given(JSON, JSON)
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 def test_an_arbitrary_answer_to_a_lookup_raises_no_error(told: Any, inner: Any) -> None:

@@ -177,6 +177,7 @@ def test_disconnected_uploads_store_nothing_and_free_their_buffers(
     assert cluster.call("PUT", path, b"x" * (3 * CHUNK)).status == 200
 
 
+@pytest.mark.slow
 def test_stalled_downloads_block_no_others_and_free_their_buffers_on_disconnect(
     cluster: ClusterWorld, bucket: str
 ) -> None:

@@ -12,6 +12,7 @@ from botocore.exceptions import ClientError
 
 from peer.api.routes import OPEN_PATHS, ROUTES
 from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.effort import only
 from tests.support.s3_world import boto
 
 METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE", "PATCH", "OPTIONS", "PROPFIND")
@@ -42,19 +43,23 @@ def concrete(route: str, bucket: str) -> str:
 
 @pytest.mark.parametrize(
     ("header", "status", "code"),
-    [
-        (None, 401, "Unauthorized"),
-        ("", 401, "Unauthorized"),
-        ("Bearer", 403, "InvalidCredentials"),
-        ("Bearer {access}", 403, "InvalidCredentials"),
-        ("Bearer {access}:", 403, "InvalidCredentials"),
-        ("Bearer {access}:{secret}x", 403, "InvalidCredentials"),
-        ("Bearer {secret}:{access}", 403, "InvalidCredentials"),
-        ("Basic {access}:{secret}", 403, "InvalidCredentials"),
-        ("Basic", 403, "InvalidCredentials"),
-        ("{access}:{secret}", 403, "InvalidCredentials"),
-        ("Bearer \xff\xfe", 403, "InvalidCredentials"),
-    ],
+    only(
+        [
+            (None, 401, "Unauthorized"),
+            ("Bearer {access}:{secret}x", 403, "InvalidCredentials"),
+            ("Bearer \xff\xfe", 403, "InvalidCredentials"),
+        ],
+        [
+            ("", 401, "Unauthorized"),
+            ("Bearer", 403, "InvalidCredentials"),
+            ("Bearer {access}", 403, "InvalidCredentials"),
+            ("Bearer {access}:", 403, "InvalidCredentials"),
+            ("Bearer {secret}:{access}", 403, "InvalidCredentials"),
+            ("Basic {access}:{secret}", 403, "InvalidCredentials"),
+            ("Basic", 403, "InvalidCredentials"),
+            ("{access}:{secret}", 403, "InvalidCredentials"),
+        ],
+    ),
 )
 def test_protected_paths_refuse_missing_and_wrong_credentials(
     cluster: ClusterWorld, bucket: str, header: str | None, status: int, code: str

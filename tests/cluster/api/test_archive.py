@@ -94,6 +94,7 @@ def test_other_programs_read_an_archive(tmp_path: Path) -> None:
         subprocess.run(["unzip", "-tq", tmp_path / "a.zip"], check=True, capture_output=True)
 
 
+@pytest.mark.slow
 def test_an_archive_can_hold_more_than_65535_files() -> None:
     """Goal: an archive can have more than 65,535 files, the limit of the plain format, and also none."""
     whole = made({f"{number}": b"" for number in range(65_600)})

@@ -28,6 +28,7 @@ from tests.support.cli_runner import Atoll, Ran
 from tests.support.cluster_world import ClusterWorld
 from tests.support.drills import Target, backed_up, claimed_at_target, s3_of, site, succeed
 from tests.support.earlier import BEFORE_INVENTORIES, earlier_code, replace_code
+from tests.support.effort import only
 from tests.support.waiting import wait_until
 from tests.support.wrong_clock import WrongClock
 from tools.restoring.plan import us_of
@@ -203,7 +204,7 @@ def test_a_whole_backup_is_proven_and_not_touched(made: Made, atoll: Atoll, chec
 
 
 @pytest.mark.parametrize("at", [0, -1], ids=["earlier", "newest"])
-@pytest.mark.parametrize("kind", ["content", "record"])
+@pytest.mark.parametrize("kind", only(["content"], ["record"]))
 def test_a_changed_file_is_found_by_reading_and_a_lost_one_by_any_share(
     made: Made, check: Any, kind: str, at: int
 ) -> None:
@@ -249,6 +250,7 @@ def test_archived_contents_count_as_not_read(check: Any, monkeypatch: pytest.Mon
     assert (code, told["found"], told["unread"]) == (7, 0, 71)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pruned", [True, False])
 def test_what_goes_during_a_check_is_lost_unless_it_is_pruned(
     made: Made, check: Any, monkeypatch: pytest.MonkeyPatch, pruned: bool

@@ -27,6 +27,7 @@ from tests.support.cli_runner import Atoll, Ran
 from tests.support.cli_watching import interruptible
 from tests.support.cluster_world import ClusterWorld
 from tests.support.drills import Target, backed_up, claimed_at_target, site, succeed
+from tests.support.effort import only
 from tests.support.waiting import wait_until
 from tools.clikit.profiles import write_profile
 from tools.dev.layout import peer_environment
@@ -106,13 +107,14 @@ def snapshot(folder: str) -> dict[Path, int]:
 
 @pytest.mark.parametrize(
     ("wanted", "into", "expected"),
-    [
-        ("docs", "whole", DOCS),
-        ("docs/2026", "folder", {key: DOCS[key] for key in ("2026/a", "2026/sub/b", LONG)}),
-        ("s3://docs/2026/sub/", "moved/old", {"old/b": b"b"}),
-        ("docs/2026/sub/b", "inside/old/", {"old/b": b"b"}),
-        (f"docs/{LONG}", "renamed/short", {"short": b"long"}),
-    ],
+    only(
+        [("docs", "whole", DOCS), ("s3://docs/2026/sub/", "moved/old", {"old/b": b"b"})],
+        [
+            ("docs/2026", "folder", {key: DOCS[key] for key in ("2026/a", "2026/sub/b", LONG)}),
+            ("docs/2026/sub/b", "inside/old/", {"old/b": b"b"}),
+            (f"docs/{LONG}", "renamed/short", {"short": b"long"}),
+        ],
+    ),
     ids=lambda value: str(value)[:12],
 )
 def test_a_part_is_restored_to_another_place(
@@ -229,6 +231,7 @@ def test_a_time_for_which_the_backup_does_not_vouch_is_restored_but_not_called_c
         assert made.objects(f"doubt-{number}") == {"2026/sub/b": b"b"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "said", [{"buckets": ["many"]}, {"left_out": ["the encrypted bucket docs"]}], ids=min
 )
@@ -383,7 +386,7 @@ def swap(file: Path) -> None:
 
 
 @pytest.mark.parametrize("kind", ["content", "record"])
-@pytest.mark.parametrize("damage", [Path.unlink, cut, change, swap])
+@pytest.mark.parametrize("damage", only([Path.unlink, change], [cut, swap]))
 def test_a_damaged_object_is_named_and_the_rest_is_restored(
     made: Made, atoll: Atoll, tmp_path: Path, kind: str, damage: Callable[[Path], None]
 ) -> None:

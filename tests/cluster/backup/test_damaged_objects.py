@@ -251,6 +251,7 @@ def chunks_of(world: ClusterWorld, bucket: str, key: str) -> list[bytes]:
     return [bytes.fromhex(one["name"]) for one in found["object"]["chunks"]]
 
 
+@pytest.mark.slow
 def test_an_ordinary_restore_mends_damage_that_no_peer_knew_of(tmp_path: Path) -> None:
     """The first read stops at the first bad chunk, and a put takes the second one for good unless it is read back."""
     body = content(1, 4 * CHUNK)

@@ -140,6 +140,7 @@ def test_a_missing_or_misspelt_command_is_named_and_wrong_usage_exits_with_2(
         assert "_ATOLL_COMPLETE" in atoll("completion", shell).out
 
 
+@pytest.mark.slow
 def test_sim_without_a_subcommand_runs_the_register_simulator(atoll: Atoll) -> None:
     """Goal: `atoll sim` takes the options of `atoll sim registers`. Options between `sim` and the name of a simulator are
     refused, and the message says where they belong."""
@@ -472,6 +473,7 @@ def test_removing_notification_rules_keeps_those_that_the_options_do_not_name(
     assert "".join(rule["id"] for rule in stored["rules"]) == left
 
 
+@pytest.mark.slow
 def test_sim_hides_the_warnings_of_its_peers() -> None:
     """Goal: `atoll sim` does not print what the simulated peers log about the simulated faults."""
     script = (

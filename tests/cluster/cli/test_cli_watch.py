@@ -372,6 +372,7 @@ def test_name_output_has_only_the_verdicts(monkeypatch: pytest.MonkeyPatch) -> N
 # --- on real peers
 
 
+@pytest.mark.slow
 def test_the_watch_follows_real_peers_through_deaths_and_a_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

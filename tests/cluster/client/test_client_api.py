@@ -29,6 +29,7 @@ from peer.client.buckets import BucketOperations
 from peer.client.operations import BlockingClient
 from tests.support.client_adapter import BlockingAsyncClient
 from tests.support.client_tools import BIG, open_client
+from tests.support.effort import only
 from tests.support.fake_api import CHUNK_BYTES, FakeCluster, fake_cluster
 
 
@@ -76,7 +77,7 @@ def test_keys_survive_byte_for_byte(kind: Any, cluster: FakeCluster, key: str) -
     assert not cluster.buckets["box"]
 
 
-@pytest.mark.parametrize("released", [False, True])
+@pytest.mark.parametrize("released", only([False], [True]))
 def test_delete_many_sends_batches_and_returns_a_result_for_each_key(
     kind: Any, cluster: FakeCluster, released: bool
 ) -> None:

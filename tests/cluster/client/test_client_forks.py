@@ -15,11 +15,12 @@ import pytest
 
 from peer.base.etag import etag_of
 from peer.client.connections import Connections
+from tests.support.effort import only
 from tests.support.fake_api import ACCESS_KEY, CHUNK_BYTES, SECRET_KEY, Stored, fake_cluster
 from tests.support.forking_child import PROCESSES, READS, content
 
 
-@pytest.mark.parametrize("kind", ["blocking", "async"])
+@pytest.mark.parametrize("kind", only(["blocking"], ["async"]))
 def test_every_process_reads_its_own_objects(kind: str) -> None:
     """Goal: no process reads the answer to another one's request, and none disturbs its parent's connections."""
     with fake_cluster(bucket="box") as cluster:
@@ -58,7 +59,7 @@ print(*set(sys.modules) - before)
 """
 
 
-@pytest.mark.parametrize("client", ["Client", "AsyncClient"])
+@pytest.mark.parametrize("client", only(["AsyncClient"], ["Client"]))
 def test_requests_import_nothing(client: str, tmp_path: Path) -> None:
     """Goal: requests import no modules, since a process forked during another thread's import could wait for it for ever."""
     program = IMPORTS.format(client=client, access=ACCESS_KEY, secret=SECRET_KEY)

@@ -20,6 +20,7 @@ from click.testing import CliRunner
 
 from peer.client.profile import Profile, load_profile
 from tests.support.dev_world import cluster_of, command_of, is_gone, layout_in, start_by_hand
+from tests.support.effort import only
 from tests.support.waiting import DEADLINE_S, until, wait_until
 from tools.clikit.profiles import write_profile
 from tools.dev.cluster import DevCluster, Peer, Readiness
@@ -325,7 +326,7 @@ def line_with(process: subprocess.Popen[str], words: str) -> str:
     raise AssertionError(f"no line with {words!r} in {''.join(seen)!r}")
 
 
-@pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.parametrize("how", only([signal.SIGTERM], [signal.SIGINT]))
 def test_plain_dev_prints_addresses_and_changes_and_cleans_up_on_a_signal(
     tmp_path: Path, how: signal.Signals
 ) -> None:

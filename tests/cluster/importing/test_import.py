@@ -234,6 +234,7 @@ def test_an_into_that_cannot_be_followed_is_refused_before_anything_is_written(
     assert [cluster.call("GET", f"/v1/buckets/{name}").status for name in ("moved", "renamed")] == [404, 404]
 
 
+@pytest.mark.slow
 def test_into_may_repeat_the_prefix_of_the_source(cluster: ClusterWorld, atoll: Atoll, store: Any) -> None:
     """Goal: INTO may end in a slash, or in the source's prefix with or without its final slash. The keys stay the same."""
     store.create_bucket(Bucket="years")

@@ -20,6 +20,7 @@ import pytest
 
 from tests.support.cluster_world import ClusterWorld
 from tests.support.dev_world import is_gone
+from tests.support.effort import only
 from tests.support.machine_world import SECRET, Machine, MachineWorld
 from tests.support.sd_notify import Listener
 from tests.support.waiting import wait_until
@@ -79,6 +80,7 @@ def test_a_killed_supervisor_leaves_no_peer_and_loses_nothing(world: MachineWorl
     assert (machine.call("GET", OBJECT).body, machine.json_of("/v1/cluster")["epoch"]) == (b"kept", epoch)
 
 
+@pytest.mark.slow
 def test_a_peer_that_comes_back_under_a_new_id_keeps_its_path(world: MachineWorld) -> None:
     machine = world.machines[0]
     disk = machine.disks[2]
@@ -211,7 +213,7 @@ def test_a_machine_is_not_ready_while_its_file_cannot_be_applied(tmp_path: Path)
         assert machine.wait_ready().call("GET", "/v1/buckets/other").status == 200
 
 
-@pytest.mark.parametrize("ending", ["Ctrl-C", "closed"])
+@pytest.mark.parametrize("ending", only(["Ctrl-C"], ["closed"]))
 def test_in_a_terminal_it_stops_at_ctrl_c_and_when_that_is_closed(tmp_path: Path, ending: str) -> None:
     """Goal: both reach the peers too, and the second is a SIGHUP, which otherwise stops nothing."""
     with MachineWorld(tmp_path, start=False) as world:

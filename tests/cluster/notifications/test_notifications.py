@@ -33,6 +33,7 @@ from peer.objects.store import Objects
 from peer.replication.messages import ACCEPT, NO_GATE
 from peer.replication.registers import scan
 from tests.support.accounts_world import CLUSTER_KEY
+from tests.support.effort import only
 from tests.support.objects_told import ALL, Told
 from tests.support.objects_world import configure
 from tests.support.replication_chunks import Store, simulate_stores
@@ -184,7 +185,7 @@ def test_events_are_sent_once_and_in_order() -> None:
     simulate(scenario)
 
 
-@pytest.mark.parametrize("seed", (1, 2, 8, 13, 31))
+@pytest.mark.parametrize("seed", only([1, 2], [8, 13, 31]))
 def test_no_event_is_lost_when_peers_crash_and_messages_are_dropped(seed: int) -> None:
     """Goal (EVENT-1 to EVENT-3, NOTIFY-1, NOTIFY-2): clients put and delete through all gateways while peers crash and
     messages get lost. Every acknowledged put has an event and no refused one has. Each key's events first arrive in the

@@ -185,6 +185,7 @@ def test_a_peer_with_a_damaged_database_stays_while_the_majority_needs_it(world:
     back(world, 1, old)
 
 
+@pytest.mark.slow
 def test_a_peer_restored_from_an_old_copy_rejoins_under_a_new_id(world: ClusterWorld, tmp_path: Path) -> None:
     """Goal: if a peer's directory is replaced by an older copy, the other peers detect it. The peer rejoins under a new id
     with the copy's chunks."""
@@ -288,6 +289,7 @@ def test_two_of_three_peers_without_databases_wait_for_recover_epoch(world: Clus
     assert stored(world, 1)["append_bytes"] < stored(world, 1)["live_bytes"] / 4
 
 
+@pytest.mark.slow
 def test_peers_declared_lost_rejoin_under_new_ids_when_they_return(
     world: ClusterWorld, tmp_path: Path
 ) -> None:

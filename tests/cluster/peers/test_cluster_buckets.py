@@ -164,6 +164,7 @@ def deleted_under_load(world: ClusterWorld, times: int, figure: Figure) -> None:
     assert world.call("DELETE", PATH).status == 204
 
 
+@pytest.mark.slow
 def test_deleting_a_bucket_under_load_loses_no_acknowledged_object(
     world: ClusterWorld, record_property: Figure
 ) -> None:

@@ -180,6 +180,7 @@ def lists_what_is_left(directory: Path, peers: int, deleted: int, versions: int,
         assert [one["latest"] for one in found[:2]] == [True, False]
 
 
+@pytest.mark.slow
 def test_a_listing_skips_tombstones_and_old_versions_in_few_reads(
     tmp_path: Path, record_property: Figure
 ) -> None:

@@ -55,6 +55,7 @@ def test_a_dead_peer_is_removed_automatically(tmp_path: Path) -> None:
         audit(world, [0, 1, 2, 3])
 
 
+@pytest.mark.slow
 def test_a_join_blocked_by_a_dead_peer_completes_without_an_operator(tmp_path: Path) -> None:
     """Goal: a dead peer is not removed while too few would be left, and `status` says so. When a fourth peer joins, the
     change first waits for the dead one, and is then repeated without it."""

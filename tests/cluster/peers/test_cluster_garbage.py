@@ -7,6 +7,8 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
+import pytest
+
 from tests.support.cluster_steps import live, storage
 from tests.support.cluster_tools import MIB, content
 from tests.support.cluster_world import ClusterWorld
@@ -23,6 +25,7 @@ def allocated(world: ClusterWorld) -> int:
     return sum(entry.stat().st_blocks * 512 for folder in folders for entry in os.scandir(folder))
 
 
+@pytest.mark.slow
 def test_space_of_overwritten_and_deleted_objects_is_freed_despite_kills(
     tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:

@@ -76,6 +76,7 @@ def check(world: ClusterWorld, peers: list[int]) -> None:
             assert [one.key for one in listing(client, BUCKET)] == wanted
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fate", only(["it was removed meanwhile"], ["it is a member still"]))
 def test_a_peer_that_returns_after_a_long_absence_resurrects_no_deleted_object(
     tmp_path: Path, fate: str

@@ -81,6 +81,7 @@ def test_a_small_object_has_no_chunks_and_a_missing_one_is_null(world: ClusterWo
     assert world.call("GET", f"{ROUTE}?bucket=nothing&key=small&chunks=true").code == "NoSuchBucket"
 
 
+@pytest.mark.slow
 def test_a_dead_peers_copies_are_unknown_then_missing_until_it_fetches_them(world: ClusterWorld) -> None:
     """Goal: it is unknown what a dead peer holds, and the peer that keeps a chunk in its place is listed. When the dead peer
     returns, its missing copies are listed as missing until it has fetched them."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from peer.status.answers import judged
 from tests.support.api_listening import listening
 from tests.support.cluster_tools import MIB, content
@@ -14,6 +16,7 @@ from tests.support.openapi_check import check
 from tests.support.waiting import wait_until
 
 
+@pytest.mark.slow
 def test_figures_that_older_peers_do_not_report_are_shown_as_unknown(tmp_path: Path) -> None:
     """Goal: views, logs, copies, rates and clocks that earlier versions do not report are shown as unknown, and all peers
     stay healthy."""

@@ -51,6 +51,7 @@ def know_each_other(world: MovingWorld, at: list[str] | None = None) -> None:
         wait_until(lambda peer=peer, others=others: kept(peer) == others, f"peer {peer} knows {others}")  # type: ignore[misc]
 
 
+@pytest.mark.slow
 def test_peers_that_change_address_one_at_a_time_find_each_other(world: MovingWorld) -> None:
     """Goal: three peers are stopped and started at new addresses one after the other. The last one finds the others,
     although neither its seeds nor the ring have their addresses."""

@@ -47,6 +47,7 @@ def test_a_peer_that_was_killed_a_moment_ago_is_removed(tmp_path: Path) -> None:
         audit(world, [0, 2, 3])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("worker", only(["transition"], ["anti-entropy"]))
 def test_a_peer_that_dies_while_it_leaves_is_still_removed(tmp_path: Path, worker: str) -> None:
     """Goal: a peer that dies while it leaves is removed, whether it dies in the joint epoch or while the others fetch its
@@ -102,6 +103,7 @@ def test_a_join_is_undone_if_the_joining_peer_dies(tmp_path: Path, instead: bool
         audit(world, there)
 
 
+@pytest.mark.slow
 def test_adding_replicas_is_refused_or_undone_without_enough_live_peers(tmp_path: Path) -> None:
     """Goal: four replicas are refused while one of four peers is dead, and the message says which one to start. If a peer
     dies during the change, the change is undone, that peer is removed, and three replicas remain."""

@@ -74,6 +74,7 @@ def test_draining_undraining_and_removing_a_peer_under_load_loses_no_data(tmp_pa
         assert (few.status, few.code) == (409, "TooFewPeers")
 
 
+@pytest.mark.slow
 def test_a_keeper_of_hints_leaves_only_when_they_are_delivered(tmp_path: Path) -> None:
     """Schedule 9 (a hint holder drains): an operator removes a peer that keeps hints for another one, which lives but does
     not fetch them. The peer stays until the other one has fetched the hints, and then leaves."""
@@ -158,6 +159,7 @@ def test_a_join_completes_once_an_operator_removes_a_dead_peer(tmp_path: Path) -
         audit(world, [0, 2, 3])
 
 
+@pytest.mark.slow
 def test_a_join_completes_although_each_peer_is_killed_in_the_joint_epoch(tmp_path: Path) -> None:
     """Goal: a fourth peer joins under load, and the change is held in the joint epoch. The proposer, the joining peer and
     two owners are killed and restarted one after the other. The change completes, and no data are lost."""

@@ -11,6 +11,7 @@ import pytest
 
 from tests.support.cluster_tools import MIB, content
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import only
 from tests.support.waiting import wait_until
 
 STALLED = 200
@@ -32,7 +33,7 @@ def stalled(world: ClusterWorld, first_bytes: int) -> Iterator[list[socket.socke
         yield sockets
 
 
-@pytest.mark.parametrize("first_bytes", [0, 100_000, MIB])
+@pytest.mark.parametrize("first_bytes", only([100_000], [0, MIB]))
 def test_stalled_uploads_do_not_starve_others(tmp_path: Path, first_bytes: int) -> None:
     """Goal: while 200 uploads stall, before or after they need a buffer, another client can store and read small and large
     objects."""

@@ -314,6 +314,7 @@ def test_a_cluster_turns_tls_on_and_off(tmp_path: Path) -> None:
         assert world.call("GET", "/health").status == 200
 
 
+@pytest.mark.slow
 def test_a_peer_with_tls_works_among_peers_of_an_earlier_version(tmp_path: Path) -> None:
     """Goal: a peer with TLS works among peers of an earlier version that have none, and they pass on its https://
     address."""

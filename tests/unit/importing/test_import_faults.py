@@ -15,6 +15,7 @@ import pytest
 from botocore.exceptions import EndpointConnectionError
 
 from peer.errors import AtollError, Invalid, Unavailable
+from tests.support.effort import only
 from tests.support.import_world import MIB, Store, both, moved, new, old
 from tests.support.s3_inside import ACCESS_KEY, SECRET_KEY
 from tools.cli.data.import_command import Import, Wanted
@@ -207,13 +208,13 @@ def _history(store: Store) -> list[Version]:
     [
         ("12", 1, "", "", True, "121"),
         pytest.param("12", 0, "1", "", True, "121", marks=pytest.mark.slow),
-        ("1-2", 0, "-", "", True, "1-2-"),
+        pytest.param("1-2", 0, "-", "", True, "1-2-", marks=pytest.mark.slow),
         pytest.param("1-", 1, "", "", True, "1-1", marks=pytest.mark.slow),
         ("12", 1, "", "3", True, "123"),
         pytest.param("12", 1, "", "-", True, "12-", marks=pytest.mark.slow),
         pytest.param("12", 2, "", "2", True, "122", marks=pytest.mark.slow),
         pytest.param("12", 0, "1", "", False, "121", marks=pytest.mark.slow),
-        ("12", 1, "", "", False, "12"),
+        pytest.param("12", 1, "", "", False, "12", marks=pytest.mark.slow),
     ],
 )
 def test_a_rollback_at_the_source_is_imported_once_unless_a_client_may_have_written(
@@ -351,6 +352,7 @@ def test_an_object_in_parts_keeps_its_etag_and_checksum(old: Store, new: Store) 
     assert moved(old, new, "box") == 0 and _known(new) == known
 
 
+@pytest.mark.slow
 def test_an_object_is_copied_whole_if_the_source_reports_no_number_of_parts(old: Store, new: Store) -> None:
     """Goal: an object is copied whole if the source does not report its number of parts."""
     old.create("box")
@@ -361,6 +363,7 @@ def test_an_object_is_copied_whole_if_the_source_reports_no_number_of_parts(old:
     assert bodies[0] == bodies[1]
 
 
+@pytest.mark.slow
 def test_an_object_with_a_nonstandard_etag_is_imported_and_later_recognised(old: Store, new: Store) -> None:
     """Goal: an object whose ETag the source made by its own rule is imported, and recognised in the next run."""
     old.create("box")
@@ -446,7 +449,7 @@ def test_unexpired_retention_legal_holds_and_default_retention_are_imported(
     assert "retention and legal holds: plain has no object lock" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("failing", ["/box/", "/box?versions"])
+@pytest.mark.parametrize("failing", only(["/box/"], ["/box?versions"]))
 def test_default_retention_is_copied_by_a_later_pass_if_the_first_one_fails(
     old: Store, new: Store, capsys: pytest.CaptureFixture[str], failing: str
 ) -> None:

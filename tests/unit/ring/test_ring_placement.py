@@ -61,6 +61,7 @@ def test_the_first_table_of_any_cluster_keeps_all_placement_rules(
     check_balanced(table, cluster)
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=examples(80))
 @given(clusters(), st.integers(1, 4), st.data())
 def test_a_join_or_leave_keeps_all_rules_and_is_balanced_within_three_steps(
@@ -87,7 +88,7 @@ def test_a_join_or_leave_keeps_all_rules_and_is_balanced_within_three_steps(
         check_balanced(table, cluster)
 
 
-@pytest.mark.parametrize("weights", [(1,), (1, 2, 4, 8)])
+@pytest.mark.parametrize("weights", [pytest.param((1,), marks=pytest.mark.slow), (1, 2, 4, 8)])
 @pytest.mark.parametrize("zones", [1, 2, 3, 5, None])
 def test_growing_or_shrinking_by_one_member_is_balanced_in_one_step(
     zones: int | None, weights: tuple[int, ...]
