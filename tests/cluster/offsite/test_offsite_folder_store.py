@@ -207,6 +207,7 @@ def test_a_cancelled_write_leaves_nothing(store: FolderStore, root: Path) -> Non
     async def blocks() -> AsyncIterator[bytes]:
         yield bytes(folder_store.BLOCK_BYTES + 1)
         asyncio.current_task().cancel()
+        await asyncio.sleep(0)  # a step of the store that is done already need not suspend the task
         yield b"y"
 
     with pytest.raises(asyncio.CancelledError):
