@@ -89,7 +89,7 @@ def test_a_renamed_folder_keeps_times_versions_and_its_link_in_a_full_drive(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("hours", [0, *(pytest.param(one, marks=pytest.mark.slow) for one in (-2, 2))])
+@pytest.mark.parametrize("hours", [0, -2, 2])
 def test_an_interrupted_move_is_finished_at_the_next_visit_and_leaves_newer_files(
     cluster: ClusterWorld, browser: Browser, hours: int
 ) -> None:

@@ -34,7 +34,6 @@ def database_format(world: ClusterWorld, peer: int) -> int:
         return int(connection.execute("pragma user_version").fetchone()[0])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("commit", "level"),
     [

@@ -10,7 +10,6 @@ import pytest
 from peer.errors import NotFound
 from tests.support.cluster_tools import content, listing
 from tests.support.cluster_world import ClusterWorld
-from tests.support.effort import only
 from tests.support.ring_changes import (
     BUCKET,
     CHANGE_S,
@@ -77,7 +76,7 @@ def check(world: ClusterWorld, peers: list[int]) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fate", only(["it was removed meanwhile"], ["it is a member still"]))
+@pytest.mark.parametrize("fate", ["it was removed meanwhile", "it is a member still"])
 def test_a_peer_that_returns_after_a_long_absence_resurrects_no_deleted_object(
     tmp_path: Path, fate: str
 ) -> None:

@@ -135,6 +135,7 @@ def test_one_disk_is_enough_to_export_every_object_and_stays_unchanged(
     assert again.returncode == 6 and "not empty" in again.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unreadable", ["segments/*", "segments"])
 def test_export_skips_segments_that_cannot_be_opened(
     filled: ClusterWorld, tmp_path: Path, unreadable: str

@@ -48,7 +48,7 @@ def test_a_peer_that_was_killed_a_moment_ago_is_removed(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("worker", only(["transition"], ["anti-entropy"]))
+@pytest.mark.parametrize("worker", ["transition", "anti-entropy"])
 def test_a_peer_that_dies_while_it_leaves_is_still_removed(tmp_path: Path, worker: str) -> None:
     """Goal: a peer that dies while it leaves is removed, whether it dies in the joint epoch or while the others fetch its
     chunks. Started again it exits, as it was told to leave. Started once more it joins under a new id."""
