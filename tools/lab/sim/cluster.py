@@ -162,8 +162,7 @@ class SimPeer(ReplicaMachine):
             workers.add(sweep)
         self.transition = transition
         if self.cluster.evict_after_s:
-            view = self.believes_alive
-            self.eviction = Eviction(replica, view, self.cluster.evict_after_s)
+            self.eviction = Eviction(replica, self.believes_alive, self.cluster.evict_after_s)
             workers.add(self.eviction)
 
         def changed(epoch: Epoch) -> None:

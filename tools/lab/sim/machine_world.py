@@ -321,7 +321,7 @@ class _Caller:
     """A process's `join.Caller`."""
 
     world: MachineWorld
-    machine: Machine
+    machine: Founder
     env: SimEnv
 
     async def call_address(
