@@ -11,6 +11,7 @@ BIG = random.Random(1).randbytes(3_000_000)
 
 
 def open_client(kind: Any, cluster: FakeCluster, **options: Any) -> Any:
+    """A client that soon gives up. A test that needs a second round of attempts must give it a long `patience_s`."""
     options = {"patience_s": 0.3} | options
     return kind(options.pop("urls", cluster.urls), access_key=ACCESS_KEY, secret_key=SECRET_KEY, **options)
 

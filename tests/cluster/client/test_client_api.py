@@ -358,7 +358,7 @@ def test_big_objects_go_to_an_owner(kind: Any) -> None:
 def test_a_broken_download_resumes_at_another_peer(kind: Any, cluster: FakeCluster, tmp_path: Path) -> None:
     """Goal: a download that breaks off continues at another peer from the same byte, and the whole is verified."""
     moved: list[int] = []
-    with open_client(kind, cluster) as client:
+    with open_client(kind, cluster, patience_s=30.0) as client:
         client.put("box", "k", BIG)
         for peer in cluster.peers:
             peer.plan("cut-body")
@@ -395,7 +395,7 @@ def test_a_save_that_cannot_begin_closes_the_download(
 
 def test_after_a_lost_answer_only_unconditional_writes_are_retried(kind: Any, cluster: FakeCluster) -> None:
     """Goal: after a lost answer, an unconditional put is repeated. A conditional one is not, and raises UnknownOutcome."""
-    with open_client(kind, cluster) as client:
+    with open_client(kind, cluster, patience_s=30.0) as client:
         for peer in cluster.peers:
             peer.plan("lose-answer")
         client.put("box", "plain", b"1")
@@ -437,7 +437,7 @@ def test_a_read_once_body_is_resent_only_if_it_is_small(kind: Any, cluster: Fake
     """Goal: a small body that can be read only once is buffered and can be repeated. A large one is not repeated once part
     of it was sent."""
     much = [bytes([i]) * 1_000_000 for i in range(6)]
-    with open_client(kind, cluster) as client:
+    with open_client(kind, cluster, patience_s=30.0) as client:
         for body in (lambda: iter([b"x" * 10, b"y"]), lambda: Pipe(b"x" * 10 + b"y")):
             for peer in cluster.peers:
                 peer.faults.clear()
@@ -463,11 +463,12 @@ def test_a_503_is_retried_and_raises_unavailable_if_all_peers_stay_busy(
     kind: Any, cluster: FakeCluster
 ) -> None:
     """Goal: after a 503 a request is repeated at other peers. If all stay busy, Unavailable is raised."""
-    with open_client(kind, cluster) as client:
+    with open_client(kind, cluster, patience_s=30.0) as client:
         cluster.peers[0].plan("503", "503")
         cluster.peers[1].plan("503")
         cluster.peers[2].plan("503")
         client.put("box", "k", b"x")
+    with open_client(kind, cluster) as client:
         for peer in cluster.peers:
             peer.faults.clear()
             peer.plan("busy-forever")

@@ -86,8 +86,9 @@ def test_a_replaced_link_closes_at_its_time_limit_despite_a_missing_reply(
         a, b = Peer(1), Peer(2)
         async with peers(a, b):
             slow = asyncio.create_task(b.call(a.id, "hold", "x", deadline_s=60))
-            await until(lambda: bool(a.held))
-            await a.peers._open_to(b.address, b.id, 5)
+            await until(lambda: bool(a.held) or slow.done())
+            assert not slow.done(), slow
+            await a.peers._open_to(b.address, b.id, 60)
             with pytest.raises(Unavailable, match="lost"):
                 await slow
             await until(lambda: a.stats.links == b.stats.links == 1)

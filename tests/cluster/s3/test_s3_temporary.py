@@ -312,6 +312,7 @@ def test_a_web_identity_ends_with_the_account_of_its_subject(
     assert outcome(s3.list_buckets) == ENDED
 
 
+@pytest.mark.filterwarnings("ignore:datetime.datetime.utcnow:DeprecationWarning")
 def test_minio_py_gets_keys_by_both_of_its_providers(
     cluster: ClusterWorld, owner: Owner, trusted: Provider
 ) -> None:
