@@ -24,7 +24,7 @@ from tests.support.cluster_world import FEW, ClusterWorld
 from tests.support.effort import seconds
 from tests.support.ports import free_base
 from tests.support.waiting import wait_until
-from tools.lab.chaos import memory
+from tools.lab.chaos import memory, outage, rebuild
 from tools.lab.chaos.ailments import NotAllowed
 from tools.lab.chaos.backup import Backup
 from tools.lab.chaos.faults import FAULTS, Fault
@@ -351,7 +351,13 @@ def test_a_short_run_with_a_killed_peer_and_damaged_bytes_loses_no_data(tmp_path
     chaos(
         tmp_path / "run",
         Plan(
-            clients=2, keys=12, seconds=0, hold_s=2.0, port=7790, faults=("kill", "corrupt"), kill_each=False
+            clients=2,
+            keys=12,
+            seconds=0,
+            hold_s=2.0,
+            port=free_base(3),
+            faults=("kill", "corrupt"),
+            kill_each=False,
         ),
     )
 
@@ -359,7 +365,7 @@ def test_a_short_run_with_a_killed_peer_and_damaged_bytes_loses_no_data(tmp_path
 @pytest.mark.soak
 def test_a_run_with_every_fault_loses_no_data(large_path: Path) -> None:
     """Goal: no data is lost in a run with every fault that this machine allows."""
-    chaos(large_path / "run", Plan(seconds=seconds(0, 180), port=7790))
+    chaos(large_path / "run", Plan(seconds=seconds(0, 180), port=free_base(3)))
 
 
 def short(code: str, peers: int, *faults: str) -> Plan:
@@ -483,3 +489,20 @@ def test_the_seed_chooses_the_peers_and_a_long_run_never_kills_the_witness(
 
     assert struck(1) == struck(40)
     assert set(struck(1)) - set(struck(1, seconds=3600.0)) == {memory.WITNESS}
+
+
+@pytest.mark.slow
+def test_small_outage_and_rebuild_runs_end_without_problems(
+    large_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: killing a peer under load causes no errors, and after the loss of a peer all copies are restored."""
+    monkeypatch.setattr(outage, "HOLD_S", 6.0)
+    told: list[str] = []
+    (large_path / "outage").mkdir()
+    (found,) = outage.measure(large_path / "outage", ("kill",), 4, free_base(5), 200, told.append)
+    assert found.problems == [] and found.errors == 0 and found.healed_s is not None, told
+    (large_path / "rebuild").mkdir()
+    rebuilt = rebuild.measure(
+        large_path / "rebuild", 200, 64 * 1024, 4, free_base(5), told.append, loaded=False
+    )
+    assert rebuilt.problems == [] and rebuilt.whole_s is not None and rebuilt.heads > 50, (rebuilt, told)

@@ -1,14 +1,10 @@
-"""`atoll chaos --figures`: the figures are computed correctly from operations and workers, and small runs end without
-problems."""
+"""`atoll chaos --figures`: the figures are computed correctly from operations and workers."""
 
 from __future__ import annotations
 
-from pathlib import Path
 from unittest import mock
 
-import pytest
-
-from tools.lab.chaos import outage, rebuild
+from tools.lab.chaos import outage
 from tools.lab.chaos.figures import Line, of_outage, of_rebuild
 from tools.lab.chaos.load import FAST, Load, Operation
 from tools.lab.chaos.rebuild import Rebuild
@@ -59,18 +55,3 @@ def test_bodies_of_the_mixed_load_differ() -> None:
     bodies = [bytes(FAST.body(f"0/{number:03d}", version)) for number in range(40) for version in range(5)]
     assert len(set(bodies)) == len(bodies)
     assert {len(one) for one in bodies} == set(FAST.sizes)
-
-
-@pytest.mark.slow
-def test_small_outage_and_rebuild_runs_end_without_problems(
-    large_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Goal: killing a peer under load causes no errors, and after the loss of a peer all copies are restored."""
-    monkeypatch.setattr(outage, "HOLD_S", 6.0)
-    told: list[str] = []
-    (large_path / "outage").mkdir()
-    (found,) = outage.measure(large_path / "outage", ("kill",), 4, 7790, 200, told.append)
-    assert found.problems == [] and found.errors == 0 and found.healed_s is not None, told
-    (large_path / "rebuild").mkdir()
-    rebuilt = rebuild.measure(large_path / "rebuild", 200, 64 * 1024, 4, 7790, told.append, loaded=False)
-    assert rebuilt.problems == [] and rebuilt.whole_s is not None and rebuilt.heads > 50, (rebuilt, told)
