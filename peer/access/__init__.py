@@ -9,6 +9,7 @@ identity  the policies of users, groups and keys: parses one, and names the plac
 layers    what those policies say about one request
 explanation  whether a request would be allowed, in words
 folders   the folders that a sender may list where it may not list the whole bucket
+following  where a share link leads after a rename or deletion, judged with the rights of its user
 rules     what a bucket's tenant has set: policy, ACL, public access block, object ownership
 public    what a bucket's rules open to everybody, for display
 notice    the buckets whose Deny binds more since this peer was upgraded

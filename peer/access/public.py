@@ -47,7 +47,7 @@ def public_of(rights: Mapping[str, str], bucket: str) -> Public | None:
     return Public(
         read=sorted(set(read)),
         closed=sorted(set(closed)) if read else [],
-        lists="READ" in by_acl or any(_names(one, LISTINGS) and _on(one, bucket) for one in opening),
+        lists="READ" in by_acl or any(_names(one, LISTINGS) and one.is_on(bucket) for one in opening),
         writes="WRITE" in by_acl or any(_names(one, WRITES) for one in opening),
     )
 
@@ -62,15 +62,7 @@ def is_public_object(rights: Mapping[str, str], bucket: str, head: Head) -> bool
 
 def _names(statement: Statement, actions: frozenset[str]) -> frozenset[str]:
     """Those of the actions that the statement is about."""
-    return frozenset(
-        action
-        for action in actions
-        if any(one.matches(action) for one in statement.actions) != statement.other_actions
-    )
-
-
-def _on(statement: Statement, bucket: str) -> bool:
-    return any(one.matches(bucket) for one in statement.resources) != statement.other_resources
+    return frozenset(filter(statement.names, actions))
 
 
 def _closes(statement: Statement, reading: Sequence[Statement]) -> bool:

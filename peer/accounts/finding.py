@@ -9,20 +9,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from peer.accounts.names import folded
-from peer.accounts.records import Reference
-from peer.accounts.tables import Table
+from peer.accounts.names import Index, folded
 
 ROWS_A_READ: Final = 500
 READ_MOST: Final = 10_000
 """Names that are read for one page."""
-
-
-class Index(NamedTuple):
-    """Names of one kind: those that begin with `prefix` in their table."""
-
-    table: Table[Reference]
-    prefix: bytes = b""
 
 
 class Hit(NamedTuple):
@@ -48,7 +39,7 @@ async def find(indexes: Sequence[Index], text: str, start: bytes, limit: int) ->
     number, at = (start[0], start[1:]) if start else (0, b"")
     read = 0
     while number < len(indexes) and read < READ_MOST and len(found) < limit:
-        table, prefix = indexes[number]
+        table, _, prefix = indexes[number]
         entries, following = await table.entries(prefix, at, ROWS_A_READ if wanted else limit - len(found))
         read += len(entries)
         for key, reference in entries:

@@ -9,7 +9,6 @@ GIVEN-2  The record of a given key stays as long as its user, also when it is re
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import re
 import secrets
@@ -35,7 +34,7 @@ from peer.accounts.records import (
     updated,
 )
 from peer.accounts.sealing import Sealer
-from peer.accounts.tables import GIVEN_LEVEL, IDENTITY_LEVEL, READS_AT_ONCE, Page, Tables
+from peer.accounts.tables import GIVEN_LEVEL, IDENTITY_LEVEL, Page, Tables, in_batches
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
 from peer.objects.levels import need
@@ -272,19 +271,11 @@ class AccessKeys:
         if not may_have_made or self._replica.epoch.format_level < IDENTITY_LEVEL:
             return
         with suppress(AtollError):
-            maker, links = self.as_maker(key), self._tables.links
-            made = [
-                (self._table.delete, one.number)
-                for one in await self.of(key.user)
-                if maker in one.narrowing.makers
-            ]
-            made += [
-                (links.delete, one.id)
-                for one in await links.all(key.user, ROWS_MOST)
-                if maker in one.narrowing.makers
-            ]
-            for at in range(0, len(made), READS_AT_ONCE):
-                await asyncio.gather(*(delete(key.user + id) for delete, id in made[at : at + READS_AT_ONCE]))
+            maker = self.as_maker(key)
+            keys, links = await self.of(key.user), await self._tables.links.all(key.user, ROWS_MOST)
+            for table, made in ((self._table, keys), (self._tables.links, links)):
+                rows = [one[0] + one[1] for one in made if maker in one.narrowing.makers]
+                await in_batches(table.delete, rows)
 
     def as_maker(self, key: AccessKey) -> Maker:
         return Maker(key.number, mark_of(self.secret_of(key)))

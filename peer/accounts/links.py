@@ -13,7 +13,7 @@ GUEST-7  From SEEKS_LEVEL on, a user is entered in a bucket's **makers** before 
     are entered by one scan of all links, after which a mark says that the makers are complete. The mark names the ring's
     generation, because an override may have lost entries.
 
-`peer.api.following` says how links follow a rename.
+`peer.access.following` says how links follow a rename.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ from typing import Final, NamedTuple
 
 from peer.accounts.fresh import Fresh
 from peer.accounts.records import ROOT_USER, UNNARROWED, Download, Link, Moving, Narrowing, Reference, updated
-from peer.accounts.sealing import Sealer
+from peer.accounts.sealing import Sealer, url_text
 from peer.accounts.signin.passwords import Hasher, check_password
 from peer.accounts.signin.throttles import Throttles
-from peer.accounts.tables import READS_AT_ONCE, Change, Tables
+from peer.accounts.tables import READS_AT_ONCE, Change, Tables, in_batches
 from peer.accounts.tokens import row_of, row_of_token
 from peer.base.caches import remember
 from peer.base.times import SECOND_US
@@ -183,8 +183,7 @@ class Links:
     async def revoke_all(self, user: bytes) -> int:
         """Delete the links of `user`, and return how many there were."""
         rows = [user + link.id for link in await self._table.all(user, 100_000)]
-        for at in range(0, len(rows), READS_AT_ONCE):
-            await asyncio.gather(*map(self._table.delete, rows[at : at + READS_AT_ONCE]))
+        await in_batches(self._table.delete, rows)
         for row in rows:
             self.fresh.forget(row)
         return len(rows)
@@ -202,7 +201,7 @@ class Links:
 
     def token_of(self, link: Link) -> str:
         """Return the token of a link, which its address contains. Raises Corrupt."""
-        return _text(self._sealer.open(link.sealed, link.user + link.id))
+        return url_text(self._sealer.open(link.sealed, link.user + link.id))
 
     # --- for those who move or delete what is shared
 
@@ -244,14 +243,14 @@ class Links:
             await self._enter(entries)
 
     async def _enter(self, entries: list[tuple[bytes, bytes]]) -> None:
-        async def enter(bucket: bytes, user: bytes) -> None:
+        async def enter(entry: tuple[bytes, bytes]) -> None:
+            bucket, user = entry
             if not self._is_indexed:
                 self._makers.setdefault(bucket, set()).add(user)
             elif await self._index.get(bucket + user) is None:
                 await self._index.change(bucket + user, lambda _: Reference(user))
 
-        for at in range(0, len(entries), READS_AT_ONCE):
-            await asyncio.gather(*(enter(*entry) for entry in entries[at : at + READS_AT_ONCE]))
+        await in_batches(enter, entries)
 
     async def _complete_index(self) -> None:
         mark = bytes(ID_BYTES) + self._index.epoch.generation.to_bytes(8, "big")
@@ -267,12 +266,9 @@ class Links:
     async def _scan(self) -> None:
         makers: dict[bytes, set[bytes]] = {}
         began_s = self._env.now()
-        start: bytes | None = b""
-        while start is not None:
-            links, start = await self._table.page(start=start)
-            for link in links:
-                for bucket_id in _buckets_of(link):
-                    makers.setdefault(bucket_id, set()).add(link.user)
+        async for link in self._table.each():
+            for bucket_id in _buckets_of(link):
+                makers.setdefault(bucket_id, set()).add(link.user)
         self._makers, self._makers_s = makers, began_s
 
     async def announce(self, link: Link, moving: Moving) -> None:
@@ -471,8 +467,3 @@ def _row_of_id(user: bytes, text: str) -> bytes | None:
         return user + base64.b32decode(text.upper() + "======")
     except (binascii.Error, ValueError):
         return None
-
-
-def _text(secret: bytes) -> str:
-    """The token with these bytes, as it stands in the link's address."""
-    return base64.urlsafe_b64encode(secret).decode()

@@ -12,7 +12,7 @@ import re
 import secrets
 import unicodedata
 from collections.abc import Awaitable, Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 import idna
 
@@ -97,32 +97,41 @@ def check_phone(phone: str) -> str:
     return phone
 
 
-Holds = Callable[[bytes], Awaitable[bool]]
-"""Whether the record of this owner has the name, or wants it."""
+class Index(NamedTuple):
+    """The names of one kind: those that begin with `prefix` in their table."""
 
+    table: Table[Reference]
+    holds: Callable[[bytes, bytes], Awaitable[bool]]
+    """Gets a `folded` name and an owner. Whether the record of this owner has the name, or wants it."""
+    prefix: bytes = b""
 
-async def claim(table: Table[Reference], key: bytes, owner: bytes, holds: Holds) -> bool:
-    """Make `owner` the owner of the name whose key in `table` is `key`, and return True. The owner's record must
-    already have the name, or want it (NAME-1). If the name points to another owner, `holds(id)` says whether that one's
-    record still has it: then return False, else take the name over. Raises Unavailable."""
-    mine = Reference(owner, {CLAIM: secrets.token_bytes(8)})
-    for _ in range(TRIES):
-        seen = await table.get(key)
-        if seen is not None and seen.id != owner and await holds(seen.id):
-            return False
+    async def owner(self, name: str) -> bytes | None:
+        """The id to which a name points. It counts only if that record has the name (ACCOUNT-2)."""
+        key = self.prefix + folded(name)
+        reference = await self.table.get(key) if len(key) <= 512 else None
+        return None if reference is None else reference.id
 
-        def judge(current: Reference | None, seen: Reference | None = seen) -> Reference | None:
-            """Take the name if its entry is absent or still equal to `seen`; otherwise leave the entry alone."""
-            return mine if current is None or current == seen else current
+    async def claim(self, name: str, owner: bytes) -> bool:
+        """Make `owner` the owner of a name, and return True. The owner's record must already have the name, or want it
+        (NAME-1). If the name points to another owner who still `holds` it, return False. Raises Unavailable."""
+        key, mine = self.prefix + folded(name), Reference(owner, {CLAIM: secrets.token_bytes(8)})
+        for _ in range(TRIES):
+            seen = await self.table.get(key)
+            if seen is not None and seen.id != owner and await self.holds(folded(name), seen.id):
+                return False
 
-        if await table.change(key, judge) == mine:
-            return True
-    raise Unavailable("several requests want the same name at once; try again")
+            def judge(current: Reference | None, seen: Reference | None = seen) -> Reference | None:
+                """Take the name if its entry is absent or still equal to `seen`; otherwise leave the entry alone."""
+                return mine if current is None or current == seen else current
 
+            if await self.table.change(key, judge) == mine:
+                return True
+        raise Unavailable("several requests want the same name at once; try again")
 
-async def release(table: Table[Reference], key: bytes, owner: bytes, holds: Holds) -> None:
-    """Delete the entry `key` of `table`, to free a name that `owner` had. Change nothing if the entry points to another
-    owner, or if `holds(owner)` says that the owner's record has the name again. Raises Unavailable."""
-    seen = await table.get(key)
-    if seen is not None and seen.id == owner and not await holds(owner):
-        await table.change(key, lambda current: None if current == seen else current)
+    async def release(self, name: str, owner: bytes) -> None:
+        """Free a name that `owner` had, if any. Change nothing if it points to another owner, or if this one `holds` it
+        again. So the call can be repeated. Raises Unavailable."""
+        key = self.prefix + folded(name)
+        seen = await self.table.get(key) if name else None
+        if seen is not None and seen.id == owner and not await self.holds(folded(name), owner):
+            await self.table.change(key, lambda current: None if current == seen else current)

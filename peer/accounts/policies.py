@@ -18,7 +18,7 @@ from peer.accounts.principal import Layer, Named, Principal
 from peer.accounts.providers import WHOLE_TENANT, Providers
 from peer.accounts.records import AccessKey, Link, Narrowing, Policy, User
 from peer.accounts.shelf import R, Shelf, row_of
-from peer.accounts.tables import Tables, read_records
+from peer.accounts.tables import Tables, in_batches
 from peer.accounts.tenants import Tenants
 from peer.errors import Conflict, Denied, Invalid
 from peer.replication.env import Env
@@ -162,6 +162,6 @@ async def _read(
     rows = [row_of(tenant, name) for name in names]
     found = [fresh.known(row) for row in rows]
     if None in found:
-        found = await read_records(fresh.get, rows)
+        found = await in_batches(fresh.get, rows)
     sources += [(fresh, row, record) for row, record in zip(rows, found, strict=True)]
     return dict(zip(names, found, strict=True))

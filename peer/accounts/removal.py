@@ -72,13 +72,8 @@ async def _check_empty(accounts: Accounts, buckets: Buckets, tenant: Tenant) -> 
         found, after = await buckets.page_of(tenant.id, after, LOOK)
         if found:
             raise _not_empty(tenant, f"bucket {found[0].name!r}")
-    start: bytes | None = b""
-    while start is not None:
-        page = await accounts.users.page(start)
-        for user in page.records:
-            if user.tenant == tenant.id:
-                raise _not_empty(tenant, f"user {user.name!r}")
-        start = page.next
+    async for user in accounts.groups.users(tenant.id):
+        raise _not_empty(tenant, f"user {user.name!r}")
 
 
 def _not_empty(tenant: Tenant, what: str) -> Conflict:

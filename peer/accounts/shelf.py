@@ -11,11 +11,12 @@ import shlex
 import unicodedata
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Sequence
+from functools import partial
 from typing import ClassVar, Final, Generic, TypeVar
 
 from peer.accounts.fresh import Fresh
 from peer.accounts.records import Group, Policy
-from peer.accounts.tables import Table, read_records
+from peer.accounts.tables import Table, in_batches
 from peer.accounts.tenants import Tenants
 from peer.errors import Conflict, Invalid, NotFound
 from peer.objects.callers import ID_BYTES
@@ -105,9 +106,7 @@ class Shelf(ABC, Generic[R]):
                 f"a user with a new tenant of its own has no {self.word} {stored[0]!r}; name the tenant that has it",
                 code=f"NoSuch{self.word.title()}",
             )
-        await read_records(
-            lambda name: self.get(tenant or b"", name.decode()), [one.encode() for one in stored]
-        )
+        await in_batches(partial(self.get, tenant or b""), stored)
         return tuple(unique)
 
     async def delete(self, tenant: bytes, name: str) -> None:

@@ -67,19 +67,20 @@ GIVEN_LEVEL: Final = 4
 IDENTITY_LEVEL: Final = 6
 """The format level that policies and groups need. Earlier peers would pass over them."""
 
+A = TypeVar("A")
+T = TypeVar("T")
 R = TypeVar("R", bound=tuple[Any, ...])
 Change = Callable[[R | None], R | AtollError | None]
 """Gets the present record, or None, and returns the new one. None deletes the record; the same record changes nothing; an
 error is raised. The function must be pure, because it may run several times."""
 
 
-async def read_records(read: Callable[[bytes], Awaitable[R | None]], ids: Sequence[bytes]) -> list[R | None]:
-    """Read the records with these ids, READS_AT_ONCE at a time. Return them in the same order, with None for a missing
-    one. Raises as `read`."""
-    found: list[R | None] = []
-    for at in range(0, len(ids), READS_AT_ONCE):
-        found += await asyncio.gather(*map(read, ids[at : at + READS_AT_ONCE]))
-    return found
+async def in_batches(work: Callable[[A], Awaitable[T]], items: Sequence[A]) -> list[T]:
+    """Do `work` for each item, READS_AT_ONCE at a time, and return the results in the same order."""
+    done: list[T] = []
+    for at in range(0, len(items), READS_AT_ONCE):
+        done += await asyncio.gather(*map(work, items[at : at + READS_AT_ONCE]))
+    return done
 
 
 class Page(NamedTuple, Generic[R]):

@@ -10,12 +10,11 @@ from __future__ import annotations
 import contextlib
 import secrets
 from collections.abc import Callable
-from functools import partial
 from typing import Any, Final
 
-from peer.accounts.finding import Index, find
+from peer.accounts.finding import find
 from peer.accounts.fresh import Fresh
-from peer.accounts.names import check_name, claim, folded, release
+from peer.accounts.names import Index, check_name, folded
 from peer.accounts.records import (
     DELETING,
     FOUNDERS,
@@ -24,7 +23,7 @@ from peer.accounts.records import (
     User,
     updated,
 )
-from peer.accounts.tables import Page, Tables, read_records
+from peer.accounts.tables import Page, Tables, in_batches
 from peer.errors import AtollError, Conflict, NotFound
 from peer.objects.buckets import DEFAULT_SHARDS, Buckets
 from peer.objects.callers import ID_BYTES, OPERATORS
@@ -46,6 +45,7 @@ class Tenants:
         """Set up `fresh`, which caches the results of `get` for a few seconds."""
         self._env = env
         self._tables = tables
+        self._names = Index(tables.names, self._holds, KIND)
         self.fresh = Fresh(env, self.get)
 
     async def get(self, tenant: bytes) -> Tenant | None:
@@ -57,9 +57,8 @@ class Tenants:
         """Return the tenant with this name, regardless of capitals. Raises NotFound."""
         if folded(name) == folded(FOUNDERS.name):
             return await self.get(OPERATORS) or FOUNDERS
-        key = KIND + folded(name)
-        reference = await self._tables.names.get(key) if len(key) <= 512 else None
-        tenant = None if reference is None else await self._tables.tenants.get(reference.id)
+        owner = await self._names.owner(name)
+        tenant = None if owner is None else await self._tables.tenants.get(owner)
         if tenant is None or folded(tenant.name) != folded(name):
             raise NotFound(
                 f"there is no tenant {name[:80]!r}; `atoll tenant list` shows all", code="NoSuchTenant"
@@ -110,7 +109,7 @@ class Tenants:
         tenant = updated(Tenant(id, name, self._env.wall_us()), fields | {MADE_FOR: made_for})
         await self._tables.tenants.change(tenant.id, lambda _: tenant)
         try:
-            claimed = folded(name) != folded(FOUNDERS.name) and await self._claim(tenant)
+            claimed = folded(name) != folded(FOUNDERS.name) and await self._names.claim(name, tenant.id)
         except AtollError:
             with contextlib.suppress(AtollError):
                 await self.delete(tenant)  # without a name it could not be found
@@ -167,8 +166,8 @@ class Tenants:
         """Up to `limit` tenants whose name contains `text`, in the order of names; not the operators'. `start`: b"" at
         the beginning, else `next` of the page before. A page may be short or empty although more follow. Raises
         Unavailable."""
-        hits = await find([Index(self._tables.names, KIND)], text, start, limit)
-        tenants = await read_records(self._tables.tenants.get, [hit.id for hit in hits.found])
+        hits = await find([self._names], text, start, limit)
+        tenants = await in_batches(self._tables.tenants.get, [hit.id for hit in hits.found])
         known = zip(tenants, hits.found, strict=True)
         return Page([one for one, hit in known if one and folded(one.name) == hit.name], hits.next)
 
@@ -177,14 +176,8 @@ class Tenants:
         DELETING and then check that it has no users or buckets (TENANT-1). Raises as `Table.change`; the call can be
         repeated."""
         await self._tables.tenants.delete(tenant.id)
-        name = folded(tenant.name)
-        await release(self._tables.names, KIND + name, tenant.id, partial(self._holds, name))
+        await self._names.release(tenant.name, tenant.id)
         self.fresh.forget(tenant.id)
-
-    async def _claim(self, tenant: Tenant) -> bool:
-        """Claim a tenant's name. Return False if another tenant has it."""
-        name = folded(tenant.name)
-        return await claim(self._tables.names, KIND + name, tenant.id, partial(self._holds, name))
 
     async def _holds(self, name: bytes, tenant: bytes) -> bool:
         """Whether this tenant exists and has the `folded` name `name`."""

@@ -20,9 +20,9 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from peer.accounts.finding import Hit, Index, find
+from peer.accounts.finding import Hit, find
 from peer.accounts.fresh import Fresh
-from peer.accounts.names import check_email, check_name, check_phone, claim, folded, release
+from peer.accounts.names import Index, check_email, check_name, check_phone, folded
 from peer.accounts.principal import ROOT
 from peer.accounts.records import (
     ACTIVE,
@@ -39,7 +39,7 @@ from peer.accounts.records import (
     value_of,
 )
 from peer.accounts.signin.passwords import Hasher, check_password
-from peer.accounts.tables import Page, Tables, read_records
+from peer.accounts.tables import Page, Tables, in_batches
 from peer.accounts.tenants import Tenants
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
@@ -99,6 +99,8 @@ class Users:
         self._env = env
         self._tables = tables
         self._tenants = tenants
+        self._names = Index(tables.names, partial(self._holds, _is_called), KIND)
+        self._emails = Index(tables.emails, partial(self._holds, _has_email))
         self.hasher = hasher
         self.fresh = Fresh(env, tables.users.get)
 
@@ -123,11 +125,8 @@ class Users:
         are read in both cases, so the duration does not reveal whether the user exists. Raises Unavailable."""
         login = login.strip()
         by_email = "@" in login
-        table, key = (
-            (self._tables.emails, folded(login)) if by_email else (self._tables.names, KIND + folded(login))
-        )
-        reference = await table.get(key) if len(key) <= 512 else None
-        user = await self._tables.users.get(NO_USER if reference is None else reference.id)
+        owner = await (self._emails if by_email else self._names).owner(login)
+        user = await self._tables.users.get(owner or NO_USER)
         if user is None or folded(user.email if by_email else user.name) != folded(login):
             return None
         return user
@@ -141,10 +140,8 @@ class Users:
         """Return up to `limit` users whose name contains `text`, in the order of names, then those who match only by
         their e-mail address. A user that `is_stale` is left out. `start`: b"" at the beginning, else `next` of the page
         before. A page may be short or empty although more follow. Raises Unavailable."""
-        names = Index(self._tables.names, KIND)
-        indexes = [names, Index(self._tables.emails)] if text.strip() else [names]
-        hits = await find(indexes, text, start, limit)
-        users = await read_records(self._tables.users.get, [hit.id for hit in hits.found])
+        hits = await find([self._names, self._emails] if text.strip() else [self._names], text, start, limit)
+        users = await in_batches(self._tables.users.get, [hit.id for hit in hits.found])
         known = zip(users, hits.found, strict=True)
         return Page([user for user, hit in known if user and self._is_hit(user, hit, text)], hits.next)
 
@@ -351,11 +348,11 @@ class Users:
                         user.id,
                         lambda now: updated(now, {WANTED: None}) if _wanted_email(now) == wanted else now,
                     )
-                    await self._release_email(user.id, email)
+                    await self._emails.release(email, user.id)
                 raise
         if folded(email) != folded(user.email):
             with contextlib.suppress(AtollError):  # the address counts as free anyway (ACCOUNT-2)
-                await self._release_email(user.id, user.email)
+                await self._emails.release(user.email, user.id)
         return stands
 
     async def delete(self, user: User) -> None:
@@ -374,16 +371,14 @@ class Users:
 
     async def _reserve_name(self, user: User) -> None:
         """Claim the user's name. Raises Conflict (NameTaken)."""
-        holds = partial(self._holds, _is_called, folded(user.name))
-        if not await claim(self._tables.names, KIND + folded(user.name), user.id, holds):
+        if not await self._names.claim(user.name, user.id):
             raise Conflict(
                 f"the name {user.name!r} is taken; choose another one", code="NameTaken", status=409
             )
 
     async def _reserve_email(self, user: bytes, email: str) -> None:
         """Claim an address for a user. Raises Conflict (EmailTaken)."""
-        holds = partial(self._holds, _has_email, folded(email))
-        if not await claim(self._tables.emails, folded(email), user, holds):
+        if not await self._emails.claim(email, user):
             raise Conflict(
                 f"another account has the e-mail address {email!r}; use another one",
                 code="EmailTaken",
@@ -393,15 +388,8 @@ class Users:
     async def _release(self, user: User) -> None:
         """Free the name and the e-mail address of a deleted user. Either is left alone if a user holds it again, so the
         call can be repeated. Raises Unavailable."""
-        name = folded(user.name)
-        await release(self._tables.names, KIND + name, user.id, partial(self._holds, _is_called, name))
-        await self._release_email(user.id, user.email)
-
-    async def _release_email(self, user: bytes, email: str) -> None:
-        """Free an address that a user had, unless it has or wants it again, or another user has claimed it."""
-        if email:
-            holds = partial(self._holds, _has_email, folded(email))
-            await release(self._tables.emails, folded(email), user, holds)
+        await self._names.release(user.name, user.id)
+        await self._emails.release(user.email, user.id)
 
     async def _holds(self, has: Callable[[User, bytes], bool], name: bytes, user: bytes) -> bool:
         """Whether a user exists and has the `folded` name or address `name`, as `has(record, name)` finds out.

@@ -36,7 +36,6 @@ tags          /v1/buckets/{bucket}/tags
 details       /v1/buckets/{bucket}/details: all that is stored about an object
 archives      /v1/archives: many objects as one zip file
 shares        /v1/shares: share links, for their users
-following     how share links follow a rename
 opening       /s/...: share links, for people who have one
 targets       /v1/targets: webhooks that buckets may notify
 encryption    /v1/cluster/encryption

@@ -12,7 +12,7 @@ from peer.accounts import records
 from peer.accounts.keys import Given
 from peer.accounts.policies import is_within, narrowing, need_within
 from peer.accounts.schema import AccessKey, GivenKey, Grant, IssuedKey, KeyToCreate, KeyToGive, shown
-from peer.accounts.tables import read_records
+from peer.accounts.tables import in_batches
 from peer.api.arguments import time_us
 from peer.api.context import Call
 from peer.api.declare import route
@@ -53,7 +53,7 @@ async def list_keys(
         raise Invalid("give all or user, not both", code="InvalidArgument")
     call.context.gate.check(call.principal, Action.Operate)
     page = await accounts.keys.page(start_of(after), limit)
-    users = await read_records(accounts.users.fresh.get, sorted({key.user for key in page.records}))
+    users = await in_batches(accounts.users.fresh.get, sorted({key.user for key in page.records}))
     names = {one.id: one.name for one in users if one is not None}
     found = [_entry(AccessKey, key, names[key.user]) for key in page.records if key.user in names]
     return AccessKeys(found, next_of(page.next))

@@ -22,6 +22,7 @@ from msgspec import Meta
 
 from peer.access.actions import Action
 from peer.access.facts import Does
+from peer.access.following import SKEW_S, settled
 from peer.access.gate import Forbidden, Permit
 from peer.accounts.links import PasswordNeeded, no_link, used_up
 from peer.accounts.records import ROOT_USER, Grant, Link
@@ -30,10 +31,10 @@ from peer.api.arguments import read_body
 from peer.api.console import over_tls
 from peer.api.context import Call
 from peer.api.declare import JSON, Answer, Raw, Reply, route
-from peer.api.following import SKEW_S, settled
 from peer.api.headers import CONTENT, OF_GET, OF_HEAD, RANGE, RANGES, VALIDATORS
 from peer.api.objects import BYTES, Listing, listing_of, permitted_page, text_of
 from peer.api.previews import NO_PREVIEW, PreviewSize, answer_preview
+from peer.api.shares import scene_of
 from peer.base.filetimes import changed_us
 from peer.base.shapes import about
 from peer.base.times import SECOND_US
@@ -243,7 +244,7 @@ async def _open(call: Call, token: str, name: bytes, wanted: _Wanted) -> Opened:
     links, credentials = call.context.accounts.links, call.context.accounts.credentials
     headers, proof = call.request.headers, call.request.cookies.get(_cookie(token), "")
     password = _password(headers.get("Authorization"))
-    link = await links.open(token, password, call.origin.network, proof, partial(settled, call))
+    link = await links.open(token, password, call.origin.network, proof, partial(settled, scene_of(call)))
     granted = Grant(link.bucket, link.key.decode("utf-8", "replace"), True, False)
     principal = await credentials.without_session(link.user, (granted,), link)
     if principal is None:

@@ -10,7 +10,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType, field
 from peer.access.actions import Action
 from peer.accounts import providers as stored
 from peer.accounts.records import FOUNDERS, NO_USER, OPERATOR, SSO, USER, encode
-from peer.accounts.schema import Role
+from peer.accounts.schema import Role, shown
 from peer.accounts.tables import IDENTITY_LEVEL
 from peer.accounts.users import check_role
 from peer.api.context import Call
@@ -204,8 +204,5 @@ def _changes(old: stored.Provider, new: stored.Provider) -> list[str]:
 
 def _entry(call: Call, one: stored.Provider) -> Provider:
     rules = [ProviderRule(r.group, r.subject, r.tenant_name, r.role, list(r.policies)) for r in one.rules]
-    return Provider(
-        name=one.name, issuer=one.issuer, client_id=one.client_id, audiences=list(one.audiences), scopes=list(one.scopes),
-        name_claim=one.name_claim, groups_claim=one.groups_claim, label=one.label, ca=one.ca, local=one.local, rules=rules,
-        has_secret=bool(one.sealed), redirect_urls=redirect_urls(call) if one.label else [],
-    )  # fmt: skip
+    urls = redirect_urls(call) if one.label else []
+    return shown(Provider, one, rules=rules, has_secret=bool(one.sealed), redirect_urls=urls)

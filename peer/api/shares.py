@@ -2,29 +2,25 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Annotated, Final, Literal, TypeVar
+from typing import Annotated, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from peer.access.actions import Action
 from peer.access.facts import PLAIN, Ask, Does
+from peer.access.following import Follower, Obstacle, Scene, all_settled, each, taken_by
 from peer.access.gate import Forbidden, Sight, restated
 from peer.accounts.links import ID_CHARACTERS, LinkTarget, id_text
 from peer.accounts.policies import is_within, narrowing, need_within
 from peer.accounts.principal import ROOT
 from peer.accounts.records import ROOT_USER, Link
-from peer.accounts.tables import READS_AT_ONCE
 from peer.api.arguments import time_us
 from peer.api.context import Call, links_url
 from peer.api.declare import Later, route
-from peer.api.following import Follower, Obstacle
 from peer.api.objects import text_of
 from peer.base.shapes import Time, about
 from peer.base.times import SECOND_US, iso_time
-from peer.errors import Denied, Invalid, NotFound
+from peer.errors import Denied, Invalid
 from peer.objects.heads import Bucket
 from peer.objects.names import check_key
 
@@ -32,7 +28,6 @@ LIFE_S: Final = 7 * 86_400
 """A link ends after this time if the request does not give another one."""
 STEPS_MOST: Final = 1000
 
-T = TypeVar("T")
 Named = Annotated[str, about("The link's id, or the token in its address.")]
 
 
@@ -199,11 +194,13 @@ async def list_shares(
     Without `bucket`, an access key with policies only finds the links that it binds."""
     user, links = _user(call), call.context.accounts.links
     if bucket is None:
-        found = await _settled(call, [one for one in await links.of(user) if is_within(one, call.principal)])
+        found = await all_settled(
+            scene_of(call), [one for one in await links.of(user) if is_within(one, call.principal)]
+        )
     else:
         known = await _bucket(call, bucket)
-        found = await _settled(call, await links.into(known, user, fresh=False))
-        found = [one for one in found if one.link.bucket_id == known.id and _is_shown(one, known)]
+        found = await all_settled(scene_of(call), await links.into(known, user, fresh=False))
+        found = [one for one in found if one.link.bucket_id == known.id and one.opens(known)]
         sight = Sight(call.context.gate, call.principal, call)
         found = [
             one
@@ -269,37 +266,35 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
     for key in steps:
         call.context.gate.check(call.principal, Action.DeleteObject, source.name, key)
     links = call.context.accounts.links
-    found = await _settled(call, await links.into(source, _sender(call), fresh=True))
-    found = [
-        one for one in found if one.link.bucket_id == source.id and not one.link.lost_files and _step(steps, one.link)
-    ]  # fmt: skip
+    found = await all_settled(scene_of(call), await links.into(source, _sender(call), fresh=True))
+    found = [one for one in found if one.link.bucket_id == source.id and not one.link.lost_files]
+    named = {one: name for one in found if (name := taken_by(steps, one.link)) is not None}
+    found = list(named)
     for one in found:
         try:
             await call.need(Action.DeleteObject, source.name, one.link.key)
         except Forbidden as error:  # its message names what is shared
-            named = (_step(steps, one.link) or Step("")).key.encode()
-            ask = Ask(call.principal, Action.DeleteObject, source.name, named, None, call, PLAIN)
+            ask = Ask(call.principal, Action.DeleteObject, source.name, named[one], None, call, PLAIN)
             raise restated(error, ask) from None
     sight = Sight(call.context.gate, call.principal, call)
     seen = {key for key in {one.link.key for one in found} if await sight.has(source.name, key)}
 
     async def note(one: Follower) -> Concerned | None:
-        link, step = one.link, _step(steps, one.link)
-        assert step is not None
+        link, step = one.link, steps[named[one]]
         if body.stage == "end":
             await one.settle(over=True)
             return None
-        to_key = (step.to_key or "").encode() + link.key[len(step.key.encode()) :]
+        to_key = (step.to_key or "").encode() + link.key[len(named[one]) :]
         plan = await one.plan(None if step.to_key is None else target, to_key)
         if plan is not None and body.stage == "begin":
             await links.announce(link, plan[0])
-        if plan is None or link.key not in seen or not _is_shown(one, source):
+        if plan is None or link.key not in seen or not one.opens(source):
             return None
         return Concerned(id_text(link), _other(call, one), text_of(link.key), plan[1])
 
     if found and body.stage == "begin":
         call.audit("share.move", f"{source.name}/{text_of(found[0].link.key)}")
-    return AllConcerned([one for one in await _each(note, found) if one is not None])
+    return AllConcerned(await each(note, found))
 
 
 async def _check_within(call: Call, user: bytes, share: str) -> None:
@@ -311,14 +306,6 @@ def _is_folder(key: str) -> bool:
     return not key or key.endswith("/")
 
 
-def _step(steps: dict[bytes, Step], link: Link) -> Step | None:
-    """The step that takes all files of a link."""
-    if not link.is_prefix and link.key in steps:
-        return steps[link.key]
-    ends = [0, *(at + 1 for at, byte in enumerate(link.key) if byte == ord("/"))]
-    return next((steps[link.key[:end]] for end in ends if link.key[:end] in steps), None)
-
-
 async def _bucket(call: Call, name: str) -> Bucket:
     """A bucket of the sender's own tenant, also for operators."""
     permit = await call.need(Action.DescribeBucket, name)
@@ -326,30 +313,8 @@ async def _bucket(call: Call, name: str) -> Bucket:
     return await permit.objects.buckets.find(name)
 
 
-async def _each(work: Callable[[Follower], Awaitable[T]], followers: Sequence[Follower]) -> list[T]:
-    """Do work for several links at a time, leaving out those that are revoked meanwhile."""
-
-    async def unless_revoked(one: Follower) -> list[T]:
-        with contextlib.suppress(NotFound):
-            return [await work(one)]
-        return []
-
-    done: list[T] = []
-    for at in range(0, len(followers), READS_AT_ONCE):
-        for results in await asyncio.gather(*map(unless_revoked, followers[at : at + READS_AT_ONCE])):
-            done += results
-    return done
-
-
-async def _settled(call: Call, links: Sequence[Link]) -> list[Follower]:
-    followers = [await Follower.of(call, link) for link in links]
-    await _each(Follower.settle, [one for one in followers if one.link.moving is not None])
-    return followers
-
-
-def _is_shown(follower: Follower, bucket: Bucket) -> bool:
-    """False if the link opens nothing, because its user is disabled or in another tenant."""
-    return follower.user is not None and follower.user.caller.tenant == bucket.tenant
+def scene_of(call: Call) -> Scene:
+    return Scene(call.context.gate, call.context.accounts, call.context.replica, call)
 
 
 def _other(call: Call, follower: Follower) -> str | None:

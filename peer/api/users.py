@@ -39,7 +39,7 @@ from peer.accounts.schema import (
 )
 from peer.accounts.signin.flow import INVITED_S, LINK_S
 from peer.accounts.signin.throttles import signed_in_us
-from peer.accounts.tables import IDENTITY_LEVEL, read_records
+from peer.accounts.tables import IDENTITY_LEVEL, in_batches
 from peer.accounts.users import NewUser, check_role
 from peer.api.context import Call, links_url
 from peer.api.declare import OPERATION, route
@@ -268,7 +268,7 @@ async def delete_user(call: Call, name: Named) -> None:
 
 async def _entries(call: Call, users: Sequence[records.User]) -> list[User]:
     ids = sorted({user.tenant for user in users})
-    tenants = await read_records(call.context.accounts.tenants.fresh.get, ids)
+    tenants = await in_batches(call.context.accounts.tenants.fresh.get, ids)
     names = {one.id: one.name for one in tenants if one is not None}
     return [_entry(user, names.get(user.tenant, "")) for user in users]
 

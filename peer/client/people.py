@@ -296,7 +296,9 @@ class AccountOperations:
         With `policies` or `groups`, or if `confined`, the user may only do what one of its policies allows.
         """
         body = given(name=name, password=password, email=email, phone=phone, role=role, tenant=tenant)
-        body |= _filled(policies=names(policies), groups=names(groups), confined=confined)
+        body |= given(
+            policies=names(policies) or None, groups=names(groups) or None, confined=confined or None
+        )
         body |= limits(max_bytes, max_objects)
         return send("POST", "/v1/users", f"create user {name}", body, UserInfo.from_json)
 
@@ -552,10 +554,6 @@ class AccountOperations:
 
         path = f"{_path('targets', name)}/test"
         return send("POST", path, f"test target {name}", None, parse, silence_s=wire.STREAM_SILENCE_S)
-
-
-def _filled(**fields: Any) -> dict[str, Any]:
-    return {name: value for name, value in fields.items() if value}
 
 
 def _path(kind: str, name: str) -> str:

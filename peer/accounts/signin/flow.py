@@ -23,9 +23,9 @@ from peer.accounts.names import folded
 from peer.accounts.networks import Origin
 from peer.accounts.principal import Principal
 from peer.accounts.records import ACTIVE, NEW, Proof, User
-from peer.accounts.signin.factors import EMAIL, Factors, SecondFactorRequired
+from peer.accounts.signin.factors import EMAIL, Factors
 from peer.accounts.signin.passwords import MOST_BYTES, check_password
-from peer.accounts.signin.proofs import LINK, RESET, Proofs, expired
+from peer.accounts.signin.proofs import LINK, RESET, Proofs
 from peer.accounts.signin.sessions import NewSession, Sessions
 from peer.accounts.signin.throttles import SIGNED_IN_S, Throttles, knows, signed_in_us, with_sign_in
 from peer.accounts.tenants import Tenants
@@ -144,8 +144,6 @@ class SignIn:
         if proof.about != (verifier and hashlib.sha256(verifier.encode(errors="replace")).hexdigest()):
             raise Denied("this code is of another sign-in; begin again", code="CodeExpired")
         user = await self._proofs.owner(proof)
-        if user.generation != proof.generation:
-            raise expired()
         return await self._noted("session.begin", user, origin, self._by_link(proof, user, origin))
 
     async def _by_link(self, proof: Proof, user: User, origin: Origin) -> NewSession:
@@ -235,8 +233,6 @@ class SignIn:
         check_password(password)
         proof = await self._proofs.find(RESET, code)
         user = await self._proofs.owner(proof)
-        if user.generation != proof.generation:
-            raise expired()
         await self._noted("user.password", user, origin, self._users.set_password(user, password))
         self._outbox.mail(user.email, self._mails.password_changed(user.name))
 
@@ -288,6 +284,3 @@ def _short(login: str, password: str) -> str:
             code="InvalidArgument",
         )
     return login
-
-
-__all__ = ["SecondFactorRequired", "SignIn"]

@@ -17,7 +17,7 @@ import hmac
 import secrets
 from typing import Final
 
-from peer.accounts.records import Proof, User
+from peer.accounts.records import ACTIVE, Proof, User
 from peer.accounts.sealing import Sealer
 from peer.accounts.tables import Tables
 from peer.base.times import SECOND_US
@@ -93,9 +93,12 @@ class Proofs:
         return found
 
     async def owner(self, proof: Proof) -> User:
-        """Return the user to whom a row belongs. Raises Denied if the user is gone."""
+        """Return the user to whom a row belongs. Raises Denied if the user is gone, or if all its sessions were ended
+        since, as by a new password (USER-2). The latter does not void a CONFIRM of a user who is not ACTIVE."""
         user = await self._users.get(proof.user)
-        if user is None:
+        if user is None or (
+            user.generation != proof.generation and (proof.kind != CONFIRM or user.state == ACTIVE)
+        ):
             raise expired()
         return user
 

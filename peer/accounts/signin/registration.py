@@ -151,8 +151,6 @@ class Registration:
         the address, or another request changes the user's address meanwhile; Unavailable."""
         proof = await self._proofs.find(CONFIRMATION, code)
         user = await self._proofs.owner(proof)
-        if user.state == ACTIVE and user.generation != proof.generation:
-            raise expired()
         if user.state != DISABLED:
             try:
                 user = await self._users.set_email(user, proof.about)

@@ -6,14 +6,13 @@ SESSION-1  A session is void if it was ended, was not used for `idle_s`, or bega
 
 from __future__ import annotations
 
-import asyncio
-import base64
 import secrets
 from typing import Final, NamedTuple
 
 from peer.accounts.fresh import Fresh
 from peer.accounts.records import TOKEN_BYTES, Session, User
-from peer.accounts.tables import Tables
+from peer.accounts.sealing import url_text
+from peer.accounts.tables import Tables, in_batches
 from peer.accounts.tokens import row_of
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, NotFound
@@ -25,9 +24,6 @@ NOTED_EVERY_S: Final = 600.0
 MOST: Final = 200
 """Sessions of one user. If there are more, those that were not used for the longest time are removed. Only one sign-in of
 16 checks this, so there may be some more."""
-
-
-ENDED_AT_ONCE: Final = 16
 
 
 class NewSession(NamedTuple):
@@ -55,7 +51,6 @@ class Sessions:
         network of the request, for display. May end the user's least recently used sessions (MOST). Raises
         Unavailable."""
         secret = user.id + secrets.token_bytes(TOKEN_BYTES)
-        token = base64.urlsafe_b64encode(secret).decode().rstrip("=")
         now_us = self._env.wall_us()
         key = row_of(secret)
         session = Session(
@@ -64,7 +59,7 @@ class Sessions:
         if not self._env.rng.getrandbits(4):
             await self._make_room(user.id)
         await self._table.change(key, lambda _: session)
-        return NewSession(session, token)
+        return NewSession(session, url_text(secret))
 
     async def _make_room(self, user: bytes) -> None:
         """Remove a user's least recently used sessions, so that one more fits within MOST."""
@@ -88,8 +83,7 @@ class Sessions:
     async def end_others(self, user: bytes, session: bytes) -> None:
         """End the present sessions of a user, up to 2 * MOST, except `session`, which goes on. Raises Unavailable."""
         rows = [one.user + one.id for one in await self.of(user) if one.id != session]
-        for at in range(0, len(rows), ENDED_AT_ONCE):
-            await asyncio.gather(*map(self._table.delete, rows[at : at + ENDED_AT_ONCE]))
+        await in_batches(self._table.delete, rows)
         for row in rows:
             self.fresh.forget(row)
 

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, Final
 
 from peer.accounts import tenants, users
-from peer.accounts.names import MOST_CHARACTERS, claim, folded
+from peer.accounts.names import MOST_CHARACTERS, Index, folded
 from peer.accounts.providers import Provider
 from peer.accounts.records import (
     ROOT_USER,
@@ -163,44 +163,23 @@ class AccountsRestore:
         tables, notes = self._tables, []
         table: Table[Any] = tables.users if isinstance(record, User) else tables.tenants
         word = users.KIND if isinstance(record, User) else tenants.KIND
-        if other := await self._holder(tables.names, word, table, "name", record):
-            name = await self._rename(table, word, other)
+        names = Index(tables.names, partial(_has, table, "name"), word)
+        if other := await _holder(names, table, record.name, record):
+            name = await _rename(names, table, other)
             what = type(record).__name__.lower()
             notes.append(
                 f"{other.name!r} is a {what} of the backup; the one that this cluster had is now called {name!r}"
             )
-        await _claim(tables.names, word, table, "name", record)
+        await _claim(names, record.name, record)
         if isinstance(record, User) and record.email:
-            if other := await self._holder(tables.emails, b"", table, "email", record):
+            emails = Index(tables.emails, partial(_has, table, "email"))
+            if other := await _holder(emails, table, record.email, record):
                 await table.change(other.id, lambda now: now and now._replace(email=""))
                 notes.append(
                     f"the e-mail address of user {other.name!r} now belongs to the restored {record.name!r}"
                 )
-            await _claim(tables.emails, b"", table, "email", record)
+            await _claim(emails, record.email, record)
         return notes
-
-    async def _holder(
-        self, index: Table[Reference], word: bytes, table: Table[Any], field: str, record: User | Tenant
-    ) -> Any:
-        """The other record that has this one's name or address, if any."""
-        name = folded(getattr(record, field))
-        known = await index.get(word + name)
-        if known is None or known.id == record.id or not await _has(table, field, name, known.id):
-            return None
-        return await table.get(known.id)
-
-    async def _rename(self, table: Table[Any], word: bytes, other: User | Tenant) -> str:
-        # The name is claimed first, against NAME-1: after a crash between the two, the old one still signs in.
-        for number in range(1, NAMES_TRIED):
-            name = f"{other.name[: MOST_CHARACTERS - 6]}-new{number if number > 1 else ''}"
-            if await claim(
-                self._tables.names, word + folded(name), other.id, partial(_has, table, "name", folded(name))
-            ):
-                break
-        else:
-            raise _taken(other.name)
-        await table.change(other.id, lambda now: now and now._replace(name=name))
-        return name
 
 
 def _column_of(record: Any, other: bytes) -> bytes:
@@ -216,11 +195,28 @@ def _column_of(record: Any, other: bytes) -> bytes:
     return record.key if isinstance(record, Proof) else other
 
 
-async def _claim(
-    index: Table[Reference], word: bytes, table: Table[Any], field: str, record: User | Tenant
-) -> None:
-    name = folded(getattr(record, field))
-    if not await claim(index, word + name, record.id, partial(_has, table, field, name)):
+async def _holder(index: Index, table: Table[Any], name: str, record: User | Tenant) -> Any:
+    """The other record that has this one's name or address, if any."""
+    owner = await index.owner(name)
+    if owner is None or owner == record.id or not await index.holds(folded(name), owner):
+        return None
+    return await table.get(owner)
+
+
+async def _rename(names: Index, table: Table[Any], other: User | Tenant) -> str:
+    # The name is claimed first, against NAME-1: after a crash between the two, the old one still signs in.
+    for number in range(1, NAMES_TRIED):
+        name = f"{other.name[: MOST_CHARACTERS - 6]}-new{number if number > 1 else ''}"
+        if await names.claim(name, other.id):
+            break
+    else:
+        raise _taken(other.name)
+    await table.change(other.id, lambda now: now and now._replace(name=name))
+    return name
+
+
+async def _claim(index: Index, name: str, record: User | Tenant) -> None:
+    if not await index.claim(name, record.id):
         raise _taken(record.name)
 
 

@@ -14,20 +14,24 @@ GUEST-6  Where a link leads is decided by the heads of objects, read with the ri
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
+from contextlib import suppress
 from contextvars import Context
-from typing import Any, Final, Literal, TypeAlias, TypeVar
+from typing import Any, Final, Literal, NamedTuple, TypeAlias, TypeVar
 
 from peer.access.actions import Action
-from peer.access.facts import Does
+from peer.access.facts import Does, Facts
+from peer.access.gate import Gate
 from peer.accounts.principal import Principal
 from peer.accounts.records import Grant, Link, Moving
-from peer.api.context import Call
+from peer.accounts.service import Accounts
+from peer.accounts.tables import in_batches
 from peer.base.times import SECOND_US
 from peer.errors import Denied, NotFound, Unavailable
 from peer.objects import listing
 from peer.objects.heads import Bucket, Head
 from peer.objects.names import MAX_KEY_BYTES
+from peer.replication.replica import Replica
 
 LOOKED_AT: Final = 1000
 """The objects of a folder, from its first on, by which it is recognised."""
@@ -41,21 +45,32 @@ Objects: TypeAlias = list[tuple[bytes, Head]]
 T = TypeVar("T")
 
 
+class Scene(NamedTuple):
+    """What the followers of one request work with."""
+
+    gate: Gate
+    accounts: Accounts
+    replica: Replica
+    facts: Facts
+
+
 class Follower:
     """One link, and the objects as its user sees them."""
 
-    def __init__(self, call: Call, link: Link, user: Principal | None) -> None:
-        self._call = call
+    def __init__(self, scene: Scene, link: Link, user: Principal | None) -> None:
+        self._scene = scene
         self.link = link
         self.user = user
         """None if the user is disabled or gone."""
 
     @classmethod
-    async def of(cls, call: Call, link: Link) -> Follower:
+    async def of(cls, scene: Scene, link: Link) -> Follower:
         reads_all = (Grant("", "", True, False),)
-        return cls(
-            call, link, await call.context.accounts.credentials.without_session(link.user, reads_all, link)
-        )
+        return cls(scene, link, await scene.accounts.credentials.without_session(link.user, reads_all, link))
+
+    def opens(self, bucket: Bucket) -> bool:
+        """False if the link's user is disabled, or in another tenant than the bucket."""
+        return self.user is not None and self.user.caller.tenant == bucket.tenant
 
     async def plan(self, to: Bucket | None, to_key: bytes) -> tuple[Moving, Obstacle | None] | None:
         """What to note before the link's files go to `to_key` in `to` (None: are deleted), and why the link cannot
@@ -94,7 +109,7 @@ class Follower:
             link, moving = self.link, self.link.moving
             if moving is None or (next := await self._outcome(moving, over)) is None:
                 return
-            self.link = await self._call.context.accounts.links.relocate(link, next)
+            self.link = await self._scene.accounts.links.relocate(link, next)
             if self.link.moving == next.moving:
                 return
         raise Unavailable("what a link opens keeps being moved; try again")
@@ -158,7 +173,7 @@ class Follower:
     ) -> Objects | None:
         """What the link would show at this name; with `alone`, the object of this name. None if its user may not
         look."""
-        user, call = self.user, self._call
+        user, scene = self.user, self._scene
         if user is None:
             return None
         lists = self.link.is_prefix and not alone
@@ -167,12 +182,12 @@ class Follower:
             action = Action.ListBucket if lists else Action.GetObject
             does = Does(prefix=key, delimiter=b"/") if lists else Does()
             try:
-                permit = await call.context.gate.permit(
-                    user, action, bucket, b"" if lists else key, version or None, call, does
+                permit = await scene.gate.permit(
+                    user, action, bucket, b"" if lists else key, version or None, scene.facts, does
                 )
                 if lists:
                     page = await listing.list_objects(
-                        permit.objects, call.context.replica, bucket, prefix=key, delimiter=b"", after=b"", limit=LOOKED_AT
+                        permit.objects, scene.replica, bucket, prefix=key, delimiter=b"", after=b"", limit=LOOKED_AT
                     )  # fmt: skip
                     found = page.objects
                 else:
@@ -187,16 +202,41 @@ class Follower:
         return await _apart(read()) if key or lists else []
 
     def _now_us(self) -> int:
-        return self._call.context.replica.env.wall_us()
+        return self._scene.replica.env.wall_us()
 
 
-async def settled(call: Call, link: Link) -> Link:
+async def settled(scene: Scene, link: Link) -> Link:
     """The link as it is after what was announced for its files."""
     if link.moving is None:
         return link
-    follower = await Follower.of(call, link)
+    follower = await Follower.of(scene, link)
     await follower.settle()
     return follower.link
+
+
+async def all_settled(scene: Scene, links: Sequence[Link]) -> list[Follower]:
+    followers = [await Follower.of(scene, link) for link in links]
+    await each(Follower.settle, [one for one in followers if one.link.moving is not None])
+    return followers
+
+
+async def each(work: Callable[[Follower], Awaitable[T | None]], followers: Sequence[Follower]) -> list[T]:
+    """Do work for several links at a time. Leaves out None, and links that are revoked meanwhile."""
+
+    async def unless_revoked(one: Follower) -> T | None:
+        with suppress(NotFound):
+            return await work(one)
+        return None
+
+    return [done for done in await in_batches(unless_revoked, followers) if done is not None]
+
+
+def taken_by(names: Collection[bytes], link: Link) -> bytes | None:
+    """The object or topmost folder among `names` that has all files of a link."""
+    if not link.is_prefix and link.key in names:
+        return link.key
+    ends = [0, *(at + 1 for at, byte in enumerate(link.key) if byte == ord("/"))]
+    return next((link.key[:end] for end in ends if link.key[:end] in names), None)
 
 
 async def _apart(work: Coroutine[Any, Any, T]) -> T:
