@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import Callable, Sequence
+from functools import reduce
 from typing import Final, NamedTuple
 
 from peer.accounts.principal import Principal
 from peer.accounts.quotas.usage import NOTHING, Amount, Usage
-from peer.accounts.records import FOUNDERS, UNLIMITED, Limits, Tenant, limits_of
+from peer.accounts.records import FOUNDERS, Limits, Tenant, limits_of
 from peer.accounts.tenants import Tenants
 from peer.accounts.users import Users
 from peer.objects.buckets import LIST_MOST, Buckets
@@ -59,18 +60,17 @@ class Reports:
         page = await self._page(after, limit, knows)
         if after or not totals:
             return page
-        total, complete = NOTHING, page.complete
-        async for held, whole in self._walk():
-            complete = complete and whole
-            for _, amount in held:
-                total = total.plus(amount)
+        held, complete = await self._by_tenant()
+        total = reduce(Amount.plus, held.values(), NOTHING)
         tenant = await self._tenants.fresh.get(caller.tenant) or FOUNDERS
         users = []
         if caller.user and (user := await self._users.fresh.get(caller.user)) is not None:
             (amount,), whole = await self._usage.of([user_label(caller.user)])
             users, complete = [UsageLine(user.name, amount, user.limits)], complete and whole
         return page._replace(
-            tenants=[UsageLine(tenant.name, total, tenant.limits)], users=users, complete=complete
+            tenants=[UsageLine(tenant.name, total, tenant.limits)],
+            users=users,
+            complete=page.complete and complete,
         )
 
     async def for_operators(self, after: str, limit: int) -> Report:
@@ -81,20 +81,15 @@ class Reports:
             page = await self._page(after, limit)
             if after:
                 return page
-            totals: dict[bytes, Amount] = {}
-            complete = page.complete
-            async for held, whole in self._walk():
-                complete = complete and whole
-                for bucket, amount in held:
-                    totals[bucket.tenant] = totals.get(bucket.tenant, NOTHING).plus(amount)
+            totals, complete = await self._by_tenant()
         most = sorted(totals, key=lambda tenant: totals[tenant], reverse=True)[:TENANTS_MOST]
         tenants = [(await self.tenant(id), totals[id]) for id in most]
         lines = [UsageLine(tenant.name, amount, tenant.limits) for tenant, amount in tenants]
-        return page._replace(tenants=lines, complete=complete)
+        return page._replace(tenants=lines, complete=page.complete and complete)
 
     async def tenant(self, id: bytes) -> Tenant:
         """Return a tenant. If it is gone, return a placeholder whose name is the id in hex."""
-        return await self._tenants.fresh.get(id) or Tenant(id, id.hex(), 0, limits=UNLIMITED)
+        return await self._tenants.fresh.get(id) or Tenant(id, id.hex(), 0)
 
     async def _page(self, after: str, limit: int, knows: Callable[[str], bool] = lambda name: True) -> Report:
         """Report the usage of up to `limit` buckets after the name `after`, among those that the caller may see and
@@ -111,14 +106,18 @@ class Reports:
         ]
         return Report((), (), lines, rest, complete and whole)
 
-    async def _walk(self) -> AsyncIterator[tuple[list[tuple[Bucket, Amount]], bool]]:
-        """Yield the active buckets of the caller's tenant, page by page: pairs (bucket, usage), and whether the count
-        is complete. Inside `with as_system()`, yield those of all tenants."""
+    async def _by_tenant(self) -> tuple[dict[bytes, Amount], bool]:
+        """What the active buckets of the caller's tenant hold, and whether the count is complete. Inside
+        `with as_system()`, those of each tenant."""
+        totals, complete = dict[bytes, Amount](), True
         after: str | None = ""
         while after is not None:
             found, after = await self._buckets.list(after, LIST_MOST)
-            held, complete = await self._held(found)
-            yield list(zip(found, held, strict=True)), complete
+            held, whole = await self._held(found)
+            complete = complete and whole
+            for bucket, amount in zip(found, held, strict=True):
+                totals[bucket.tenant] = totals.get(bucket.tenant, NOTHING).plus(amount)
+        return totals, complete
 
     async def _held(self, buckets: Sequence[Bucket]) -> tuple[list[Amount], bool]:
         """Return the usage of each bucket, and whether the count is complete."""
