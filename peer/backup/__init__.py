@@ -33,5 +33,5 @@ BACKUP-5  A restore notices the loss of any file that it needs, if the target ha
     It never takes a pruned file for a lost one.
 
 A put costs a backup one entry in memory on each owner. The cluster keeps no list of what it has copied: the names at the
-target (`peer.backup.target`) say it. Start at `leader`.
+target (`peer.backup.target`) say it. Start at `leader.claims`.
 """

@@ -16,11 +16,13 @@ from typing import Any, Final, cast
 
 from peer.accounts.sealing import Sealer
 from peer.backup.catalog import areas as catalog
-from peer.backup.instance import Target, cause_of, scope_of, setting_of
+from peer.backup.instance import Target, scope_of, setting_of
 from peer.backup.journal import Cursor, Journal
 from peer.backup.leader.backlog import Failure
 from peer.backup.leader.comparison import label_of
-from peer.backup.leader.driver import Host, Leader
+from peer.backup.leader.driver import Leader
+from peer.backup.leader.rounds import Host
+from peer.backup.leader.troubles import failure_of
 from peer.backup.options import DEFAULT, Options
 from peer.backup.records import Backup, BackupTable, Progress, is_backup_row, unseal
 from peer.backup.target.store import Address, Credentials, Store
@@ -145,23 +147,25 @@ class Backups:
 
     def _report(self, backup: Backup, part: _Part) -> BackupReport:
         leader, target, scope = part.leader, part.target, part.scope
-        stored = leader.progress if leader else part.progress
+        stored = leader.register.progress if leader else part.progress
         stored = (
             stored if stored.is_of(scope) else Progress(asked_us=stored.asked_us, asked_all=stored.asked_all)
         )
         was_complete_us = stored.was_complete_us if stored.scope == scope else 0
         before = Failure(*stored.failing) if stored.failing else None
-        failure = (leader.trouble() if leader else None) or part.failure or (None if leader else before)
+        failure = (
+            (leader.troubles.first() if leader else None) or part.failure or (None if leader else before)
+        )
         oldest = leader.backlog.oldest() if leader else None
-        running = leader.comparisons if leader else []
+        running = sorted(leader.comparisons, key=lambda one: not one.plan.fills) if leader else []
         checks = [one.check for one in running if one.plan.why == "check" or one.check["found"]]
         return BackupReport(
             name=backup.name, created_us=backup.created_us, machine=backup.machine,
             leads=leader is not None or part.failure is not None,
-            complete_us=leader.complete_us if leader else part.complete_us,
-            was_complete_us=leader.was_complete_us if leader else was_complete_us,
-            claimed_us=min(leader.claimed_us, leader.complete_us) if leader else 0,
-            left_out=leader.left_out if leader else list(stored.left_out),
+            complete_us=leader.claims.complete_us if leader else part.complete_us,
+            was_complete_us=leader.claims.was_complete_us if leader else was_complete_us,
+            claimed_us=min(leader.claims.pace.written_us, leader.claims.complete_us) if leader else 0,
+            left_out=leader.changes.left_out if leader else list(stored.left_out),
             problem=failure.message if failure else "", cause=failure.cause if failure else "",
             failing_since_us=failure.since_us if failure else 0,
             held=self._replica.epoch.generation != backup.generation,
@@ -250,16 +254,12 @@ class Backups:
     async def _refresh(self) -> None:
         try:
             async with self._refreshing:
-                leaders = {
-                    name: part.leader
-                    for name, part in self._parts.items()
-                    if part.leader and part.leader.leads
-                }
+                leaders = {name: part.leader for name, part in self._parts.items() if part.leader}
                 found = {backup.name: backup for backup in await self.table.all()}
                 stored = {name: await self.table.progress(name) for name in found}
                 self._follow(found, stored)
                 for name, leader in leaders.items():
-                    leader.follow(stored.get(name, Progress()))
+                    leader.register.follow(stored.get(name, Progress()))
         except AtollError:
             self._outdated.set()
             raise
@@ -334,7 +334,7 @@ class Backups:
         if part.task is not None:
             part.task.cancel()
         if part.leader is not None:
-            part.progress = part.leader.progress
+            part.progress = part.leader.register.progress
         part.task = part.leader = part.failure = None
 
     async def _lead(self, name: str, part: _Part) -> None:
@@ -342,19 +342,12 @@ class Backups:
         host = Host(self._replica, self._options, change, self._is_paused, self._older, self._answered)
         while True:
             try:
-                part.leader = Leader(host, self._target(self.known[name]), part.progress, part.complete_us)
-                await part.leader.take_lead()
+                part.leader = await Leader.take(host, self._target(self.known[name]), part.complete_us)
                 part.failure = None
                 self._outdated.set()  # a check may have been asked for meanwhile
                 await part.leader.run()
                 part.progress = await self.table.progress(name)
             except Exception as error:  # noqa: BLE001 - WORK-2
-                known = (
-                    error if isinstance(error, AtollError) else self._env.failed("a backup's leader", error)
-                )
-                since_us = part.failure.since_us if part.failure else self._env.wall_us()
-                part.failure = Failure(
-                    "peers" if isinstance(known, Unavailable) else cause_of(known), str(known), since_us
-                )
+                part.failure = failure_of(self._env, "leader", error, part.failure)
             part.leader = None
             await self._env.sleep(self._options.round_s * (1 + self._env.rng.random()))

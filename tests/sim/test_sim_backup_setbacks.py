@@ -72,7 +72,7 @@ def test_a_target_that_went_back_gets_no_claim_until_it_has_everything(claimed: 
     async def schedule(world: BackupWorld) -> None:
         await waited_for(world)
         snapshot, before = dict(world.target.files), claims(world)
-        with patch("peer.backup.leader.driver.QUIET_CLAIM_S", 60.0):
+        with patch("peer.backup.leader.pace.QUIET_CLAIM_S", 60.0):
             await put(world, 0)
             await (waited_for(world) if claimed else world.until_complete())
             assert contents(world, 0) and (claims(world) != before) == claimed
@@ -178,7 +178,7 @@ def test_a_witness_is_not_pruned() -> None:
         await asyncio.sleep(12)
         assert world.counts["pruned"] and world.counts["comparisons: gap"] == gaps
 
-    with patch("peer.backup.leader.driver.QUIET_CLAIM_S", 60.0):
+    with patch("peer.backup.leader.pace.QUIET_CLAIM_S", 60.0):
         run(schedule, keep_s=12, check_s=8.0, sample=0)
 
 
@@ -315,7 +315,8 @@ def test_a_key_that_its_buckets_listing_lacks_is_not_copied(own_listing_shows: b
             await world.backups[world.leader().name].check(NAME, False)
             await asyncio.sleep(260)
             assert (
-                not report(world)["complete_us"] and f"{BUCKETS[1]}/1 but" in leader(world).trouble().message
+                not report(world)["complete_us"]
+                and f"{BUCKETS[1]}/1 but" in leader(world).troubles.first().message
             )
             asked.clear()
             await asyncio.sleep(200)

@@ -1,9 +1,22 @@
-"""The leader of one backup.
+"""The leader of one backup: the peer that has changes copied, and says up to when the backup is complete. Start at `claims`.
 
-driver        rounds and claims
+These decide:
+
+claims        when the backup is complete: the state machine
+events        its events and actions
 continuity    whether the journals have missed a change
-witnesses     whether the target has gone back to an earlier state
+pace          how often a claim is written and stored
+witnesses     the files by which a target shows that it has not gone back
+
+These act:
+
+driver        runs the state machine
+rounds        reads the journals
+changes       turns their entries into keys
 backlog       the keys that wait, and who gets them
+watch         writes claims to the target, and looks for the witnesses
+register      stores the claim for the next leader
+troubles      why the claim does not advance
 comparison    compares both sides; prunes; checks
 stocktaking   writes the target's inventory
 unlisted      whether the target lists what was copied

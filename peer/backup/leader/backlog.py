@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from peer.backup.options import Options
 from peer.backup.worker import DONE, FAILED, LARGER, OF_ALL_KEYS, RUNS, Order
+from peer.base.backoff import Backoff
 from peer.errors import AtollError
 from peer.replication.env import Cancellable
 from peer.replication.messages import BACKUP_SYNC
@@ -289,7 +290,7 @@ class Backlog:
         if worked:
             peer.pause_s = peer.resume_s = 0.0
         elif failed:
-            peer.pause_s = min(self._options.retry_most_s, max(self._options.retry_s, 2 * peer.pause_s))
+            peer.pause_s = Backoff(self._options.retry_s, self._options.retry_most_s).after(peer.pause_s)
             peer.resume_s = self._env.now() + peer.pause_s
             self._pass_on(peer)
 
@@ -346,7 +347,7 @@ class Backlog:
             watchers, job.watchers = job.watchers, []
             for watcher in watchers:
                 watcher(None)
-        delay_s = min(most_s, self._options.retry_s * 2 ** min(job.failures - 1, 20))
+        delay_s = Backoff(self._options.retry_s, most_s).pause_s(job.failures - 1)
         if cause == "outrun":  # each try sends for minutes
             delay_s = self._options.retry_most_s * min(5 * job.failures, 15)
         timer = self._env.call_later(delay_s, partial(self._retry, job))

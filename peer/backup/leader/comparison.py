@@ -10,9 +10,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from array import array
-from collections.abc import AsyncIterator, Sequence
-from functools import partial
-from typing import Any, Final, NamedTuple, Protocol
+from collections.abc import AsyncIterator, Callable, Sequence
+from functools import cache, partial
+from typing import Any, Final, NamedTuple, Protocol, cast
 from zlib import crc32
 
 from peer.backup.copier import lacks_an_earlier_state
@@ -21,11 +21,13 @@ from peer.backup.leader.backlog import Backlog
 from peer.backup.leader.stocktaking import Stocktaking
 from peer.backup.leader.unlisted import Copied, Unlisted
 from peer.backup.options import Options
+from peer.backup.records import Backup, Progress
 from peer.backup.target.folders import Folder, folders_in, read_folder
-from peer.backup.target.marks import Pruning, thin_claims
-from peer.backup.target.names import BUCKETS, folder_of, key_of
+from peer.backup.target.marks import ROOT, Pruning, thin_claims
+from peer.backup.target.names import BUCKETS, Content, folder_of, key_of, parse
 from peer.backup.target.store import TargetError
 from peer.backup.worker import Order, lane_of
+from peer.base.times import SECOND_US
 from peer.errors import Invalid
 from peer.objects.heads import Bucket
 from peer.objects.names import check_bucket_name
@@ -59,6 +61,20 @@ class Plan(NamedTuple):
     def fills(self) -> bool:
         """Whether it is to fill a gap. Then a difference is expected, and no loss."""
         return self.why in ("first", "gap")
+
+
+def plan_due(options: Options, backup: Backup, stored: Progress, now_us: int) -> Plan | None:
+    """The check or the daily comparison that should begin now."""
+    checked = cast(CheckReport | None, stored.checked)
+    answered_us = checked["asked_us"] if checked else 0
+    if stored.asked_us > answered_us:
+        return Plan("check", asked_us=stored.asked_us, reads_all=stored.asked_all)
+    checked_us = checked["ended_us"] if checked else backup.created_us
+    if abs(now_us - checked_us) >= options.check_s * SECOND_US:
+        return Plan("check", asked_us=answered_us)
+    if abs(now_us - stored.compared_us) >= options.compare_s * SECOND_US:
+        return Plan("daily", asked_us=answered_us)
+    return None
 
 
 class Lead(Protocol):
@@ -115,7 +131,7 @@ class Comparison:
             found=0, mended=0, uncopied=0, unread=0, findings=[],
         )  # fmt: skip
         self.pruning_refused = ""
-        self.missed: set[str] | None = None if plan.fills else set()
+        self._missed: set[str] | None = None if plan.fills else set()
         """The areas that the journals have missed changes of since it began; None for all."""
         self._held: int | None = None
         self._touched = bytearray(0 if plan.fills else TOUCHED)
@@ -143,6 +159,10 @@ class Comparison:
             for folder in order.folders():
                 self._touched[crc32(folder.encode()) % TOUCHED] = 1
 
+    def expect_differences(self, areas: frozenset[str]) -> None:
+        """The journals have missed changes in these areas; empty: in all."""
+        self._missed = {*self._missed, *areas} if areas and self._missed is not None else None
+
     def close(self) -> None:
         if self._held is not None:
             self._lead.backlog.release(self._held)
@@ -168,6 +188,27 @@ class Comparison:
             self._compared = True
         if not self.plan.areas:
             await self._stock.take()
+
+    async def abort_uploads(self, alone: Callable[[], bool]) -> None:
+        """Those of killed peers. A store that cannot list them, or a key that may not, is no failure. `alone()`: no other
+        comparison runs, which could be writing an inventory."""
+
+        @cache
+        def busy() -> set[str]:
+            return {folder for order in self._lead.backlog.orders() for folder in order.folders()}
+
+        def is_dead(name: str) -> bool:
+            if isinstance(file := parse(name), Content):
+                return file.folder not in busy()
+            return name.startswith(ROOT) and alone()
+
+        name = self._target.backup.name
+        await self._target.guard(self._options.guard_s)
+        try:
+            if aborted := await self._target.store.abort_uploads(is_dead):
+                log.info("backup %s: aborted %d unfinished uploads at its target", name, aborted)
+        except TargetError as error:
+            log.info("backup %s: unfinished uploads may stay at its target: %s", name, error)
 
     async def _compare(self) -> None:
         target, report = self._target, self.report
@@ -344,7 +385,7 @@ class Comparison:
         lost only if its job writes something."""
         if not batch or len(batch) < least:
             return
-        if self.missed is not None:
+        if self._missed is not None:
             await self._lead.next_round()
         for order, size in batch:
             lost = self._is_unchanged(order)
@@ -355,7 +396,7 @@ class Comparison:
         batch.clear()
 
     def _is_unchanged(self, order: Order) -> bool:
-        if self.missed is None or order.area in self.missed or self._target.held:
+        if self._missed is None or order.area in self._missed or self._target.held:
             return False
         return not any(self._touched[crc32(folder.encode()) % TOUCHED] for folder in order.folders())
 

@@ -1,0 +1,176 @@
+"""Decides when a backup is complete. A pure state machine: `Claims.on(event)` returns the actions for its driver.
+
+The **claim** "complete up to T" says that the target has every key as it was at T, or later (BACKUP-1). The leader works
+in **rounds**: it notes the time T, reads every peer's journal of changes, and has the changed keys copied. T is claimed when
+
+CLAIM-1  its round **counts**: the journals have missed no change before T (`continuity`), or a comparison of cluster and
+    target has begun that will find what they missed;
+CLAIM-2  the keys of this round and of all earlier ones are copied, those of that comparison included; and
+CLAIM-3  the target has not been found to lack anything since the round was counted.
+
+CLAIM-4  A claim goes to the target, then into the register, and only then to users. `pace` may leave out the first two
+    steps, but not for the first claim, nor for the first after a withdrawal.
+
+    IDLE --KeysCopied--> WRITING --Written--> STORING --Stored--> IDLE, with the new claim
+    any state --TargetGone, TargetWentBack, FileLost--> IDLE, without any claim
+
+If a step fails, the next KeysCopied begins anew. Two leaders do no harm, because each claim is true by itself.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from enum import Enum, auto
+from typing import Final, assert_never
+
+from peer.backup.leader import events
+from peer.backup.leader.continuity import Continuity, unmet
+from peer.backup.leader.events import EVERYTHING, Action, Areas, Event, Round
+from peer.backup.leader.pace import Pace
+from peer.backup.options import Options
+from peer.backup.records import Progress
+
+ROUNDS_KEPT: Final = 64
+DAMAGED_MOST: Final = 20
+
+
+class State(Enum):
+    """How far the next claim is."""
+
+    IDLE = auto()
+    WRITING = auto()
+    STORING = auto()
+
+
+class Claims:
+    def __init__(self, options: Options, stored: Progress, told_us: int) -> None:
+        """Go on from an earlier leader. `told_us`: its last claim, which it did not store if nothing had changed."""
+        self.state = State.IDLE
+        self.complete_us = stored.complete_us and max(stored.complete_us, told_us)
+        """The claim; 0: none."""
+        self.was_complete_us = stored.was_complete_us
+        self.damaged = stored.damaged
+        """Both as in `Progress`."""
+        self.round = 0
+        self.gap: Areas | None = None if stored.cursors else EVERYTHING
+        """Where the journals have missed changes for which no comparison has begun yet."""
+        self.journals = Continuity(stored)
+        self.pace = Pace(options, stored)
+        self._absent_s = options.absent_s
+        self._silent_since_s: float | None = None
+        self._filling = False
+        self._counted: deque[Round] = deque()
+
+    def on(self, event: Event) -> list[Action]:
+        match event:
+            case events.RoundBegan():
+                self.round += 1
+            case events.JournalRead(member, cursor):
+                self.journals.cursors[member] = cursor
+            case events.JournalBroke(member, cursor, now_s):
+                self.journals.broke(member, cursor, now_s)
+            case events.RoundEnded():
+                return self._end_round(event)
+            case events.Missed(areas):
+                return self._miss(areas)
+            case events.GapFilled():
+                self._filling = False
+            case events.KeysCopied():
+                return self._begin_claim(event)
+            case events.Written(round, now_s):
+                self.pace.written(round, now_s)
+                if self.state is State.WRITING:
+                    return self._store(round)
+            case events.Stored(round):
+                self.pace.stored(round)
+                if self.state is State.STORING:
+                    self._announce(round)
+            case events.TargetGone():
+                return self._miss(EVERYTHING) + self._withdraw(self.complete_us or self.was_complete_us)
+            case events.TargetWentBack():
+                return self._miss(EVERYTHING) + self._withdraw(0)
+            case events.FileLost(folder, damaged):
+                if damaged and len(self.damaged) < DAMAGED_MOST:
+                    self.damaged += ([folder, list(damaged)],)
+                return self._withdraw(0)
+            case _:
+                assert_never(event)
+        return []
+
+    # --- CLAIM-1: which rounds count
+
+    def _end_round(self, ended: events.RoundEnded) -> list[Action]:
+        epoch, journals = ended.epoch, self.journals
+        if unmet(epoch, ended.answered):
+            return []
+        continuous = journals.covers(epoch, ended.answered & journals.trusted())
+        if continuous:
+            self._silent_since_s = None
+        actions = [] if continuous or self._awaits_journals(ended) else self._miss(EVERYTHING)
+        fills = self.gap is not None and not self._filling and (continuous or self._may_start_anew(ended))
+        if continuous or fills:
+            journals.advance(epoch, ended.began_s)
+            actions.append(events.CaughtUp())
+        if self.gap is None and continuous:
+            self._count(ended)
+            actions.append(events.CompareIfDue(ended.time_us))
+        elif self.gap is not None and fills:
+            self._count(ended)
+            actions.append(events.FillGap(self.gap))
+            self.gap, self._filling, self._silent_since_s = None, True, None
+        return actions
+
+    def _awaits_journals(self, ended: events.RoundEnded) -> bool:
+        """Whether peers that did not answer may still bring what is missing. They get `absent_s` for that."""
+        if self._silent_since_s is None:
+            self._silent_since_s = ended.began_s
+        may_return = self.journals.covers(ended.epoch, self.journals.trusted())
+        return may_return and ended.began_s - self._silent_since_s < self._absent_s
+
+    def _may_start_anew(self, ended: events.RoundEnded) -> bool:
+        """Whether a comparison of everything finds all up to now, and the journals all from now on (JOURNAL-2)."""
+        grown = ended.answered & self.journals.grown(ended.began_s)
+        return self.gap == EVERYTHING and not unmet(ended.epoch, grown)
+
+    def _miss(self, areas: Areas) -> list[Action]:
+        self.gap = EVERYTHING if EVERYTHING in (areas, self.gap) else areas.union(self.gap or ())
+        return [events.ExpectDifferences(areas)]
+
+    def _count(self, ended: events.RoundEnded) -> None:
+        if len(self._counted) >= ROUNDS_KEPT:
+            del self._counted[-2]
+        self._counted.append(Round(self.round, ended.time_us, self.journals.stored()))
+
+    # --- CLAIM-2 and CLAIM-4: the way of a claim
+
+    def _begin_claim(self, copied: events.KeysCopied) -> list[Action]:
+        self.state = State.IDLE
+        done = [one for one in self._counted if copied.open_round is None or one.number < copied.open_round]
+        if not done:
+            return []
+        last = done[-1]
+        if not self.complete_us or copied.failing or self.pace.wants_written(last, copied.now_s):
+            self.state = State.WRITING
+            return [events.WriteClaim(last)]
+        if self.pace.wants_stored(last):
+            return self._store(last)
+        self._announce(last)
+        return []
+
+    def _store(self, round: Round) -> list[Action]:
+        self.state = State.STORING
+        return [events.StoreClaim(round)]
+
+    def _announce(self, round: Round) -> None:
+        self.state = State.IDLE
+        self.complete_us, self.was_complete_us, self.damaged = round.time_us, 0, ()
+        while self._counted and self._counted[0].number <= round.number:
+            self._counted.popleft()
+
+    # --- CLAIM-3
+
+    def _withdraw(self, was_complete_us: int) -> list[Action]:
+        self.state = State.IDLE
+        self.complete_us, self.was_complete_us = 0, was_complete_us
+        self._counted.clear()
+        return [events.StoreWithdrawal()]

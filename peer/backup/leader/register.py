@@ -1,0 +1,65 @@
+"""A backup's `Progress` as its leader stores it. Each store is refused once another peer has taken the lead."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+from peer.backup.instance import Target
+from peer.backup.leader.claims import Claims
+from peer.backup.leader.rounds import Host
+from peer.backup.records import Progress
+from peer.errors import Unavailable
+
+
+class Deposed(Unavailable):
+    """Another peer has taken the lead."""
+
+
+async def take_lead(host: Host, target: Target) -> Progress:
+    """Store a new term. What was stored for an earlier backup of this name, or for other buckets, is dropped."""
+    scope, term = target.scope, host.replica.env.rng.getrandbits(62)
+
+    def take(now: Progress) -> Progress:
+        if not now.is_of(scope):
+            is_asked = now.asked_us >= target.backup.created_us
+            now = Progress(asked_us=now.asked_us, asked_all=now.asked_all) if is_asked else Progress()
+        if now.scope != scope:
+            now = now._replace(scope=scope, complete_us=0, cursors=(), more=now.more_with(0))
+        return now._replace(term=term)
+
+    return await host.change(take)
+
+
+class Register:
+    def __init__(self, host: Host, progress: Progress, on_asked: Callable[[], None]) -> None:
+        """`on_asked` is called when somebody has asked for a check."""
+        self._host = host
+        self._on_asked = on_asked
+        self.progress = progress
+        self.deposed = asyncio.Event()
+        self.lock = asyncio.Lock()
+        """Held from the decision to store until the end of `store`."""
+
+    def follow(self, stored: Progress) -> None:
+        """Learn of a request for a check, or of another leader, from a reading that began after `take_lead`."""
+        if stored.term != self.progress.term:
+            self.deposed.set()
+        if stored.asked_us > self.progress.asked_us:
+            self.progress = self.progress._replace(asked_us=stored.asked_us, asked_all=stored.asked_all)
+            self._on_asked()
+
+    async def store(self, **fields: Any) -> None:
+        term = self.progress.term
+        stands = await self._host.change(lambda now: now._replace(**fields) if now.term == term else now)
+        if stands.term != term:
+            self.deposed.set()
+            raise Deposed("another peer leads the backup")
+        asked, self.progress = self.progress, stands
+        self.follow(asked)
+
+    def lacks_withdrawal(self, claims: Claims) -> bool:
+        stored = self.progress
+        differs = (stored.damaged, stored.was_complete_us) != (claims.damaged, claims.was_complete_us)
+        return not claims.complete_us and bool(stored.complete_us or stored.cursors or differs)

@@ -1,0 +1,118 @@
+"""Reads the journals of all peers, and puts the changed keys into the backlog. `Claims` judges each round."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from typing import Any, Final, NamedTuple
+
+from peer.backup.journal import Cursor
+from peer.backup.leader import events
+from peer.backup.leader.changes import Change, Changes
+from peer.backup.leader.claims import Claims
+from peer.backup.leader.continuity import unmet
+from peer.backup.options import Options
+from peer.backup.records import Progress
+from peer.errors import AtollError
+from peer.replication.messages import BACKUP_PULL, OK, STALE
+from peer.replication.replica import Replica
+
+PULL_S: Final = 2.0
+PAGES_MOST: Final = 200
+"""Of one journal in one round."""
+
+
+class Host(NamedTuple):
+    """What a leader needs of its peer."""
+
+    replica: Replica
+    options: Options
+    change: Callable[[Callable[[Progress], Progress]], Awaitable[Progress]]
+    paused: Callable[[], bool]
+    older: Collection[str]
+    """Members whose version has no journal."""
+    answered: Callable[[str, Any], None]
+    """Is told each answer to a pull."""
+
+
+class Rounds:
+    def __init__(
+        self, host: Host, scope: str, claims: Claims, changes: Changes,
+        tell: Callable[[events.Event], Awaitable[None]], order: Callable[[Change], bool],
+    ) -> None:  # fmt: skip
+        """`order(change)` returns False if the backlog has no room."""
+        self._host = host
+        self._replica, self._env = host.replica, host.replica.env
+        self._scope = scope
+        self._claims = claims
+        self._changes = changes
+        self._tell = tell
+        self._order = order
+        self.able = [host.replica.me]
+        """The members that answered last, and so can sync keys."""
+
+    async def read(self) -> events.RoundEnded | None:
+        """None if the ring has changed meanwhile."""
+        replica, env = self._replica, self._env
+        await self._tell(events.RoundBegan())
+        began_s, time_us, epoch = env.now(), env.wall_us(), replica.epoch
+        members = [one.id for one in epoch.everybody if one.id not in self._host.older]
+        members = list(filter(replica.may_be_alive, members))
+        pulls = [env.spawn(self._pull(member, replica.tag), "backup pull") for member in members]
+        try:
+            answered = [member for member, pull in zip(members, pulls, strict=True) if await pull]
+        finally:
+            for pull in pulls:
+                pull.cancel()
+        self.able = answered or self.able
+        return events.RoundEnded(epoch, set(answered), began_s, time_us) if replica.epoch is epoch else None
+
+    async def _pull(self, member: str, tag: int) -> bool:
+        """Read a member's journal up to where it ends now, and order its keys. Return whether that was done."""
+        end = None
+        for _ in range(PAGES_MOST):
+            answer = self._env.future()
+            cursor = self._claims.journals.cursors.get(member, Cursor())
+            message = (BACKUP_PULL, tag, *cursor, self._scope, self._claims.complete_us)
+            self._replica.send(member, message, PULL_S, answer.set_result)
+            reply = await answer
+            self._host.answered(member, reply)
+            try:
+                if isinstance(reply, AtollError) or reply[0] != OK:
+                    if not isinstance(reply, AtollError) and reply[0] == STALE:
+                        await self._replica.catch_up(reply[1])
+                    return False
+                _, entries, journal, number, last = reply
+                if entries is None:
+                    await self._tell(events.JournalBroke(member, Cursor(journal, number), self._env.now()))
+                    return True
+                await self._order_all(entries)
+            except AtollError:
+                return False
+            await self._tell(events.JournalRead(member, Cursor(journal, number)))
+            end = last if end is None else end
+            if number >= end:
+                return True
+        return False
+
+    async def _order_all(self, entries: Sequence[bytes]) -> None:
+        changes, missed = await self._changes.of(entries)
+        if entries:
+            self._claims.pace.changed_in = self._claims.round
+        if missed is not None:
+            await self._tell(events.Missed(missed))
+        for change in changes:
+            if not self._order(change):
+                await self._tell(events.Missed())
+
+
+def lacking(ended: events.RoundEnded) -> str:
+    """Which peers keep a round from counting, as a sentence; "" if enough have answered."""
+    epoch = ended.epoch
+    if not (partitions := unmet(epoch, ended.answered)):
+        return ""
+    absent = {member for partition in partitions for member in epoch.table.owners(partition)} - ended.answered
+    names = sorted(one.name for one in epoch.everybody if one.id in absent)
+    return (
+        f"{len(partitions):,} of {epoch.table.partitions:,} partitions have too few owners that tell their changes:"
+        f" {', '.join(names[:10])} {'does' if len(names) == 1 else 'do'} not answer, or with too old a version"
+    )

@@ -1,0 +1,190 @@
+"""When a backup is complete (CLAIM-1 to CLAIM-4): `Claims` beside a model of journals, target and register."""
+
+from __future__ import annotations
+
+from itertools import count
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from peer.backup.journal import Cursor
+from peer.backup.leader import events
+from peer.backup.leader.claims import ROUNDS_KEPT, Claims, State
+from peer.backup.options import DEFAULT
+from peer.backup.records import Progress
+from tests.support.effort import few
+from tests.support.ring_samples import ids, members, ring_of
+
+EPOCH = ring_of(members(3))
+PEERS = sorted(ids(members(3)))
+GROUPS = [PEERS, *([one for one in PEERS if one != absent] for absent in PEERS), PEERS[:1]]
+
+
+class World:
+    """Does what the driver does. A change is named by its time; each step takes a second."""
+
+    def __init__(self) -> None:
+        self.now, self.journal_ids = 1, count(1)
+        self.journals = {peer: (next(self.journal_ids), list[int]()) for peer in PEERS}
+        self.changes: set[int] = set()
+        self.target: set[int] = set()
+        self.written = 0
+        self.register = Progress()
+        self.lead(0)
+
+    def lead(self, told: int) -> None:
+        self.claims = Claims(DEFAULT, self.register, told)
+        self.jobs: list[tuple[int, set[int], bool]] = []
+        """The round that a job holds open, what it copies, and whether it fills a gap."""
+        self.step: events.Action | None = None
+
+    def tell(self, event: events.Event) -> None:
+        before = self.claims.complete_us
+        for action in self.claims.on(event):
+            if isinstance(action, events.FillGap):
+                assert not any(fills for *_, fills in self.jobs)
+                self.jobs.append((self.claims.round, self.changes - self.target, True))
+            elif isinstance(action, events.WriteClaim | events.StoreClaim):
+                self.step = action
+            elif isinstance(action, events.StoreWithdrawal):
+                self.register = self.register._replace(complete_us=0, cursors=())
+        if self.claims.complete_us and not before:
+            assert self.claims.complete_us == self.written == self.register.complete_us, "CLAIM-4"
+        assert not 0 < self.claims.complete_us < before
+
+    def act(self, name: str, *arguments: object) -> None:
+        self.now += 1
+        getattr(self, name)(*arguments)
+        for claim in (self.claims.complete_us, self.register.complete_us):
+            assert {one for one in self.changes if one <= claim} <= self.target, "BACKUP-1"
+
+    def put(self, owners: list[str]) -> None:
+        self.changes.add(self.now)
+        for owner in owners:
+            self.journals[owner][1].append(self.now)
+
+    def restart(self, peer: str) -> None:
+        self.journals[peer] = (next(self.journal_ids), [])
+
+    def wait(self) -> None:
+        self.now += 60
+
+    def round(self, answered: list[str] = PEERS, room: bool = True) -> None:
+        self.tell(events.RoundBegan())
+        for peer in answered:
+            (journal, entries), cursor = self.journals[peer], self.claims.journals.cursors.get(peer, Cursor())
+            if cursor.journal != journal:
+                self.tell(events.JournalBroke(peer, Cursor(journal, len(entries)), self.now))
+                continue
+            if new := set(entries[cursor.number :]):
+                self.claims.pace.changed_in = self.claims.round
+                if room:
+                    self.jobs.append((self.claims.round, new, False))
+                else:
+                    self.tell(events.Missed())
+            self.tell(events.JournalRead(peer, Cursor(journal, len(entries))))
+        self.tell(events.RoundEnded(EPOCH, set(answered), self.now, self.now))
+
+    def copy(self, which: int = 0) -> None:
+        if self.jobs:
+            _, changes, fills = self.jobs.pop(which % len(self.jobs))
+            self.target |= changes
+            self.claims.pace.copied_in = self.claims.pace.changed_in = self.claims.round
+            if fills:
+                self.tell(events.GapFilled())
+
+    def offer(self) -> None:
+        """A step that is still open has failed."""
+        self.step = None
+        self.tell(events.KeysCopied(min((job[0] for job in self.jobs), default=None), self.now))
+
+    def finish_step(self) -> None:
+        step, self.step = self.step, None
+        if isinstance(step, events.WriteClaim):
+            self.written = step.round.time_us
+            self.tell(events.Written(step.round, self.now))
+        elif isinstance(step, events.StoreClaim):
+            if self.claims.state is State.STORING:
+                self.register = self.register._replace(complete_us=step.round.time_us, **step.round.journals)
+            self.tell(events.Stored(step.round))
+
+    def claim(self) -> None:
+        self.offer()
+        self.finish_step()
+        self.finish_step()
+
+    def lose(self, event: events.Event) -> None:
+        lost, self.target = self.target, set()
+        if isinstance(event, events.FileLost):
+            self.jobs.append((self.claims.round, lost, False))
+        self.tell(event)
+
+    def depose(self) -> None:
+        self.lead(self.claims.complete_us)
+
+    def calm(self) -> None:
+        for _ in range(4):
+            self.act("wait")
+            self.act("round")
+            while self.jobs:
+                self.act("copy")
+            self.act("claim")
+
+
+def steps(name: str, *arguments: list) -> st.SearchStrategy[tuple]:
+    return st.tuples(st.just(name), *map(st.sampled_from, arguments))
+
+
+LOSSES = [events.TargetGone(), events.TargetWentBack(), events.FileLost()]
+STEPS = st.one_of(
+    steps("put", GROUPS[:4]), steps("restart", PEERS), steps("round", GROUPS, [True, True, False]), steps("round"),
+    steps("copy", [0, 1, -1]), steps("lose", LOSSES), *map(steps, ("wait", "offer", "finish_step", "claim", "depose")),
+)  # fmt: skip
+
+
+@settings(max_examples=few(300, 20_000))
+@given(st.booleans(), st.lists(STEPS, min_size=12, max_size=40))
+def test_every_claim_is_true_and_a_new_one_follows_when_faults_end(complete: bool, schedule: list[tuple]) -> None:
+    world = World()
+    if complete:
+        world.act("put", PEERS)
+        world.calm()
+    for step in schedule:
+        world.act(*step)
+    ended = world.now
+    world.calm()
+    assert world.claims.complete_us > ended and world.claims.state is State.IDLE
+
+
+@given(st.sampled_from(LOSSES), st.integers(0, 2))
+def test_a_loss_at_any_step_of_a_claim_ends_it(loss: events.Event, finished: int) -> None:
+    world = World()
+    world.calm()
+    for step in (("put", PEERS), ("wait",), ("round",), ("copy",), ("copy",), ("copy",), ("offer",)):
+        world.act(*step)
+    assert world.claims.state is State.WRITING
+    for step in [("finish_step",)] * finished + [("lose", loss), ("finish_step",), ("finish_step",), ("claim",)]:
+        world.act(*step)
+    assert world.claims.complete_us == world.register.complete_us == 0
+    assert bool(world.claims.was_complete_us) == isinstance(loss, events.TargetGone)
+
+
+@given(st.lists(st.sampled_from(PEERS), max_size=5))
+def test_peers_that_restart_one_at_a_time_cost_no_comparison(restarts: list[str]) -> None:
+    world = World()
+    world.calm()
+    for peer in restarts:
+        for step in (("put", PEERS), ("restart", peer), ("round",), ("wait",), ("round",)):
+            world.act(*step)
+    assert world.claims.gap is None and not any(fills for *_, fills in world.jobs)
+
+
+def test_a_key_that_never_arrives_holds_the_claim_in_bounded_memory() -> None:
+    world = World()
+    world.calm()
+    before = world.claims.complete_us
+    world.act("put", PEERS)
+    for _ in range(2 * ROUNDS_KEPT):
+        world.act("round")
+        world.act("claim")
+    assert world.claims.complete_us == before and len(world.claims._counted) == ROUNDS_KEPT
