@@ -12,6 +12,7 @@ from peer.access.actions import Action
 from peer.access.facts import PLAIN, Does
 from peer.access.gate import Permit
 from peer.access.public import is_public_object
+from peer.api.arguments import time_us
 from peer.api.context import Call
 from peer.api.declare import JSON, OPERATION, Answer, Header, Raw, Reply, route
 from peer.api.errors import KeyProblem, error_fields
@@ -35,7 +36,6 @@ from peer.api.headers import (
     tags_of,
     version_header,
 )
-from peer.api.past import Past
 from peer.api.previews import NO_PREVIEW, PreviewSize, answer_preview
 from peer.base.filetimes import MTIME, changed_us
 from peer.base.shapes import Count, Time, about
@@ -50,6 +50,7 @@ from peer.http.sending import answer_object
 from peer.objects import listing
 from peer.objects.metadata import split
 from peer.objects.pages import MAX_LIMIT
+from peer.rewind.past import Past
 
 OBJECT: Final = "/v1/buckets/{bucket}/objects/{key}"
 DURABLE: Final = "Stored, durable on a majority of its owners."
@@ -236,9 +237,8 @@ async def list_objects(
     A page holds every key of its range that was there throughout the request, and none that was absent throughout it.
     With at, the bucket must keep versions, you need the right to list them, and a page may be empty and have a next one."""
     if at is not None:
-        return Reply(
-            await _listing_at(Past(call, at, "at"), bucket, prefix, delimiter, after, limit, metadata)
-        )
+        past = Past(call, call.context.replica, time_us(at, "at"), at)
+        return Reply(await _listing_at(past, bucket, prefix, delimiter, after, limit, metadata))
     permit, page = await permitted_page(call, bucket, prefix, delimiter, after, limit)
     told = listing_of(page)
     for entry, (key, head) in zip(told.objects, page.objects, strict=True):

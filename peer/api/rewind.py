@@ -1,53 +1,28 @@
-"""POST /v1/buckets/{bucket}/rewind: make objects what they were at an earlier time (PAST-1).
-
-REWIND-1  A rewind only adds versions and delete markers, each with a version id, as the sender and through the gate.
-REWIND-2  A name is written only if it differs from its past, has no version from after the preview, and still has the
-    object that was judged. So a repeated request adds nothing, and what clients store meanwhile stays.
-REWIND-3  A name to which a file of that time was renamed is deleted only after the file's name of that time has it again.
-REWIND-4  A name outside the range is written only if nothing has happened to it since but renames that have passed through
-    the range, and rewinds of them. What is written there names its key in the range (`heads.PAIRED`), so that a rewind of
-    the same range can take it back.
-REWIND-5  A key is not deleted if it has got a null version since, which may have replaced the one of that time.
-"""
+"""POST /v1/buckets/{bucket}/rewind: make objects what they were at an earlier time (`peer.rewind`)."""
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-from collections import defaultdict
-from typing import Annotated, Final, Literal, TypeAlias
+from typing import Annotated, Final
 
 from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
 from peer.access.facts import Does
-from peer.access.public import is_public_object
 from peer.api.arguments import time_us
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.api.errors import KeyProblem, error_fields, member_names
 from peer.api.objects import text_of
-from peer.api.past import Past
 from peer.base.shapes import Count, Time, about
 from peer.base.times import SECOND_US, iso_time
-from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
-from peer.objects.conditions import Conditions, undecided
-from peer.objects.heads import ENABLED, NEVER, Head
+from peer.errors import Conflict, Invalid
+from peer.objects.heads import ENABLED
 from peer.objects.names import check_key
-from peer.objects.versions.past import Lying, Name, Stop, Timeline, is_same
+from peer.objects.versions.past import Name
+from peer.rewind.past import Past
+from peer.rewind.rewinder import Change, Kind, Rewinder
 
 AS_OF_SKEW_S: Final = 60
-_FREE: Final = Conditions(if_none_match=frozenset("*"))
-_OVERTAKEN: Final = ("ChangedMeanwhile", Conflict.code, "NoSuchKey")
-"""The codes of errors which mean that another request has written the name."""
-_PRIVATE: Final = "Some objects were public by their own ACL. They come back private."
-_UNVERSIONED: Final = "Some objects were moved to a bucket that keeps no versions. They also stay there."
-_EDITED: Final = "Some renamed objects have been changed under their new names. Those stay, too."
-_TWICE: Final = (
-    "Some renamed objects also stay under their new names, which a rewind or a client has written since."
-)
-
-Kind: TypeAlias = Literal["returns", "changes", "goes"]
 
 
 class Rewind(Struct):
@@ -106,7 +81,7 @@ async def rewind_objects(call: Call, bucket: str, body: Rewind) -> Rewound:
     if (body.prefix is None) == (body.key is None):
         raise Invalid('give either key or prefix; the prefix "" is the whole bucket', code="InvalidArgument")
     start = (body.prefix or "").encode() if body.key is None else check_key(body.key.encode())
-    past = Past(call, body.to, "to")
+    past = Past(call, call.context.replica, time_us(body.to, "to"), body.to)
     as_of_us = None if body.as_of is None else time_us(body.as_of, "as_of")
     if as_of_us is not None and as_of_us > past.now_us + AS_OF_SKEW_S * SECOND_US:
         raise Invalid("as_of is in the future; take it from the preview", code="InvalidArgument")
@@ -121,242 +96,19 @@ async def rewind_objects(call: Call, bucket: str, body: Rewind) -> Rewound:
     else:
         lines, goes_on = [await past.timeline(Name(bucket, start))], None
         lines = [line for line in lines if line.newest is not None and start > body.after.encode()]
-    page = _Page(past, Name(bucket, start), body.key is None, as_of_us, lines)
+    page = Rewinder(past, Name(bucket, start), body.key is None, as_of_us, lines)
     if (looked := await past.each(lines, page.rewind)) < len(lines):
         goes_on = lines[looked - 1].name.key
     return Rewound(
-        iso_time(as_of_us or past.now_us), [change for _, change in sorted(page.changes.items())], looked,
+        iso_time(as_of_us or past.now_us), [_shown(call, page.changes[name]) for name in sorted(page.changes)], looked,
         past.warnings, None if goes_on is None else text_of(goes_on),
     )  # fmt: skip
 
 
-class _Page:
-    """The work of one request."""
-
-    def __init__(
-        self, past: Past, start: Name, is_prefix: bool, as_of_us: int | None, lines: list[Timeline]
-    ) -> None:
-        self.changes: dict[Name, RewoundKey] = {}
-        self._past = past
-        self._call = past.call
-        self._start = start
-        self._is_prefix = is_prefix
-        self._as_of_us = as_of_us
-        self._lines = {line.name: line for line in lines}
-        self._turns: defaultdict[Name, asyncio.Lock] = defaultdict(asyncio.Lock)
-        self._settled: dict[Name, RewoundKey | None] = {}
-
-    def _covers(self, name: Name) -> bool:
-        start = self._start
-        return name == start or (
-            self._is_prefix and name.bucket == start.bucket and name.key.startswith(start.key)
-        )
-
-    async def rewind(self, line: Timeline) -> None:
-        """Rewind a key of the range, and the names outside it that renames connect with it."""
-        try:
-            self._tell(line.name, await self._settle(line, line.name))
-            for name in await self._connected(line):
-                if (other := await self._outside(name)) is not None:
-                    self._tell(name, await self._settle(other, line.name))
-        except AtollError as error:
-            failed = self.changes.setdefault(line.name, _change(line, None))
-            failed.error = failed.error or self._problem(error)
-
-    def _tell(self, name: Name, change: RewoundKey | None) -> None:
-        if change is not None:
-            self.changes[name] = change
-
-    # --- renames
-
-    async def _connected(self, line: Timeline) -> list[Name]:
-        """The names outside the range that files of this key had before or afterwards. Of several keys on a file's way,
-        the last one has them. Renames from before the time lead to what an earlier rewind has written."""
-        others: dict[Name, None] = {}
-        for head in (*line.later, *line.earlier):
-            names = [stop.name for stop in await self._way(line, head)]
-            if next(filter(self._covers, names), line.name) == line.name:
-                others.update((name, None) for name in reversed(names) if not self._covers(name))
-        return list(others)
-
-    async def _way(self, line: Timeline, head: Head) -> list[Stop]:
-        """The stops of the file that a version or marker is about, the latest first; none if it cannot be found."""
-        try:
-            went = head.destination
-            return (
-                Lying(line.name, head) if went is None else await self._past.follow(line.name, went)
-            ).stops()
-        except Invalid:  # reported if a key's past needs it
-            return []
-
-    async def _is_of_range(self, line: Timeline, head: Head) -> bool:
-        """Whether a version is from a rewind of the range, or about a file that has entered or left it since."""
-        if head.paired is not None:
-            return self._covers(Name(*head.paired))
-        for stop in await self._way(line, head):
-            if self._covers(stop.name):
-                inside = await self._line(stop.name)
-                if stop in map(inside.stop_of, inside.later):
-                    return True
-        return False
-
-    async def _line(self, name: Name) -> Timeline:
-        line = self._lines.get(name) or await self._past.timeline(name)
-        return self._lines.setdefault(name, line)
-
-    async def _outside(self, name: Name) -> Timeline | None:
-        """The timeline of a name outside the range, if it may be written (REWIND-4)."""
-        try:
-            line = await self._line(name)
-            permit = await self._call.need(Action.ListBucketVersions, name.bucket, does=Does(prefix=name.key))
-            known = await permit.objects.buckets.find(name.bucket)
-        except (Denied, NotFound):
-            return None
-        if line.was_written or line.is_cut or not line.later:
-            return None
-        for head in line.later:
-            if not await self._is_of_range(line, head):
-                return None
-        if known.versioning == NEVER:
-            self._past.warn(_UNVERSIONED)
-            return None
-        return line
-
-    async def _bring_home(self, line: Timeline, key: Name) -> None:
-        """Rewind the names from which files of that time have come to this one; raise if that fails (REWIND-3)."""
-        for head in line.later:
-            if head.origin is None or head.stored_us > line.at_us:
-                continue
-            home = await self._home(Lying(line.name, head))
-            if self._covers(home.name) or await self._outside(home.name):
-                change = await self._settle(home, key)
-                is_back = change is None or not change.error
-                if is_back and self._as_of_us is not None:  # a preview tells it on its own page
-                    self._tell(home.name, change)
-            else:
-                is_back = is_same(home.now, head)
-            if not is_back:
-                there = f"{home.name.bucket}/{text_of(home.name.key)}"
-                raise _stays(
-                    f"{there!r}, which has been written since or cannot be restored; rewind that name first"
-                )
-
-    async def _home(self, renamed: Lying) -> Timeline:
-        """The name that a file had at the time."""
-        for stop in renamed.stops()[1:]:
-            with contextlib.suppress(Denied, NotFound):
-                if (line := await self._line(stop.name)).held(stop):
-                    return line
-        raise _stays("which is no longer known, or which you may not list")
-
-    # --- one name
-
-    async def _settle(self, line: Timeline, key: Name) -> RewoundKey | None:
-        """Rewind a name, once in this request; None if it is as it was. `key`: the key in the range that has led here.
-
-        A name that goes waits for names that had an object, and these wait for none."""
-        async with self._turns[line.name]:
-            if line.name not in self._settled:
-                self._settled[line.name] = await self._rewound(line, key)
-        return self._settled[line.name]
-
-    async def _rewound(self, line: Timeline, key: Name) -> RewoundKey | None:
-        change = _change(line, None)
-        try:
-            then = await self._past.state(line)
-            if is_same(line.now, then and then.head):
-                return None
-            change = _change(line, then)
-            if other := await self._other_name(line, then, key):
-                change.renamed = RewoundName(other.bucket, text_of(other.key))
-            assert line.newest is not None
-            if self._as_of_us is not None and line.newest.modified_us > self._as_of_us:
-                raise _changed()
-            paired = None if self._covers(line.name) else key
-            if then is None and line.has_gap:
-                raise Conflict(
-                    "it stays, because it was stored while no versions were kept, and may have existed then",
-                    code="PastUnknown",
-                )
-            if then is None:
-                await self._bring_home(line, key)
-                await self._hide(line, paired)
-            else:
-                await self._restore(line, then, paired)
-                await self._warn_if_it_stays(then)
-        except AtollError as error:
-            is_overtaken = error.code in _OVERTAKEN
-            if (is_overtaken or error.code == undecided().code) and await self._is_back(line.name):
-                return None
-            change.error = self._problem(_changed() if is_overtaken else error)
-        return change
-
-    async def _warn_if_it_stays(self, source: Lying) -> None:
-        """Warn if a renamed file keeps its new name, too. An earlier rewind writes as a client does, so judge by content."""
-        if self._covers(source.name):
-            return
-        with contextlib.suppress(AtollError):
-            line = await self._line(source.name)
-            is_as_then = isinstance(line.then, Head) and is_same(line.now, line.then)
-            if line.was_written and line.now is not None and not is_as_then:
-                self._past.warn(_TWICE if is_same(line.now, source.head) else _EDITED)
-
-    async def _is_back(self, name: Name) -> bool:
-        """Whether a name equals its past by now. The request of an interrupted rewind may still be at work on it."""
-        with contextlib.suppress(AtollError):
-            line = await self._past.timeline(name)
-            then = await self._past.state(line)
-            return is_same(line.now, then and then.head)
-        return False
-
-    async def _other_name(self, line: Timeline, then: Lying | None, key: Name) -> Name | None:
-        if then is not None and then.name != line.name:
-            return then.name
-        for head in reversed(line.later):
-            if head.origin is not None:
-                with contextlib.suppress(Invalid):
-                    return (await self._home(Lying(line.name, head))).name
-        return None if key == line.name or self._covers(line.name) else key
-
-    async def _hide(self, line: Timeline, paired: Name | None) -> None:
-        permit = await self._call.need(Action.DeleteObject, *line.name)
-        if self._as_of_us is not None:
-            batch = f"rewind-{self._as_of_us}"
-            await permit.objects.rewinding.hide(*line.name, Conditions(judged=line.now), batch, paired)
-
-    async def _restore(self, line: Timeline, then: Lying, paired: Name | None) -> None:
-        call, version = self._call, then.head.version
-        source = await call.need(Action.GetObject, *then.name, version)
-        if is_public_object(source.rights, then.name.bucket, then.head):
-            self._past.warn(_PRIVATE)
-        found = None if self._as_of_us is None else await source.objects.find(*then.name, version=version)
-        head = then.head if found is None else found.head
-        target = await call.need(
-            Action.PutObject, *line.name, does=Does(source=then.name, tags=head.tags or {})
-        )
-        if found is None:
-            return
-        if head.attempt != then.head.attempt:  # another null version
-            raise _changed()
-        conditions = _FREE if line.now is None else Conditions(judged=line.now)
-        await target.objects.rewinding.restore(found, *line.name, conditions, paired)
-
-    def _problem(self, error: AtollError) -> KeyProblem:
-        return KeyProblem(**error_fields(error, member_names(self._call.context.replica)))
-
-
-def _change(line: Timeline, then: Lying | None) -> RewoundKey:
-    """`then`: None also if the key's past was not found."""
-    kind: Kind = "returns" if line.now is None else "changes"
-    head: Head | None = then and then.head
-    if line.then is None and not line.is_cut and line.now is not None:
-        kind, head = "goes", line.now
-    return RewoundKey(line.name.bucket, text_of(line.name.key), kind, 0 if head is None else head.size)
-
-
-def _stays(why: str) -> Conflict:
-    return Conflict(f"it stays, because it had another name then, {why}", code="RenameNotUndone")
-
-
-def _changed() -> Conflict:
-    return Conflict("it was changed after the preview, so it is left alone", code="ChangedMeanwhile")
+def _shown(call: Call, change: Change) -> RewoundKey:
+    shown = RewoundKey(change.name.bucket, text_of(change.name.key), change.kind, change.size)
+    if change.renamed:
+        shown.renamed = RewoundName(change.renamed.bucket, text_of(change.renamed.key))
+    if change.error:
+        shown.error = KeyProblem(**error_fields(change.error, member_names(call.context.replica)))
+    return shown

@@ -9,15 +9,15 @@ from typing import Final, NamedTuple, TypeVar
 from peer.access.actions import Action
 from peer.access.facts import Does
 from peer.access.gate import Permit, apart
-from peer.api.arguments import time_us
-from peer.api.context import Call
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
+from peer.http.context import Call, Context
 from peer.objects.heads import NEVER, NULL, Bucket, Destination, Head
 from peer.objects.lifecycle import rules as lifecycle
 from peer.objects.pages import MAX_LIMIT, PageBuilder
 from peer.objects.versions.listing import VersionLister, VersionsPage
 from peer.objects.versions.past import UNKEPT, Lying, Name, Stop, Timeline, doubts
+from peer.replication.replica import Replica
 
 PAGE_S: Final = 3.0
 """After this time a request begins no further key."""
@@ -47,13 +47,13 @@ class Earlier(NamedTuple):
 class Past:
     """The objects at one time, for one request."""
 
-    def __init__(self, call: Call, time: str, what: str) -> None:
-        """`what` names the time in errors."""
+    def __init__(self, call: Call[Context], replica: Replica, at_us: int, time: str) -> None:
+        """`time`: `at_us` as the client wrote it."""
         self.call = call
-        self._env = call.context.replica.env
+        self._replica, self._env = replica, replica.env
         self._until_s = self._env.now() + PAGE_S
         self.now_us = self._env.wall_us()
-        self.at_us = time_us(time, what)
+        self.at_us = at_us
         self.warnings: list[str] = []
         self._followed: dict[Stop, Lying] = {}
         if self.at_us > self.now_us + SKEW_S * SECOND_US:
@@ -136,7 +136,7 @@ class Past:
     def _versions(self, permit: Permit, name: Name, after: str) -> Awaitable[VersionsPage]:
         def page(known: Bucket) -> Awaitable[VersionsPage]:
             lister = VersionLister(
-                self.call.context.replica, known, permit.objects.current, prefix=name.key, delimiter=b"",
+                self._replica, known, permit.objects.current, prefix=name.key, delimiter=b"",
                 limit=MAX_LIMIT if after else FEW,
             )  # fmt: skip
             return lister.of_key(name.key, after)
