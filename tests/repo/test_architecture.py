@@ -62,7 +62,9 @@ def test_the_table_of_rooms_lists_exactly_the_folders_of_peer() -> None:
     assert sorted(told) == sorted(path.parent.name for path in (ROOT / "peer").glob("*/__init__.py"))
 
 
-@pytest.mark.parametrize("heading", ["## A put, step by step", "## A large coded put through S3", "## A get, step by step"])
+@pytest.mark.parametrize(
+    "heading", ["## A put, step by step", "## A large coded put through S3", "## A get, step by step"]
+)
 def test_traced_functions_exist(heading: str) -> None:
     """Goal: each step of a trace names a file, and functions that this file defines."""
     steps = re.findall(r"^\| \d+ \| (.+?) \| (.+?) \|", section(heading), re.MULTILINE)

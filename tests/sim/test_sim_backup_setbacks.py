@@ -13,11 +13,12 @@ import pytest
 
 from peer.backup.leader.backlog import Backlog
 from peer.backup.objects import BucketArea
+from peer.backup.records import Progress
 from peer.backup.target.marks import TRIAL, thin_claims
 from peer.backup.target.names import time_text
 from peer.backup.target.store import Entry, TargetError
 from peer.backup.worker import Order
-from peer.errors import Corrupt
+from peer.errors import Corrupt, UnknownOutcome
 from tests.support.backup_schedules import BUCKETS, ask, contents, put, report, run
 from tools.lab.sim.backup_world import CLAIMS, NAME, BackupWorld
 from tools.lab.sim.env import SimEnv
@@ -363,5 +364,28 @@ def test_keys_are_still_copied_after_an_exception_in_their_handing_out() -> None
             await put(world, 0)
             await waited_for(world)
         assert len(reported) == 1 and contents(world, 0)
+
+    run(schedule)
+
+
+def test_a_withdrawal_is_stored_after_a_claim_whose_store_got_no_answer() -> None:
+    """Goal (BACKUP-1): the leader takes the register to be without a claim, but the next leader would find one there."""
+
+    async def schedule(world: BackupWorld) -> None:
+        host, lost = leader(world).register._host, []
+
+        async def unanswered(change: Callable[[Progress], Progress]) -> Progress:
+            stands = await host.change(change)
+            if stands.complete_us:
+                lost.append(stands)
+                raise UnknownOutcome("the answer was lost")
+            return stands
+
+        with patch.object(leader(world).register, "_host", host._replace(change=unanswered)):
+            await world.leader().request(leader(world).withdraw)
+            await world.nemesis.until(lambda: bool(lost), 30.0)
+            await world.leader().request(leader(world).withdraw)
+            stored = await world.leader().request(lambda: host.change(lambda now: now))
+        assert lost and not stored.complete_us and not stored.cursors
 
     run(schedule)

@@ -33,7 +33,8 @@ def run(schedule: Schedule, *, damages: bool = False, keep_s: int = 86_400, **en
         checks_inventory=not damages,
     )  # fmt: skip
     problems = run_backup_seed(1, options).problems
-    assert [one for one in problems if not (damages and "has lost nothing" in one)] == []
+    problems = [one for one in problems if not (damages and "has lost nothing" in one)]
+    assert not problems, problems
 
 
 async def ask(world: BackupWorld, work: Callable[..., Awaitable[Any]]) -> Any:

@@ -41,6 +41,8 @@ class Register:
         self.deposed = asyncio.Event()
         self.lock = asyncio.Lock()
         """Held from the decision to store until the end of `store`."""
+        self._unanswered = False
+        """Whether the last store has failed. It may have taken effect."""
 
     def follow(self, stored: Progress) -> None:
         """Learn of a request for a check, or of another leader, from a reading that began after `take_lead`."""
@@ -51,15 +53,15 @@ class Register:
             self._on_asked()
 
     async def store(self, **fields: Any) -> None:
-        term = self.progress.term
+        term, self._unanswered = self.progress.term, True
         stands = await self._host.change(lambda now: now._replace(**fields) if now.term == term else now)
         if stands.term != term:
             self.deposed.set()
             raise Deposed("another peer leads the backup")
-        asked, self.progress = self.progress, stands
+        asked, self.progress, self._unanswered = self.progress, stands, False
         self.follow(asked)
 
     def lacks_withdrawal(self, claims: Claims) -> bool:
         stored = self.progress
         differs = (stored.damaged, stored.was_complete_us) != (claims.damaged, claims.was_complete_us)
-        return not claims.complete_us and bool(stored.complete_us or stored.cursors or differs)
+        return not claims.complete_us and bool(stored.complete_us or stored.cursors or differs or self._unanswered)

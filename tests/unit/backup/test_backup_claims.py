@@ -144,7 +144,9 @@ STEPS = st.one_of(
 
 @settings(max_examples=few(300, 20_000))
 @given(st.booleans(), st.lists(STEPS, min_size=12, max_size=40))
-def test_every_claim_is_true_and_a_new_one_follows_when_faults_end(complete: bool, schedule: list[tuple]) -> None:
+def test_every_claim_is_true_and_a_new_one_follows_when_faults_end(
+    complete: bool, schedule: list[tuple]
+) -> None:
     world = World()
     if complete:
         world.act("put", PEERS)
@@ -163,10 +165,25 @@ def test_a_loss_at_any_step_of_a_claim_ends_it(loss: events.Event, finished: int
     for step in (("put", PEERS), ("wait",), ("round",), ("copy",), ("copy",), ("copy",), ("offer",)):
         world.act(*step)
     assert world.claims.state is State.WRITING
-    for step in [("finish_step",)] * finished + [("lose", loss), ("finish_step",), ("finish_step",), ("claim",)]:
+    for step in [("finish_step",)] * finished + [
+        ("lose", loss),
+        ("finish_step",),
+        ("finish_step",),
+        ("claim",),
+    ]:
         world.act(*step)
     assert world.claims.complete_us == world.register.complete_us == 0
     assert bool(world.claims.was_complete_us) == isinstance(loss, events.TargetGone)
+
+
+def test_the_first_claim_after_a_withdrawal_is_written_and_stored_at_once() -> None:
+    """Goal (CLAIM-4): also if the last one was written just now."""
+    world = World()
+    world.calm()
+    world.tell(events.FileLost())
+    world.act("round")
+    world.act("claim")
+    assert 0 < world.claims.complete_us == world.written == world.register.complete_us
 
 
 @given(st.lists(st.sampled_from(PEERS), max_size=5))
