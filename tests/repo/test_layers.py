@@ -109,10 +109,12 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "ring",
     ),
     **dict.fromkeys(JUDGES, (*FOR_CLIENTS, "peer.base.remedies")),
+    "peer.rewind": peer_rooms("rewind", "http.context", "access", "objects", "replication.replica"),
     "peer.console": peer_rooms("console"),
     "peer.api": (
         *peer_rooms(
             "api",
+            "rewind",
             "http",
             "backup",
             "bucketsettings",
