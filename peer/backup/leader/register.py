@@ -64,4 +64,6 @@ class Register:
     def lacks_withdrawal(self, claims: Claims) -> bool:
         stored = self.progress
         differs = (stored.damaged, stored.was_complete_us) != (claims.damaged, claims.was_complete_us)
-        return not claims.complete_us and bool(stored.complete_us or stored.cursors or differs or self._unanswered)
+        return not claims.complete_us and bool(
+            stored.complete_us or stored.cursors or differs or self._unanswered
+        )
