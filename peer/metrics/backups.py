@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final, get_args
 
 from peer.base.times import SECOND_US
-from peer.metrics.families import Families, counters, each, gauges
+from peer.metrics.families import Families, counters, gauges
 from peer.reports.backups import BackupReport
 from peer.reports.records import BackupState
 from peer.status.backups import Standing
@@ -24,17 +24,17 @@ def families(standings: Sequence[Standing], own: Sequence[BackupReport]) -> Fami
     )  # fmt: skip
     yield gauges(
         "atoll_backup_behind_seconds", "Changes that are younger may not be at the target.", _BACKUP,
-        each({one.name: one.behind_s for one in standings}),
+        {one.name: one.behind_s for one in standings},
     )  # fmt: skip
     yield gauges(
         "atoll_backup_waiting_keys", "Keys that are known to have changed, and are not copied yet.", _BACKUP,
-        each({name: one["waiting"] for name, one in reports.items()}),
+        {name: one["waiting"] for name, one in reports.items()},
     )  # fmt: skip
     yield gauges(
         "atoll_backup_checked_timestamp_seconds", "When the last check ended; absent before the first.", _BACKUP,
-        each({name: one["checked"]["ended_us"] / SECOND_US for name, one in reports.items() if one["checked"]}),
+        {name: one["checked"]["ended_us"] / SECOND_US for name, one in reports.items() if one["checked"]},
     )  # fmt: skip
     yield counters(
         "atoll_backup_sent_bytes", "Bytes that this peer has written to the target.", _BACKUP,
-        each({one["name"]: one["sent_bytes"] for one in own}),
+        {one["name"]: one["sent_bytes"] for one in own},
     )  # fmt: skip

@@ -17,10 +17,7 @@ def families(ports: Sequence[Requests], events: Events) -> Families:
         "atoll_http_cut_connections",
         "Connections that ended within a request: the client went away, or was cut because it moved no byte.",
         ["reason"],
-        [
-            (("gone",), sum(port.clients_gone for port in ports)),
-            (("stalled",), sum(port.idle_bodies for port in ports)),
-        ],
+        {"gone": sum(one.clients_gone for one in ports), "stalled": sum(one.idle_bodies for one in ports)},
     )
 
 
@@ -48,21 +45,14 @@ def of_requests(apis: Sequence[Requests]) -> Families:
             if name != STREAMS
         ),
     )
-    yield counters(
-        "atoll_http_request_body_bytes",
-        "Bytes of request bodies read, as they come.",
-        ["api"],
-        (((api.api,), api.body_bytes_in) for api in apis),
-    )
-    yield counters(
-        "atoll_http_response_body_bytes",
-        "Bytes of response bodies sent, as they go.",
-        ["api"],
-        (((api.api,), api.body_bytes_out) for api in apis),
-    )
-    yield gauges(
-        "atoll_http_requests_in_flight",
-        "Requests being answered now, streams of events included.",
-        ["api"],
-        (((api.api,), api.in_flight) for api in apis),
-    )
+    for family, name, text, field in (
+        (counters, "request_body_bytes", "Bytes of request bodies read, as they come.", "body_bytes_in"),
+        (counters, "response_body_bytes", "Bytes of response bodies sent, as they go.", "body_bytes_out"),
+        (
+            gauges,
+            "requests_in_flight",
+            "Requests being answered now, streams of events included.",
+            "in_flight",
+        ),
+    ):
+        yield family(f"atoll_http_{name}", text, ["api"], {api.api: getattr(api, field) for api in apis})

@@ -8,7 +8,7 @@ from typing import Final, get_args
 from peer.errors import Unavailable
 from peer.membership.service import Membership
 from peer.metrics import coding
-from peer.metrics.families import Families, counters, each, gauge, gauges, one_of
+from peer.metrics.families import Families, counters, gauge, gauges
 from peer.replication.replica import Replica
 from peer.reports.records import Health, State, Verdict
 from peer.status.cluster import ClusterView
@@ -46,14 +46,14 @@ def _gossip(replica: Replica, membership: Membership | None) -> Families:
         "atoll_gossip_members",
         "Members of the ring by what this peer believes of them; it counts itself.",
         ["state"],
-        each({state: states[state] for state in STATES}),
+        {state: states[state] for state in STATES},
     )
     flags = Counter(flag for view in views if view.state in LIVING for flag in view.flags)
     yield gauges(
         "atoll_gossip_flagged_members",
         "Living members that report a full, slow or read-only disk, or a blocked event loop.",
         ["flag"],
-        each({flag: flags[flag] for flag in FLAGS}),
+        {flag: flags[flag] for flag in FLAGS},
     )
     if membership is not None:
         told = membership.stats()
@@ -67,7 +67,7 @@ def _gossip(replica: Replica, membership: Membership | None) -> Families:
             "What the failure detector of this peer did: probes, those that failed, accusations, refutations, deaths it"
             " declared, pauses of its own that it noticed.",
             ["event"],
-            each({name: told[name] for name in CHECKS}),
+            {name: told[name] for name in CHECKS},
         )
 
 
@@ -104,7 +104,7 @@ def _verdict(verdict: Health) -> Families:
         "atoll_ring_partitions",
         "Partitions by their copies and fragments: all are there (full), enough are (degraded), or too few (unavailable).",
         ["state"],
-        each({state: verdict["partitions"][state] for state in PARTITIONS}),
+        {state: verdict["partitions"][state] for state in PARTITIONS},
     )
     yield gauge(
         "atoll_ring_tolerated_failures",
@@ -113,11 +113,10 @@ def _verdict(verdict: Health) -> Families:
     )
     yield gauges(
         "atoll_cluster_verdict", "1 for the verdict of this peer, 0 for the others.", ["verdict"],
-        one_of(VERDICTS, verdict["verdict"]),
+        {one: float(one == verdict["verdict"]) for one in VERDICTS},
     )  # fmt: skip
-    told = [("reason", one["code"]) for one in verdict["reasons"]] + [
-        ("warning", one["code"]) for one in verdict["warnings"]
-    ]
+    told = [("reason", one["code"]) for one in verdict["reasons"]]
+    told += [("warning", one["code"]) for one in verdict["warnings"]]
     yield gauges(
         "atoll_cluster_conditions",
         "Reasons and warnings by code; those that do not hold are absent.",

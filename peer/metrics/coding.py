@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.metrics.families import Families, each, gauge, gauges
+from peer.metrics.families import Families, gauge, gauges
 from peer.reports.records import Coding
 from peer.reports.report import HealingReport
 from ring.code import Code
@@ -12,7 +12,7 @@ def of_cluster(code: Code | None, told: Coding | None) -> Families:
     """Only the first family has samples without a code."""
     yield gauges(
         "atoll_ring_code_fragments", "Fragments of a large chunk, `data` and `parity`; 0 without a code.", ["role"],
-        each({"data": code.k if code else 0, "parity": code.m if code else 0}),
+        {"data": code.k if code else 0, "parity": code.m if code else 0},
     )  # fmt: skip
     space: dict[str, int] = {}
     losses: dict[str, int | None] = {}
@@ -21,12 +21,12 @@ def of_cluster(code: Code | None, told: Coding | None) -> Families:
         losses = {"disks": told["survives_disks"], "machines": told["survives_machines"]}
     yield gauges(
         "atoll_coding_space_bytes", "The cluster's `raw` and `usable` space, and how much of the latter is `used`.",
-        ["space"], each(space),
+        ["space"], space,
     )  # fmt: skip
     yield gauges(
         "atoll_coding_survived_losses",
         "How many more `disks`, or `machines`, may be lost for good without any byte; absent while that is not known.",
-        ["of"], each({of: many for of, many in losses.items() if many is not None}),
+        ["of"], {of: many for of, many in losses.items() if many is not None},
     )  # fmt: skip
 
 
@@ -39,5 +39,5 @@ def of_peer(healing: HealingReport) -> Families:
     )
     yield gauges(
         "atoll_coder_waiting_bytes", "Bytes of `copies` and `fragments` on this peer that are to get another form or place.",
-        ["form"], each({"copies": told["copy_bytes"] if told else 0, "fragments": told["moving_bytes"] if told else 0}),
+        ["form"], {"copies": told["copy_bytes"] if told else 0, "fragments": told["moving_bytes"] if told else 0},
     )  # fmt: skip

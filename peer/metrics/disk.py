@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from peer.base.buffers import BufferPool
 from peer.metrics.cluster import FLAGS
-from peer.metrics.families import Families, counter, counters, each, gauge, gauges, histogram
+from peer.metrics.families import Families, counter, counters, gauge, gauges, histogram
 from peer.status.sources import Sources
 from peer.status.vitals import Vitals
 from peer.storage.chunkfiles import ChunkFiles
@@ -52,7 +52,7 @@ def _behaviour(vitals: Vitals) -> Families:
         "atoll_peer_flag",
         "1 while this peer reports it: full, slow or read-only disk, blocked event loop.",
         ["flag"],
-        each({flag: float(flag in flags) for flag in FLAGS}),
+        {flag: float(flag in flags) for flag in FLAGS},
     )
     disks: dict[str, DiskMonitor] = {"rows": vitals.rows}
     if vitals.segments is not vitals.rows:
@@ -83,7 +83,7 @@ def _rows(store: SqliteRows) -> Families:
         "atoll_rows_refused",
         "Batches or commits refused: the disk is full, is read-only, or too many wait.",
         ["reason"],
-        each({"full": rows["full"], "read_only": rows["read_only"], "congested": rows["refused"]}),
+        {"full": rows["full"], "read_only": rows["read_only"], "congested": rows["refused"]},
     )
     yield gauge("atoll_rows_queued_batches", "Batches that wait to be committed.", rows["queued_batches"])
     yield gauge("atoll_rows_queued_bytes", "Bytes that wait to be committed.", rows["queued_bytes"])
@@ -110,18 +110,11 @@ def _segments(chunks: ChunkFiles) -> Families:
 def of_buffers(pools: Iterable[BufferPool]) -> Families:
     """The families about the pools of buffers, which bound a peer's memory."""
     stats = [pool.stats for pool in pools]
-    for name, text in (
-        ("bound", "Buffers a pool may lend."),
-        ("lent", "Buffers lent now."),
-        ("waiting", "Requests that wait for a buffer now."),
+    for family, name, text in (
+        (gauges, "bound", "Buffers a pool may lend."),
+        (gauges, "lent", "Buffers lent now."),
+        (gauges, "waiting", "Requests that wait for a buffer now."),
+        (counters, "waits", "Requests that waited for a buffer."),
+        (counters, "timeouts", "Requests that waited for a buffer and got none in time."),
     ):
-        yield gauges(
-            f"atoll_buffers_{name}", text, ["pool"], (((one.name,), getattr(one, name)) for one in stats)
-        )
-    for name, text in (
-        ("waits", "Requests that waited for a buffer."),
-        ("timeouts", "Requests that waited for a buffer and got none in time."),
-    ):
-        yield counters(
-            f"atoll_buffers_{name}", text, ["pool"], (((one.name,), getattr(one, name)) for one in stats)
-        )
+        yield family(f"atoll_buffers_{name}", text, ["pool"], {one.name: getattr(one, name) for one in stats})

@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from prometheus_client import Metric
 
 Families = Iterator["Metric"]
-Sample = tuple[tuple[str, ...], float]
-"""One sample: the values of the family's labels, in their order, and the number."""
+Samples = Mapping[str, float] | Iterable[tuple[tuple[str, ...], float]]
+"""Pairs of the labels' values, in their order, and the number. With one label, also a mapping from its values."""
 
 
 def gauge(name: str, text: str, value: float) -> Metric:
@@ -25,12 +25,9 @@ def gauge(name: str, text: str, value: float) -> Metric:
     return GaugeMetricFamily(name, text, value=value)
 
 
-def gauges(name: str, text: str, labels: Iterable[str], samples: Iterable[Sample]) -> Metric:
+def gauges(name: str, text: str, labels: Iterable[str], samples: Samples) -> Metric:
     """A family with labels, for values that can rise and fall. `text` is its HELP line, `labels` the labels' names."""
-    family = GaugeMetricFamily(name, text, labels=list(labels))
-    for values, number in samples:
-        family.add_metric(values, number)
-    return family
+    return _filled(GaugeMetricFamily(name, text, labels=list(labels)), samples)
 
 
 def counter(name: str, text: str, value: float) -> Metric:
@@ -39,13 +36,10 @@ def counter(name: str, text: str, value: float) -> Metric:
     return CounterMetricFamily(name, text, value=value)
 
 
-def counters(name: str, text: str, labels: Iterable[str], samples: Iterable[Sample]) -> Metric:
+def counters(name: str, text: str, labels: Iterable[str], samples: Samples) -> Metric:
     """A family with labels, for numbers that only grow. `text` is its HELP line, `labels` the labels' names. `name` has
     no `_total`; the samples' names get it."""
-    family = CounterMetricFamily(name, text, labels=list(labels))
-    for values, number in samples:
-        family.add_metric(values, number)
-    return family
+    return _filled(CounterMetricFamily(name, text, labels=list(labels)), samples)
 
 
 def histogram(
@@ -59,11 +53,8 @@ def histogram(
     return family
 
 
-def each(numbers: Mapping[str, float]) -> Iterator[Sample]:
-    """The samples of a family with one label, from a mapping of label value -> number."""
-    return (((name,), number) for name, number in numbers.items())
-
-
-def one_of(states: Iterable[str], present: str) -> Iterator[Sample]:
-    """The samples of a family whose one label is a state: 1 for the present state, 0 for the others."""
-    return (((state,), float(state == present)) for state in states)
+def _filled(family: GaugeMetricFamily | CounterMetricFamily, samples: Samples) -> Metric:
+    pairs = [((one,), number) for one, number in samples.items()] if isinstance(samples, Mapping) else samples
+    for values, number in pairs:
+        family.add_metric(values, number)
+    return family

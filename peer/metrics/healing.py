@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peer.jobs.workers import Status
 from peer.metrics import coding
-from peer.metrics.families import Families, counter, counters, each, gauge, gauges
+from peer.metrics.families import Families, counter, counters, gauge, gauges
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.healing.service import Healing
 from peer.replication.hints import Hints
@@ -29,7 +29,7 @@ def families(replica: Replica, chunks: Chunks, healing: Healing) -> Families:
         ("fragment", chunks.store.fragments.counts),
     ):
         counted = {name: count for name, count in counts.items() if not name.endswith("_bytes")}
-        yield counters(f"atoll_{part}_events", _EVENTS[part], ["event"], each(counted))
+        yield counters(f"atoll_{part}_events", _EVENTS[part], ["event"], counted)
     yield counter(
         "atoll_copy_removed_bytes",
         "Bytes of chunks that this peer deleted.",
@@ -48,37 +48,25 @@ _EVENTS = {
 
 def of_workers(statuses: list[Status]) -> Families:
     """The families about this peer's background workers."""
-    label = ["worker"]
-    yield gauges(
-        "atoll_worker_queue_items", "Items that wait for a worker, as far as they are known.", label,
-        (((one.name,), one.queue) for one in statuses),
-    )  # fmt: skip
-    yield gauges(
-        "atoll_worker_oldest_item_age_seconds", "Age of the oldest item that waits; 0 when none does.", label,
-        (((one.name,), one.oldest_s or 0.0) for one in statuses),
-    )  # fmt: skip
-    yield counters(
-        "atoll_worker_items",
-        "Items a worker has finished.",
-        label,
-        (((one.name,), one.done) for one in statuses),
-    )
-    yield counters(
-        "atoll_worker_moved_bytes",
-        "Bytes a worker has moved.",
-        label,
-        (((one.name,), one.bytes) for one in statuses),
-    )
+    for family, name, text, field in (
+        (gauges, "queue_items", "Items that wait for a worker, as far as they are known.", "queue"),
+        (
+            gauges,
+            "oldest_item_age_seconds",
+            "Age of the oldest item that waits; 0 when none does.",
+            "oldest_s",
+        ),
+        (counters, "items", "Items a worker has finished.", "done"),
+        (counters, "moved_bytes", "Bytes a worker has moved.", "bytes"),
+    ):
+        numbers = {one.name: getattr(one, field) or 0 for one in statuses}
+        yield family(f"atoll_worker_{name}", text, ["worker"], numbers)
     for state, text in (
         ("failing", "1 while a worker's last step has failed; it is tried again by itself."),
         ("paused", "1 while an operator has paused a worker."),
     ):
-        yield gauges(
-            f"atoll_worker_{state}",
-            text,
-            label,
-            (((one.name,), float(one.state == state)) for one in statuses),
-        )
+        numbers = {one.name: float(one.state == state) for one in statuses}
+        yield gauges(f"atoll_worker_{state}", text, ["worker"], numbers)
 
 
 def _hints(hints: Hints) -> Families:
@@ -92,7 +80,7 @@ def _hints(hints: Hints) -> Families:
     yield gauge("atoll_hints_targets", "Members for which hints are kept here.", len(owing))
     yield counters(
         "atoll_hints", "Hints kept, delivered, and dropped for lack of room.", ["event"],
-        each({name: hints.counts.get(name, 0) for name in HINTS}),
+        {name: hints.counts.get(name, 0) for name in HINTS},
     )  # fmt: skip
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.membership.service import Membership
-from peer.metrics.families import Families, counter, counters, each, gauge, gauges, histogram
+from peer.metrics.families import Families, counter, counters, gauge, gauges, histogram
 from peer.rpc.peers import Peers
 from peer.rpc.stats import Stats
 from peer.status.looplag import LoopLag
@@ -29,18 +29,15 @@ def of_peer_port(stats: Stats) -> Families:
         ("requests", "Calls from other peers.", (stats.requests, stats.bulk_served, stats.exchanges_served)),
     ):
         yield counters(
-            f"atoll_rpc_{name}",
-            text,
-            kind,
-            each(dict(zip(("calls", "bulk", "gossip"), numbers, strict=True))),
+            f"atoll_rpc_{name}", text, kind, dict(zip(("calls", "bulk", "gossip"), numbers, strict=True))
         )
     yield counters(
         "atoll_rpc_received_bytes", "Encrypted bytes received from peers.", kind,
-        each({"calls": stats.bytes_in, "bulk": stats.bulk_bytes_in + stats.bulk_served_in}),
+        {"calls": stats.bytes_in, "bulk": stats.bulk_bytes_in + stats.bulk_served_in},
     )  # fmt: skip
     yield counters(
         "atoll_rpc_sent_bytes", "Encrypted bytes sent to peers.", kind,
-        each({"calls": stats.bytes_out, "bulk": stats.bulk_bytes_out + stats.bulk_served_out}),
+        {"calls": stats.bytes_out, "bulk": stats.bulk_bytes_out + stats.bulk_served_out},
     )  # fmt: skip
     yield counters(
         "atoll_rpc_failed_calls",
@@ -57,16 +54,16 @@ def of_peer_port(stats: Stats) -> Families:
     )
     yield counters(
         "atoll_rpc_dials", "Attempts to connect to peers; `gossip` makes one for each exchange.", kind,
-        each({"calls": stats.dials, "bulk": stats.bulk_dials, "gossip": stats.exchanges}),
+        {"calls": stats.dials, "bulk": stats.bulk_dials, "gossip": stats.exchanges},
     )  # fmt: skip
     yield counters(
         "atoll_rpc_failed_dials", "Connections to peers that could not be made.", kind,
-        each({"calls": stats.dial_failures, "bulk": stats.bulk_dial_failures}),
+        {"calls": stats.dial_failures, "bulk": stats.bulk_dial_failures},
     )  # fmt: skip
     yield counter("atoll_rpc_accepted", "Connections of peers accepted.", stats.accepted)
     yield gauges(
         "atoll_rpc_connections", "Open connections with peers; for `bulk` only inbound ones.", kind,
-        each({"calls": stats.links, "bulk": stats.bulk_connections}),
+        {"calls": stats.links, "bulk": stats.bulk_connections},
     )  # fmt: skip
     refused = {
         "wrong_key": stats.wrong_key,
@@ -75,7 +72,7 @@ def of_peer_port(stats: Stats) -> Families:
     }
     yield counters(
         "atoll_rpc_refused", "Connections to the peer port that were refused or ended, by reason.", ["reason"],
-        each({**refused, "malformed": stats.malformed, **stats.refused}),
+        {**refused, "malformed": stats.malformed, **stats.refused},
     )  # fmt: skip
 
 
@@ -84,11 +81,11 @@ def _datagrams(told: dict[str, int]) -> Families:
     for unit in ("packets", "bytes"):
         yield counters(
             f"atoll_gossip_datagram_{unit}", f"Gossip over UDP, {unit}.", ["direction"],
-            [((way,), told.get(f"{unit}_{way}", 0)) for way in ("in", "out")],
+            {way: told.get(f"{unit}_{way}", 0) for way in ("in", "out")},
         )  # fmt: skip
     yield counters(
         "atoll_gossip_datagram_drops", "Datagrams of gossip that were dropped, by reason.", ["reason"],
-        each({reason: told.get(reason, 0) for reason in DATAGRAM_DROPS}),
+        {reason: told.get(reason, 0) for reason in DATAGRAM_DROPS},
     )  # fmt: skip
 
 
@@ -102,7 +99,7 @@ def of_loop(lag: LoopLag) -> Families:
         "atoll_event_loop_standstills",
         "Times the event loop stood still for a second: blocked, or the process was stopped.",
         ["cause"],
-        each({"blocked": lag.count - lag.stops, "stopped": lag.stops}),
+        {"blocked": lag.count - lag.stops, "stopped": lag.stops},
     )
     yield gauge(
         "atoll_event_loop_longest_standstill_seconds",

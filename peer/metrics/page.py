@@ -14,7 +14,7 @@ from peer.base.failures import FAILURES
 from peer.errors import Unavailable
 from peer.http.accounting import Requests
 from peer.metrics import backups, clients, cluster, disk, healing, network, process, tls, usage
-from peer.metrics.families import Families, counter, counters, each, gauge, gauges
+from peer.metrics.families import Families, counter, counters, gauge, gauges
 from peer.metrics.machine import Siblings
 from peer.notifications.sender import Sender
 from peer.rpc.peers import Peers
@@ -80,7 +80,7 @@ class Metrics:
         yield from usage.families(self._accounts)
         yield counters(
             "atoll_notifications", "Webhook events that this peer has handled, by result.", ["result"],
-            each(self._sender.detail),
+            self._sender.detail,
         )  # fmt: skip
         with suppress(Unavailable):
             snapshot = view.snapshot()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.metrics.families import Families, counters, each, gauges
+from peer.metrics.families import Families, counters, gauges
 from peer.tls.certificates import Certificates
 
 OUTCOMES = ("handshakes", "failed", "plain", "crowded_out")
@@ -28,5 +28,5 @@ def families(certificates: Certificates | None) -> Families:
         "Connections to the S3 and the API port by the outcome of their handshake: done, failed or too late, plain HTTP,"
         " dropped because too many were under way.",
         ["outcome"],
-        each({outcome: counts[outcome] for outcome in OUTCOMES}) if counts is not None else [],
+        {outcome: counts[outcome] for outcome in OUTCOMES} if counts is not None else [],
     )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.accounts.service import Accounts
-from peer.metrics.families import Families, counter, counters, each, gauge
+from peer.metrics.families import Families, counter, counters, gauge
 
 
 def families(accounts: Accounts) -> Families:
@@ -26,5 +26,5 @@ def families(accounts: Accounts) -> Families:
     )  # fmt: skip
     yield counters(
         "atoll_quota_refusals", "Requests refused because a limit is reached, by what has the limit.", ["limit"],
-        each(accounts.quotas.refused),
+        accounts.quotas.refused,
     )  # fmt: skip
