@@ -193,7 +193,7 @@ def coding(cluster: Cluster) -> Iterator[Finding]:
     """The code with its space, and what may fail under it. Its faults are among the findings of `health`."""
     if "coding" in cluster:
         state = {FINE: OK, ACT: PROBLEM}.get(cluster["coding"]["look"], WARNING)
-        message = f"{text.space(cluster).removeprefix('code ')}. {text.coding(cluster)}"
+        message = f"{text.space(cluster, before='')}. {text.coding(cluster)}"
         yield Finding("code", state, message, "" if state == OK else "see the findings of `health`")
 
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
+from peer.base.words import share_text
 from peer.errors import Unavailable
 from peer.status.standing import free_bytes
 from tools.cli.cluster import ringchange
@@ -24,11 +25,6 @@ if TYPE_CHECKING:
 
 Row = Mapping[str, Any]
 CHUNKS_SHOWN = 1000
-
-
-def share_text(share: Any) -> str:
-    """A fraction from 0 to 1 as a percentage; "?" if it is not a number."""
-    return f"{100 * share:.1f} %" if isinstance(share, int | float) else "?"
 
 
 NODE_COLUMNS = (

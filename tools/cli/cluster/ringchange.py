@@ -10,28 +10,30 @@ from typing import Any
 
 import click
 
+from peer.base.words import counted
 from peer.client.sync import Client
 from peer.errors import Conflict
 from peer.runtime.settings import parse_size
 from tools.clikit.candidates import peers, peers_and_machines
-from tools.clikit.common_options import confirms, connects, current, lists
+from tools.clikit.common_options import F, confirms, connects, current, lists
 from tools.clikit.exits import UnsafeRefusal
-from tools.clikit.output import Column, clean, count_text, emit_one, print_table, size_text
+from tools.clikit.output import Column, clean, emit_one, print_table, size_text
 from tools.clikit.rules import COMMAND, needs
 from tools.clikit.session import can_ask, confirm, connect, note
 
 Answer = Mapping[str, Any]
 Ask = Callable[[Client, bool], Answer]
 
-plan_option = click.option("--plan", is_flag=True, help="Only show what would move.")
+
+def _plans(command: F) -> F:
+    """Add the options of a change that can be planned."""
+    plan = click.option("--plan", is_flag=True, help="Only show what would move.")
+    return plan(confirms(lists(connects(command))))
 
 
 @click.command()
 @click.argument("name", shell_complete=peers_and_machines)
-@plan_option
-@confirms
-@lists
-@connects
+@_plans
 def drain(name: str, plan: bool) -> None:
     """Begin to move all data off a peer or a machine. It stays a member, and serves its data until that has moved.
 
@@ -46,10 +48,7 @@ def drain(name: str, plan: bool) -> None:
 
 @click.command()
 @click.argument("name", shell_complete=peers_and_machines)
-@plan_option
-@confirms
-@lists
-@connects
+@_plans
 def undrain(name: str, plan: bool) -> None:
     """Give a draining or leaving peer or machine its share of the data again."""
     _change(lambda client, only: client.change_node(name, "undrain", plan=only), f"Undrain {name}?", plan)
@@ -60,10 +59,7 @@ def undrain(name: str, plan: bool) -> None:
 @click.option(
     "--confirm", "typed", metavar="NAME", help="The name again, if there is no terminal to type it on."
 )
-@plan_option
-@confirms
-@lists
-@connects
+@_plans
 def remove(name: str, typed: str | None, plan: bool) -> None:
     """Remove a peer or a machine from the ring for good. You must type its name again or give --confirm, even with --yes.
 
@@ -85,10 +81,7 @@ def remove(name: str, typed: str | None, plan: bool) -> None:
 @click.argument("name", shell_complete=peers)
 @click.option("--capacity", metavar="SIZE", help="Its weight on the ring, as in 500GB.")
 @click.option("--zone", metavar="ZONE", help="Its failure domain.")
-@plan_option
-@confirms
-@lists
-@connects
+@_plans
 def set_node(name: str, capacity: str | None, zone: str | None, plan: bool) -> None:
     """Change a peer's capacity or zone. Data moves to where it then belongs."""
     wanted: dict[str, Any] = {}
@@ -101,10 +94,7 @@ def set_node(name: str, capacity: str | None, zone: str | None, plan: bool) -> N
 
 @click.command("set-replicas")
 @click.argument("replicas", type=click.IntRange(1, 16))
-@plan_option
-@confirms
-@lists
-@connects
+@_plans
 def set_replicas(replicas: int, plan: bool) -> None:
     """Change how many copies of everything are kept. An increase beyond the number of living active peers is refused.
 
@@ -116,10 +106,7 @@ def set_replicas(replicas: int, plan: bool) -> None:
 
 @click.command("set-code")
 @click.argument("code", nargs=-1, required=True, metavar="auto|K+M|off")
-@plan_option
-@confirms
-@lists
-@connects
+@_plans
 def set_code(code: tuple[str, ...], plan: bool) -> None:
     """Store large chunks as K data and M parity fragments, of which any K restore them, instead of as copies.
 
@@ -140,10 +127,7 @@ def set_code(code: tuple[str, ...], plan: bool) -> None:
 
 
 @click.command()
-@plan_option
-@confirms
-@lists
-@connects
+@_plans
 def upgrade(plan: bool) -> None:
     """Let the peers use a newer storage format. It is needed for features such as old versions, uploads in parts, tags,
     accounts, encryption, object lock and erasure coding.
@@ -184,7 +168,7 @@ def _under_way(ring: Answer) -> str:
     if len(before[0]) != len(owners[0]):
         words.append(f"going from {len(before[0])} to {len(owners[0])} copies")
     moved = sum(set(one) != set(other) for one, other in zip(before, owners, strict=True))
-    return ", ".join(words) or f"giving {count_text(moved, 'partition')} other owners"
+    return ", ".join(words) or f"giving {counted(moved, 'partition')} other owners"
 
 
 def _change(ask: Ask, question: str, plan: bool, agree: Callable[[], None] | None = None) -> None:
@@ -240,7 +224,7 @@ def _comparison(outlook: Answer) -> list[str]:
     """The lines of a table: the ring before and after a change."""
     rows = [("", "stored as", "usable space", "data survives the loss of")]
     for title, terms in (("now", outlook["before"]), ("afterwards", outlook["after"])):
-        form = terms["code"] or f"{terms['replicas']} cop{'y' if terms['replicas'] == 1 else 'ies'}"
+        form = terms["code"] or counted(terms["replicas"], "copy", "copies")
         rows.append((title, form, size_text(terms["usable_bytes"]), terms["survives"]))
     lines = [clean(f"{title:<10}  {form:<9}  {size:>12}  {survives}") for title, form, size, survives in rows]
     size = outlook["stored_bytes"]

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, cast
 
+from peer.base.words import counted, share_text
 from peer.client.model import parse_time
 from peer.status import answers
 from peer.status.standing import DOWN, fragments_to_show, free_bytes
@@ -60,13 +61,13 @@ def coding(cluster: Cluster) -> str:
     return cluster["coding"]["message"] if "coding" in cluster else ""
 
 
-def space(cluster: Cluster) -> str:
+def space(cluster: Cluster, before: str = "code ") -> str:
     """How much more fits; with a code also what is stored, and the bytes that wait for it. "" if nothing is known."""
     room = cluster["room"]["message"] if "room" in cluster else ""
     if "coding" not in cluster:
         return room
     told = cluster["coding"]
-    parts = [f"code {told['code'] or 'off'}: {size_text(told['used_bytes'])} stored{room and f', {room}'}"]
+    parts = [f"{before}{told['code'] or 'off'}: {size_text(told['used_bytes'])} stored{room and f', {room}'}"]
     if told["copy_bytes"]:
         parts.append(f"{size_text(told['copy_bytes'])} are still copies")
     if told["moving_bytes"]:
@@ -78,7 +79,7 @@ def chunk_cells(chunk: Chunk) -> list[str]:
     """The cells of a table with CHUNK_TITLES."""
     copies, shown = chunk["copies"], fragments_to_show(chunk)
     held = sum(bool(one["holds"]) for one in copies)
-    word = chunk["standing"]["word"] if "standing" in chunk else f"{held} cop{'y' if held == 1 else 'ies'}"
+    word = chunk["standing"]["word"] if "standing" in chunk else counted(held, "copy", "copies")
     where = [
         *(one["name"] + _lack(one) for one in copies if one["holds"] or held or not shown),
         *map(_fragment, shown),
@@ -219,7 +220,7 @@ def _figures(nodes: Sequence[Node]) -> list[str]:
     """What these peers use and have free, as far as they answer, and their share."""
     used = [node["used_bytes"] for node in nodes if node["used_bytes"] is not None]
     free, share = [free_bytes(node) or 0 for node in nodes], sum(node["share"] for node in nodes)
-    return [*(size_text(sum(sizes) if used else None) for sizes in (used, free)), f"{100 * share:.1f} %"]
+    return [*(size_text(sum(sizes) if used else None) for sizes in (used, free)), share_text(share)]
 
 
 def state(word: object) -> str:
@@ -240,7 +241,7 @@ def node(entry: Node) -> str:
     if entry.get("used_bytes") is not None:
         parts.append(f"{size_text(entry['used_bytes'])} used, {size_text(free_bytes(entry))} free")
     if isinstance(entry.get("share"), int | float):
-        parts.append(f"{100 * entry['share']:.1f} % of the ring")
+        parts.append(f"{share_text(entry['share'])} of the ring")
     if not entry.get("self") and entry.get("last_heard_s") is not None:
         parts.append(f"last heard {seconds_text(entry['last_heard_s'])} ago")
     if entry.get("whole") is False:
