@@ -12,7 +12,7 @@ page. Start reading there.
     peerview  lookup  fetching  saving                the page of one peer; where a key is stored; downloads
 
 Pure modules: `reading` turns JSON into the records of `peer.reports`. From these to what is drawn: `model`, `machines`,
-`circle`, `partitions`, `heatmap`, `found`, `journal`, `logrows`, `workers`, `workercommands`, `peerfacts`, `objectwords`,
+`circle`, `heatmap`, `found`, `journal`, `logrows`, `workers`, `workercommands`, `peerfacts`, `objectwords`,
 `ringwords`, `spark`, `listing`.
 
 Requests go through the public client. The peers judge the cluster's state; for the answers of an older one, this package

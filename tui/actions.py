@@ -27,7 +27,7 @@ PAUSE_SAYS = "Lost and damaged copies are not replaced until you resume it, even
 @dataclass(frozen=True, slots=True)
 class Action:
     """`name`: as in the API. `key`: on the keyboard. `says`: what the action does; `dead`: the same for a dead peer, if
-    that differs.
+    that differs, with a place for how its data is restored.
 
     `ring`: the action changes the ring and can be planned; otherwise it is a command to the workers of repair. `typed`:
     the user must type the peer's name to confirm.
@@ -50,13 +50,13 @@ ACTIONS: Mapping[str, Action] = {
         Action(
             "drain", "D", "drain",
             "It moves its data to the other peers, serves requests meanwhile, and stays a member.",
-            dead="It is dead: its data is copied from replicas on other peers. It stays a member.",
+            dead="It is dead: its data is {restored} other peers. It stays a member.",
         ),
         Action("undrain", "U", "undrain", "It gets its share of the data again.", in_footer=False),
         Action(
             "remove", "X", "remove",
             "It moves its data to the other peers, then leaves for good.",
-            dead="It is removed at once. Its data is copied from replicas on other peers.",
+            dead="It is removed at once. Its data is {restored} other peers.",
             typed=True,
         ),
         Action("pause", "P", "pause repair", PAUSE_SAYS, ring=False, in_footer=False),
@@ -103,9 +103,10 @@ def impact(
     leaving = [one.id for one in peer.members or (peer,)] if peer is not None and leaves else []
     plan = plans.judged(reading.change(answer), nodes, replicas, leaving)
     dead = peer is not None and peer.standing["down"]
-    says = action.dead if dead and action.dead else action.says
-    if cluster is not None and "coding" in cluster.told:
-        says = says.replace("copied from replicas on", "rebuilt from")
+    restored = (
+        "rebuilt from" if cluster is not None and "coding" in cluster.told else "copied from replicas on"
+    )
+    says = action.dead.format(restored=restored) if dead and action.dead else action.says
     lines = [says, "", *_moves(plan)]
     if overfull := plan["outlook"]["overfull"]:
         lines.append(clean(overfull))

@@ -15,19 +15,21 @@ from contextlib import aclosing
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar
 
+from rich.text import Text
 from textual.app import App, ComposeResult, SystemCommand
 from textual.binding import Binding, BindingType
 from textual.command import CommandPalette
 from textual.filter import LineFilter
 from textual.screen import Screen
-from textual.widgets import ContentSwitcher, Input
+from textual.theme import ThemeProvider
+from textual.widgets import ContentSwitcher, Input, Static
 
 from tui import palette
 from tui.acting import act
 from tui.actions import ACTIONS, title
 from tui.clean import NoControls
 from tui.footer import Keys
-from tui.header import Header
+from tui.header import page_line, verdict_line, view_line
 from tui.help import HelpScreen
 from tui.newest import Newest
 from tui.overview import Lines, Overview
@@ -114,7 +116,7 @@ class TopApp(Top, TellsTroubles):
 
     def compose(self) -> ComposeResult:
         """The header, page 1, the filter line, the newest lines of the journal, and the footer."""
-        yield Header(id="header")
+        yield Static(id="header")
         with ContentSwitcher(id="pages", initial="page-1"):
             yield self._made(1)
         yield Input(id="filter")
@@ -185,16 +187,17 @@ class TopApp(Top, TellsTroubles):
         if not self.is_running or not self.screen_stack:
             return
         base = self.screen_stack[0]
-        base.query_one(Header).show(
-            self.top_title,
-            self.state,
-            self.clock(),
-            reported_at=self._drawn_at if self.paused else self.state.reported_at,
-            paused=self.paused,
-            unicode=self.unicode,
-            titles={number: page.title for number, page in PAGES.items()},
-            at=self._at,
+        header, state, now = base.query_one("#header", Static), self.state, self.clock()
+        width, reported_at = (
+            max(20, header.size.width - 2),
+            self._drawn_at if self.paused else state.reported_at,
         )
+        lines = [
+            view_line(self.top_title, state, now, reported_at=reported_at, paused=self.paused, width=width),
+            verdict_line(state, now, unicode=self.unicode),
+            page_line({number: page.title for number, page in PAGES.items()}, self._at, width=width),
+        ]
+        header.update(Text("\n", no_wrap=True, overflow="crop").join(lines), layout=False)
         if not self.paused:
             self.redraw_page()
             newest = base.query_one("#newest", Newest)
@@ -265,11 +268,11 @@ class TopApp(Top, TellsTroubles):
     def action_command_palette(self) -> None:
         """Open the command palette, unless a palette is open already."""
         if not isinstance(self.screen, CommandPalette):
-            self.push_screen(palette.commands())
+            self.push_screen(CommandPalette(placeholder="type to find a command"))
 
     def search_themes(self) -> None:
         """Open the palette in which the user chooses a theme."""
-        self.push_screen(palette.themes())
+        self.push_screen(CommandPalette(providers=[ThemeProvider], placeholder="type to find a theme"))
 
     # --- keys
 

@@ -80,11 +80,8 @@ def fact_lines(state: State, width: int, *, unicode: bool) -> dict[str, Text]:
     dim = "dim" if state.stale else ""
     lines = {}
     for label, words in found.items():
-        line = Text(style=dim)
-        line.append(label.ljust(LABEL), style="bold")
-        line.append_text(words)
-        line.truncate(max(width, LABEL), overflow="crop")
-        lines[label] = line
+        lines[label] = Text.assemble((label.ljust(LABEL), "bold"), words, style=dim)
+        lines[label].truncate(max(width, LABEL), overflow="crop")
     return lines
 
 
@@ -124,9 +121,8 @@ def _fullest(cluster: Cluster) -> Text:
     if not parts:
         return Text(DASH)
     part, peer = max(parts, key=lambda one: one[0])
-    text = Text(peer.name)
-    text.append(f" {_percent(part)}", style=colour_of(peer.standing["space"]))
-    return text.append(f", {size_words(free_bytes(peer.node))} free")
+    full = f" {_percent(part)}", colour_of(peer.standing["space"])
+    return Text.assemble(peer.name, full, f", {size_words(free_bytes(peer.node))} free")
 
 
 def _partitions(cluster: Cluster) -> Text:

@@ -110,7 +110,7 @@ def _holder(one: Owner | ChunkCopy, row: FoundRow) -> str:
     """A peer's standing and name, and, if the object exists, whether it has its copy."""
     peer = row.peers.get(one["id"])
     look = peer.look if peer is not None else LOOKS.get(one["state"], LOOKS["unknown"])
-    words = [f"{look.glyph if row.unicode else look.plain} {one['name'] or DASH}"]
+    words = [f"{look.sign(row.unicode)} {one['name'] or DASH}"]
     if look.word != "alive":
         words.append(look.word)
     if row.exists:

@@ -1,12 +1,10 @@
-"""The lines above every page: which peer's view is shown and how old it is, the verdict, the pages. Pure functions and
-a widget."""
+"""The lines above every page: which peer's view is shown and how old it is, the verdict, the pages. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
 from rich.text import Text
-from textual.widgets import Static
 
 from tui.model import age_words, epoch_words, headline
 from tui.state import Outage, State
@@ -56,7 +54,7 @@ def verdict_line(state: State, now: float, *, unicode: bool) -> Text:
         return Text("asking the first peer ...", style="bright_black")
     look = state.cluster.look
     colour = "red" if state.cluster.summary.get("look") == "act" else look.colour
-    return Text(f"{look.glyph if unicode else look.plain} {headline(state.cluster)}", style=f"bold {colour}")
+    return Text(f"{look.sign(unicode)} {headline(state.cluster)}", style=f"bold {colour}")
 
 
 def _outage_line(outage: Outage, now: float, *, unicode: bool, had_data: bool) -> Text:
@@ -80,29 +78,3 @@ def page_line(titles: Mapping[int, str], current: int, *, width: int) -> Text:
         words = f"{number} {title}" if here or len(full) <= width else str(number)
         text.append(f" {words} ", style="reverse bold" if here else "")
     return text
-
-
-class Header(Static):
-    """Three lines, whatever the page."""
-
-    def show(
-        self,
-        title: str,
-        state: State,
-        now: float,
-        *,
-        reported_at: float | None,
-        paused: bool,
-        unicode: bool,
-        titles: Mapping[int, str],
-        at: int,
-    ) -> None:
-        """Draw `view_line`, `verdict_line` and `page_line`. `at` is the number of the current page, a key of
-        `titles`."""
-        width = max(20, self.size.width - 2)
-        lines = [
-            view_line(title, state, now, reported_at=reported_at, paused=paused, width=width),
-            verdict_line(state, now, unicode=unicode),
-            page_line(titles, at, width=width),
-        ]
-        self.update(Text("\n", no_wrap=True, overflow="crop").join(lines), layout=False)

@@ -6,10 +6,10 @@ numbers. A cell that stands for several partitions looks like the worst of them.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from tui.partitions import DEGRADED, FULL, MOVED, MOVING, UNAVAILABLE, UNKNOWN, class_of, live_of
+from peer.status.partitions import DEGRADED, FULL, MOVED, MOVING, UNAVAILABLE, UNKNOWN, class_of, live_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,9 +145,3 @@ def spots_of(partitions: Mapping[int, str], fitted: Fit) -> dict[int, str]:
         if 0 <= partition < fitted.partitions and found.get(fitted.cell_of(partition)) != KEY:
             found[fitted.cell_of(partition)] = kind
     return found
-
-
-def runs(items: Sequence[object]) -> list[tuple[int, int]]:
-    """(first, end) of each run of equal items, `end` not included."""
-    bounds = [number for number in range(1, len(items)) if items[number] != items[number - 1]]
-    return list(zip([0, *bounds], [*bounds, len(items)], strict=True)) if items else []

@@ -27,6 +27,8 @@ class Entry:
     kind: str = field(compare=False)
     code: str = field(compare=False)
     message: str = field(compare=False)
+    about: str = field(default="", compare=False)
+    """The peer that news of gossip is about."""
 
     @property
     def clock(self) -> str:
@@ -49,7 +51,7 @@ class Entry:
 def entry_of(data: Mapping[str, object]) -> Entry:
     """The data of an event `log` as an entry. Missing fields become empty (the level: "info"), and an invalid time
     becomes the beginning of 1970."""
-    node = data.get("node")
+    node, about = data.get("node"), data.get("about")
     try:
         at = datetime.fromisoformat(str(data.get("time")))
     except ValueError:
@@ -61,13 +63,9 @@ def entry_of(data: Mapping[str, object]) -> Entry:
         str(data.get("level") or "info"),
         str(data.get("kind") or ""),
         str(data.get("code") or ""),
-        _sentence(data.get("message")),
+        printable(str(data.get("message") or "")),
+        str(about[0]) if isinstance(about, list) and about else "",
     )
-
-
-def _sentence(message: object) -> str:
-    """The message as one line, with unprintable characters escaped."""
-    return printable(str(message or ""))
 
 
 class Journal:
@@ -94,7 +92,7 @@ class Journal:
     def say(self, at: datetime, message: str, level: str = "info") -> None:
         """Add a message from the TUI itself. `at` is in UTC. `level`: as in `Entry`."""
         self._said += 1
-        self.add(Entry(at, f"{LOCAL}-{self._said}", LOCAL, level, "view", "", _sentence(message)))
+        self.add(Entry(at, f"{LOCAL}-{self._said}", LOCAL, level, "view", "", printable(message)))
 
     def __len__(self) -> int:
         return len(self._entries)

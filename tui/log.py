@@ -132,9 +132,7 @@ class Log(Page):
     def _show_entry(self) -> None:
         """Show the entry under the cursor in full, below the table."""
         current = self.query_one(LogRows).current
-        text = Text()
-        for words, style in detail_words(current.entry if current is not None else None):
-            text.append(words, style=style)
+        text = Text.assemble(*detail_words(current.entry if current is not None else None))
         self.query_one("#entry", Static).update(text, layout=False)
 
     # --- following

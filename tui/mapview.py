@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
+from itertools import groupby
 from typing import ClassVar
 
 from rich.segment import Segment
@@ -19,6 +20,7 @@ from textual.message import Message
 from textual.strip import Strip
 from textual.widget import Widget
 
+from peer.status.partitions import UNAVAILABLE, class_of
 from tui.heatmap import (
     SPOTS,
     Fit,
@@ -26,14 +28,12 @@ from tui.heatmap import (
     colour_of,
     fit,
     next_trouble,
-    runs,
     shade,
     shares_of,
     sign_of,
     spots_of,
     worst_in,
 )
-from tui.partitions import RANK_UNKNOWN, UNAVAILABLE, class_of
 
 AXIS = 6
 """Columns for the number of the first partition of a row."""
@@ -79,16 +79,8 @@ class MapView(Widget, can_focus=True):
         Binding("full_stop", "step(1)", show=False),
     ]
 
-    @dataclass
     class Moved(Message):
         """The cursor has moved to another partition."""
-
-        map: MapView
-
-        @property
-        def control(self) -> MapView:
-            """The map that posted the message."""
-            return self.map
 
     def __init__(self, *, id: str | None = None) -> None:
         """Begin with an empty map, for a terminal with Unicode and colour."""
@@ -107,7 +99,7 @@ class MapView(Widget, can_focus=True):
     # --- what is shown
 
     def show(self, ranks: bytes, marks: Marks, *, dim: bool) -> None:
-        """Replace the contents; `ranks` has each partition's rank (`tui.partitions`). Draws nothing if they are the
+        """Replace the contents; `ranks` has each partition's rank (`peer.status.partitions`). Draws nothing if they are the
         same as before."""
         if ranks == self._ranks and marks == self._marks and dim == self._dim:
             return
@@ -156,7 +148,7 @@ class MapView(Widget, can_focus=True):
             return
         self._cursor, self.exact = max(0, min(partition, len(self._ranks) - 1)), exact
         self.refresh()
-        self.post_message(self.Moved(self))
+        self.post_message(self.Moved())
 
     def go_to_trouble(self) -> bool:
         """Put the cursor on the next partition whose health class is not FULL, wrapping around. Returns False if there
@@ -171,24 +163,15 @@ class MapView(Widget, can_focus=True):
     def on_resize(self) -> None:
         """Lay the map out again, and post `Moved`."""
         self.relay()
-        self.post_message(self.Moved(self))
-
-    def on_focus(self) -> None:
-        """Redraw, to show the cursor."""
-        self.refresh()
-
-    def on_blur(self) -> None:
-        """Redraw, to hide the cursor."""
-        self.refresh()
+        self.post_message(self.Moved())
 
     def render_line(self, y: int) -> Strip:
         """Draw line `y`: its label if there is room for labels, then its cells as half blocks or glyphs."""
         columns = self._blocks(y) if self.blocks else self._glyphs(y)
         surface = self.rich_style
         segments = [Segment(self._label(y), surface + Style(dim=True))] if self._axis else []
-        for first, behind in runs([style for _, style in columns]):
-            words = "".join(words for words, _ in columns[first:behind])
-            segments.append(Segment(words, surface + columns[first][1]))
+        for style, run in groupby(columns, key=lambda column: column[1]):
+            segments.append(Segment("".join(words for words, _ in run), surface + style))
         return Strip(segments).adjust_cell_length(self.size.width, surface)
 
     def _label(self, y: int) -> str:
@@ -274,8 +257,3 @@ class MapView(Widget, can_focus=True):
         cell = self.fit.cell_at(event.x - self._axis, event.y * (2 if self.blocks else 1))
         if event.x >= self._axis and cell is not None:
             self.go(self.fit.within(cell).start, exact=False)
-
-
-def rank_at(ranks: bytes, partition: int) -> int:
-    """The rank of a partition; that of an unknown one if there is no such partition."""
-    return ranks[partition] if 0 <= partition < len(ranks) else RANK_UNKNOWN

@@ -91,16 +91,8 @@ class Matrix(ScrollView, can_focus=True):
         Binding("end,G", "end(1)", show=False),
     ]
 
-    @dataclass
     class Moved(Message):
         """The cursor has moved to another cell."""
-
-        matrix: Matrix
-
-        @property
-        def control(self) -> Matrix:
-            """The matrix that posted the message."""
-            return self.matrix
 
     def __init__(self, *, id: str | None = None) -> None:
         """Begin with an empty matrix, for a terminal with Unicode."""
@@ -249,7 +241,7 @@ class Matrix(ScrollView, can_focus=True):
         if one["id"] == member:
             return ITSELF, "bright_black"
         look = LOOKS[belief(one, member) or "unknown"]
-        return look.glyph if self.unicode else look.plain, look.colour
+        return look.sign(self.unicode), look.colour
 
     # --- keys and mouse
 
@@ -277,14 +269,6 @@ class Matrix(ScrollView, can_focus=True):
             across = (event.x - self._side) // self._step + self.scroll_offset.x // self._step
             self._go(row, across if event.x >= self._side else self._at[1])
 
-    def on_focus(self) -> None:
-        """Redraw, to show the cursor."""
-        self.refresh()
-
-    def on_blur(self) -> None:
-        """Redraw, to hide the cursor."""
-        self.refresh()
-
     def _go(self, row: int, column: int) -> None:
         """Move the cursor, within the matrix, and scroll it into view. Posts `Moved` if it moved."""
         if self._shown is None or not self._shown.rows or not self._shown.columns:
@@ -295,7 +279,7 @@ class Matrix(ScrollView, can_focus=True):
         self._into_view(row, column)
         self.refresh()
         if moved:
-            self.post_message(self.Moved(self))
+            self.post_message(self.Moved())
 
     def _into_view(self, row: int, column: int) -> None:
         """Scroll so far that the cell is visible."""

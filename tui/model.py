@@ -9,8 +9,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Literal
 
+from peer.base.words import seconds_text, share_text
 from peer.status.standing import used_part
 from tui import reading
 
@@ -32,6 +34,9 @@ class Look:
     glyph: str
     plain: str
     colour: str
+
+    def sign(self, unicode: bool) -> str:
+        return self.glyph if unicode else self.plain
 
 
 COLOURS: Mapping[str, str] = {"fine": "green", "mind": "yellow", "act": "red"}
@@ -220,22 +225,8 @@ def size_words(count: int | None) -> str:
     return f"{scaled:.0f} {unit}" if scaled >= 9.95 else f"{scaled:.1f} {unit}"
 
 
-def age_words(seconds: float | None) -> str:
-    """A duration for a narrow column: 0.4 s, 12 s, 3 min, 5 h, 2 d. A negative one counts as 0; None gives a dash."""
-    if seconds is None:
-        return DASH
-    seconds = max(seconds, 0.0)
-    if seconds < 9.95:
-        return f"{seconds:.1f} s"
-    for limit, unit, divisor in ((119.5, "s", 1), (7170, "min", 60), (172_000, "h", 3600)):
-        if seconds < limit:
-            return f"{seconds / divisor:.0f} {unit}"
-    return f"{seconds / 86400:.0f} d"
-
-
-def share_words(share: float | None) -> str:
-    """A fraction as a percentage ("12.5 %" for 0.125); a dash for None."""
-    return DASH if share is None else f"{share * 100:.1f} %"
+age_words = partial(seconds_text, unknown=DASH)
+share_words = partial(share_text, unknown=DASH)
 
 
 def epoch_words(epoch: tuple[int, int] | None, kind: str = "final") -> str:

@@ -65,7 +65,7 @@ def by_machine(lines: Sequence[FoldedEntry], machine_of: Mapping[str, str]) -> l
     found: list[FoldedEntry] = []
     begun: dict[tuple[str, str], tuple[FoldedEntry, set[str]]] = {}
     for line in lines:
-        peer = line.entry.message.partition(" (")[0]
+        peer = line.entry.about
         code, machine = key = line.entry.code, machine_of.get(peer, "")
         first, peers = begun.get(key, (line, {peer}))
         if (

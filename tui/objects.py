@@ -22,7 +22,7 @@ from tui.listing import BUCKET_COLUMNS, DELIMITER, KEPT, OBJECT_COLUMNS, PAGE, I
 from tui.model import age_words
 from tui.objectwords import Line, deletion_words, object_lines, owner_lines
 from tui.page import Page
-from tui.rows import Rows
+from tui.rows import Rows, lines_text
 from tui.state import State
 
 if TYPE_CHECKING:
@@ -319,12 +319,9 @@ class Objects(Page):
 
     def _write_details(self, lines: Iterable[Line]) -> None:
         """Replace the text of the details pane, and keep it for `copied`."""
-        text = Text(overflow="fold")
-        for words, style in lines:
-            text.append("\n" if text else "")
-            text.append(words, style=style)
-        self._detail_text = text
-        self.query_one("#details-text", Static).update(text)
+        self._detail_text = lines_text(lines)
+        self._detail_text.overflow = "fold"
+        self.query_one("#details-text", Static).update(self._detail_text)
 
     def _close_details(self) -> None:
         """If details are open, hide them, cancel their loading, and focus the table unless an input has focus."""

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
+from tui import reading
 from tui.clean import clean, clean_name
 from tui.listing import local_words
 from tui.model import DASH, LOOKS, size_words
@@ -47,19 +47,15 @@ def deletion_words(size: int, versioning: str) -> str:
     return size_words(size) + _AFTER_DELETION.get(versioning, unknown)
 
 
-def owner_lines(lookup: Mapping[str, Any], *, unicode: bool) -> list[Line]:
+def owner_lines(lookup: object, *, unicode: bool) -> list[Line]:
     """The partition and the owners of an object's head, with their states, from the answer of a lookup. If reported,
     each line says whether the owner holds the newest head. Chunks are not considered."""
-    partition = lookup.get("partition")
-    lines = [(f"{'partition':<{LABEL}} {partition if isinstance(partition, int) else DASH}", "")]
-    owners = lookup.get("owners")
-    for owner in owners if isinstance(owners, list) else ():
-        if not isinstance(owner, Mapping):
-            continue
-        look = LOOKS.get(str(owner.get("state")), LOOKS["unknown"])
-        name = clean(str(owner.get("name") or owner.get("id") or DASH), unicode=unicode)
+    found = reading.lookup(lookup)
+    lines = [(f"{'partition':<{LABEL}} {found.get('partition', DASH)}", "")]
+    for owner in found["owners"]:
+        look = LOOKS.get(owner["state"], LOOKS["unknown"])
+        name = clean(owner["name"] or owner["id"] or DASH, unicode=unicode)
         held = owner.get("holds")
         holds = ", holds it" if held is True else ", does not hold it" if held is False else ""
-        glyph = look.glyph if unicode else look.plain
-        lines.append((f"{'owner':<{LABEL}} {glyph} {look.word} {name}{holds}", look.colour))
+        lines.append((f"{'owner':<{LABEL}} {look.sign(unicode)} {look.word} {name}{holds}", look.colour))
     return lines

@@ -90,9 +90,7 @@ class Overview(ActsOnPeers):
         self.query_one(RingView).show(state)
         self.query_one(Facts).show(state, unicode=self.unicode)
         if self.has_news:
-            peers = (
-                state.cluster.peers if state.cluster is not None and "machines" in state.cluster.told else ()
-            )
+            peers = state.peers if state.cluster is not None and "machines" in state.cluster.told else ()
             self.query_one(Newest).show(state.journal, {peer.name: peer.node["zone"] for peer in peers})
 
     def _peers(self, state: State) -> None:
@@ -104,7 +102,7 @@ class Overview(ActsOnPeers):
         fewer than RING_LEAST rows are left for it.
         """
         cluster = state.cluster
-        peers: Sequence[Peer] = cluster.peers if cluster is not None else ()
+        peers: Sequence[Peer] = state.peers
         body, rows = self.query_one("#body"), self.query_one("#overview-peers", Rows)
         height, wide = body.size.height, self.screen.has_class("-wide")
         # hundreds of peers must not hide what is above them
@@ -136,30 +134,23 @@ class Overview(ActsOnPeers):
         """Open the chosen peer's details, from which going back returns to the overview. For a machine, open the table
         of all peers."""
         message.stop()
-        if isinstance(row := message.rows.current, PeerRow):
-            await (
-                self.top.open_peer(row.peer.id, back_to=1)
-                if row.peer.kind == "peer"
-                else self.top.action_page(2)
-            )
+        if (peer := self.target) is not None:
+            await (self.top.open_peer(peer.id, back_to=1) if peer.kind == "peer" else self.top.action_page(2))
 
     def panel(self, lines: Lines) -> None:
         """Show these (heading, text) lines of `atoll dev` below the peers; hide the panel if there are none."""
         panel = self.query_one("#panel", Static)
         panel.set_class(bool(lines), "shown")
-        text = Text(overflow="fold")
-        for number, (heading, words) in enumerate(lines):
-            text.append("\n" if number else "")
-            text.append(f"{heading:<12} ", style="bold")
-            text.append(words)
-        panel.update(text)
+        rows = (Text.assemble((f"{heading:<12} ", "bold"), words) for heading, words in lines)
+        panel.update(Text("\n", overflow="fold").join(rows))
 
     def copied(self) -> str:
         """The text for the clipboard: verdict, answers, the first reasons (`reason_lines`), facts, peers and the last
         50 journal entries."""
         state = self.top.state
-        parts = [headline(state.cluster)] if state.cluster is not None else []
+        parts = []
         if state.cluster is not None:
+            parts.append(headline(state.cluster))
             parts += [
                 "{question} {answer}: {because}".format_map(one) for one in state.cluster.summary["answers"]
             ]

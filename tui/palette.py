@@ -7,8 +7,7 @@ from functools import partial
 from types import MappingProxyType
 from typing import cast
 
-from textual.command import CommandPalette, Hit, Hits, Provider
-from textual.theme import ThemeProvider
+from textual.command import Hit, Hits, Provider
 
 from tui import breaking
 from tui.acting import act
@@ -17,18 +16,6 @@ from tui.top import Top
 
 Command = tuple[str, str, Callable[[], object]]
 """(name, explanation, callback) of a command."""
-COMMANDS = "type to find a command"
-THEMES = "type to find a theme"
-
-
-def commands() -> CommandPalette:
-    """The palette with all commands."""
-    return CommandPalette(placeholder=COMMANDS)
-
-
-def themes() -> CommandPalette:
-    """The palette with only the themes."""
-    return CommandPalette(providers=[ThemeProvider], placeholder=THEMES)
 
 
 class PeerCommands(Provider):
@@ -46,18 +33,11 @@ class PeerCommands(Provider):
         UI can only open a peer."""
         top = cast("Top", self.app)
         matcher = self.matcher(query)
-        for peer in top.state.cluster.peers if top.state.cluster is not None else ():
-            found: list[Command] = [
-                (f"Open {peer.name}", "its page", partial(top.call_later, top.open_peer, peer.id))
-            ]
-            if not top.readonly:
-                found += [
-                    (title(action, peer), action.says, partial(act, top, action.name, peer))
-                    for action in ACTIONS.values()
-                ]
-            for words, says, does in found:
-                if (score := matcher.match(words)) > 0:
-                    yield Hit(score, matcher.highlight(words), does, help=says)
-        for words, says, does in breaking.commands(top, self._broken):
+        found: list[Command] = []
+        for peer in top.state.peers:
+            found.append((f"Open {peer.name}", "its page", partial(top.call_later, top.open_peer, peer.id)))
+            for action in () if top.readonly else ACTIONS.values():
+                found.append((title(action, peer), action.says, partial(act, top, action.name, peer)))
+        for words, says, does in (*found, *breaking.commands(top, self._broken)):
             if (score := matcher.match(words)) > 0:
                 yield Hit(score, matcher.highlight(words), does, help=says)

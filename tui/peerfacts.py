@@ -73,7 +73,10 @@ def page_of(
     lines += _workers(workers)
     if entries:
         lines += [Text(), Text("Journal", style="bold")]
-        lines += [_entry(entry) for entry in entries[-ENTRIES:]]
+        lines += [
+            Text.assemble((f"{one.clock} ", "bright_black"), (one.message, one.colour))
+            for one in entries[-ENTRIES:]
+        ]
     for name, value in fields.items():
         if name in FACTS or name in TITLES:
             continue
@@ -161,9 +164,7 @@ def _columns(facts: Sequence[Fact], width: int, label: int) -> list[Text]:
             line.append(name.ljust(label), style="bright_black")
             line.append(value)
         lines.append(line)
-    for name, value in long:
-        line = Text(f"{name.ljust(label)} ", style="bright_black")
-        lines.append(Text().append_text(line).append(value))
+    lines += [Text.assemble((f"{name.ljust(label)} ", "bright_black"), value) for name, value in long]
     return lines
 
 
@@ -186,9 +187,3 @@ def _workers(workers: Iterable[Worker]) -> list[Text]:
             line.append(f"  {clean(why)}", style="red")
         lines.append(line)
     return lines
-
-
-def _entry(entry: Entry) -> Text:
-    """A journal entry as a line: its time, then its message in its level's colour."""
-    text = Text(f"{entry.clock} ", style="bright_black")
-    return Text().append_text(text).append(entry.message, style=entry.colour)

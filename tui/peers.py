@@ -48,7 +48,7 @@ def peer_rows(top: Top, peers: Iterable[Peer]) -> list[PeerRow]:
 def _state(row: PeerRow) -> Cell:
     """The peer's state as glyph and word, in the state's colour."""
     look = row.peer.look
-    return f"{look.glyph if row.unicode else look.plain} {look.word}", look.colour
+    return f"{look.sign(row.unicode)} {look.word}", look.colour
 
 
 def _name(row: PeerRow) -> Cell:
@@ -82,11 +82,6 @@ def _behind(peer: Peer) -> str:
     return "yellow" if peer.behind else ""
 
 
-def _number(value: int | None) -> str:
-    """The value as text; a dash for None."""
-    return DASH if value is None else str(value)
-
-
 def _whole(peer: Peer) -> str:
     """Whether the peer counts as a copy in the verdict: "yes", "NO", or a dash if that is unknown."""
     return DASH if "whole" not in peer.node else "yes" if peer.node["whole"] else "NO"
@@ -112,7 +107,7 @@ PEER_COLUMNS: Sequence[Column[PeerRow]] = (
     Column("used/free", 16, 1, _plain(_used), right=True),
     Column("share", 6, 2, _plain(lambda peer: share_words(peer.node.get("share"))), right=True),
     Column("heard", 6, 1, _heard, right=True),
-    Column("inc", 3, 5, _plain(lambda peer: _number(peer.node.get("incarnation"))), right=True),
+    Column("inc", 3, 5, _plain(lambda peer: str(peer.node.get("incarnation", DASH))), right=True),
     Column("version", 7, 3, _plain(lambda peer: peer.node["version"] or DASH)),
     Column("whole", 5, 6, _plain(_whole, lambda peer: "" if peer.node.get("whole", True) else "yellow")),
     Column("epoch", 6, 7, _plain(lambda peer: epoch_words(numbers_of(peer.node["epoch"])), _behind), right=True),
@@ -182,13 +177,7 @@ def ordered(peers: Sequence[Peer], by: str, *, backwards: bool = False) -> list[
 
 def marked(by: str, *, backwards: bool, unicode: bool) -> list[Column[PeerRow]]:
     """The columns, with an arrow at the one that the table is sorted by."""
-    arrow = (
-        ("\N{UPWARDS ARROW}" if backwards else "\N{DOWNWARDS ARROW}")
-        if unicode
-        else "^"
-        if backwards
-        else "v"
-    )
+    arrow = ("\N{DOWNWARDS ARROW}\N{UPWARDS ARROW}" if unicode else "v^")[backwards]
     return [
         replace(column, title=f"{column.title}{arrow}"[-column.width :]) if column.title == by else column
         for column in PEER_COLUMNS
@@ -236,8 +225,9 @@ class Peers(ActsOnPeers):
         if self._opened:
             view.show(state)
             return
-        peers = state.cluster.peers if state.cluster is not None else ()
-        found = [peer for peer in peers if matches(self.filter, peer.name, peer.look.word, *_texts(peer))]
+        found = [
+            peer for peer in state.peers if matches(self.filter, peer.name, peer.look.word, *_texts(peer))
+        ]
         found, columns = ordered(found, self._by, backwards=self._backwards), self._columns
         plain = not self.filter and self._by == "peer" and not self._backwards
         if plain and state.cluster is not None and "machines" in state.cluster.told:
@@ -250,10 +240,8 @@ class Peers(ActsOnPeers):
     def target(self) -> Peer | None:
         """The peer that the keys of the actions apply to: the one whose page is open, else the one under the cursor.
         None if there is none."""
-        state = self.top.state
         if self._opened:
-            peers = state.cluster.peers if state.cluster is not None else ()
-            return next((peer for peer in peers if peer.id == self._opened), None)
+            return next((peer for peer in self.top.state.peers if peer.id == self._opened), None)
         current = self.query_one(Rows).current
         return current.peer if isinstance(current, PeerRow) else None
 

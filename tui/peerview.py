@@ -41,11 +41,6 @@ class PeerView(Container, TellsTroubles):
         """The application that this view belongs to."""
         return cast("Top", self.app)
 
-    @property
-    def peer_id(self) -> str:
-        """The peer that is shown; "" if none is."""
-        return self._peer_id
-
     def compose(self) -> ComposeResult:
         """Yield the title and, below it, the scrolling facts."""
         yield Static(id="peer-title")
@@ -66,8 +61,7 @@ class PeerView(Container, TellsTroubles):
         now = self._top.clock()
         if not self._asking and (self._asked_at is None or now - self._asked_at >= ASK_EVERY_S):
             self._ask(now)
-        peers = state.cluster.peers if state.cluster is not None else ()
-        peer = next((peer for peer in peers if peer.id == self._peer_id), None)
+        peer = next((peer for peer in state.peers if peer.id == self._peer_id), None)
         line = self.query_one("#peer-title", Static)
         line.update(self._title(peer, now), layout=bool(self._problem) != self._wordy)
         self._wordy = bool(self._problem)
@@ -102,8 +96,9 @@ class PeerView(Container, TellsTroubles):
             text.append("not a member any more" if self._fields else "not known", style="bold yellow")
         else:
             look = peer.look
-            glyph = look.glyph if self._top.unicode else look.plain
-            text.append(f"{glyph} {peer.name}  {look.word}", style=f"bold {look.colour}")
+            text.append(
+                f"{look.sign(self._top.unicode)} {peer.name}  {look.word}", style=f"bold {look.colour}"
+            )
         if self._answered_at is not None:
             text.append(f"  told {age_words(now - self._answered_at)} ago", style="bright_black")
         elif self._asking:
@@ -140,5 +135,5 @@ class PeerView(Container, TellsTroubles):
                 )
         finally:
             self._asking = False
-        if self.is_mounted and self.peer_id:
+        if self.is_mounted and self._peer_id:
             self._top.redraw_page()

@@ -6,11 +6,11 @@ from itertools import chain
 from textwrap import wrap
 from typing import TYPE_CHECKING
 
-from rich.text import Text
 from textual.widgets import Static
 
 from tui.clean import one_line
 from tui.model import colour_of
+from tui.rows import lines_text
 from tui.state import State
 
 if TYPE_CHECKING:
@@ -44,9 +44,7 @@ class Reasons(Static):
             as_many = len(lines) == len(self._lines)
             self._lines = lines
             self.display = bool(lines)
-            self.update(
-                Text("\n").join(Text(words, style=style) for words, style in lines), layout=not as_many
-            )
+            self.update(lines_text(lines), layout=not as_many)
 
 
 def reason_lines(state: State, width: int, *, unicode: bool, room: int = ROOM) -> list[Line]:

@@ -16,7 +16,7 @@ from tui import reading
 from tui.clean import one_line
 from tui.dialog import Ask, Confirm
 from tui.page import Page
-from tui.rows import Rows
+from tui.rows import Rows, lines_text
 from tui.state import State
 from tui.workercommands import VERBS, Verb, outcome, question, rate_problem, where
 from tui.workers import WORKER_COLUMNS, Line, detail_lines, lines_of, silent_words, summary
@@ -31,7 +31,7 @@ MEANING = (
 )
 
 
-class RepairPage(Page):
+class Repair(Page):
     """The workers, grouped. Above the table stands the sum over all, below it what the row under the cursor has no room
     for."""
 
@@ -63,9 +63,7 @@ class RepairPage(Page):
             return
         self._drawn = drawn
         self._repair = state.repair or self._repair
-        text = Text()
-        for words, style in summary(self._repair):
-            text.append(words, style=style)
+        text = Text.assemble(*summary(self._repair))
         if redundancy is not None and redundancy["message"]:
             text.append(
                 f"\n{one_line(redundancy['message'])}", style="green" if redundancy.get("whole") else "yellow"
@@ -85,11 +83,7 @@ class RepairPage(Page):
 
     def _show_detail(self) -> None:
         """Show `detail_lines` of the row under the cursor, below the table."""
-        text = Text()
-        for words, style in detail_lines(self.line):
-            text.append("\n" if text else "")
-            text.append(words, style=style)
-        self.query_one("#worker", Static).update(text, layout=False)
+        self.query_one("#worker", Static).update(lines_text(detail_lines(self.line)), layout=False)
 
     def on_rows_moved(self) -> None:
         """Show the details of the line that is now under the cursor."""

@@ -11,24 +11,14 @@ from textual.binding import Binding, BindingType
 from textual.containers import Container
 from textual.widgets import Static
 
+from peer.status.partitions import Ranking, agreed, counts_of
 from tui.clean import clean, clean_name
 from tui.found import FOUND_COLUMNS, rows_of, spots_of, summary
 from tui.lookup import Lookup
-from tui.mapview import MapView, Marks, rank_at
+from tui.mapview import MapView, Marks
 from tui.model import Peer, age_words
 from tui.page import Page
-from tui.partitions import (
-    Standing,
-    Table,
-    agreed,
-    counts_of,
-    pending_in,
-    ranks_of,
-    standing_of,
-    table_of,
-    with_pending,
-)
-from tui.ringwords import Progress, Under, about, epoch_note, legend, progress
+from tui.ringwords import about, epoch_note, legend, progress
 from tui.rows import Rows
 from tui.state import State
 
@@ -63,14 +53,12 @@ class Ring(Page):
         """Begin with no ring known, no peer selected and no key looked up."""
         super().__init__(id=id)
         self._lookup = Lookup(self, self.found_anew)
-        self._table: Table | None = None
+        self._ranking = Ranking()
         self._seen: tuple[object, ...] = ()
-        self._pending: frozenset[int] = frozenset()
-        self._standing: Standing | None = None
-        self._settled = self._ranks = b""
         self._peers: dict[str, Peer] = {}
         self._whose: str | None = None
         self._most_pending = 0
+        self._epoch: object = None
 
     def compose(self) -> ComposeResult:
         """Yield the legend, the progress bar, the map, the partition's description and the lookup's result."""
@@ -102,30 +90,19 @@ class Ring(Page):
         self._draw(state)
 
     def _learn(self, state: State) -> None:
-        """Take the peers, the table of owners and the pending partitions from the state. Rank the partitions again if
-        their inputs have changed. Also keep the peak number of pending partitions, for the progress bar."""
-        if state.cluster is not None:
-            self._peers = {peer.id: peer for peer in state.cluster.peers}
-        if state.ring is None or state.cluster is None:
-            return
-        table = table_of(state.ring, self._table)
-        pending = frozenset(pending_in(state.ring, table.partitions))
-        standing = standing_of(state.cluster)
-        if (table, standing) != (self._table, self._standing):
-            if self._table is None or table.epoch != self._table.epoch:
-                self._most_pending = 0
-            self._table, self._standing, self._settled = table, standing, ranks_of(table, standing)
-        elif pending == self._pending:
-            return
-        self._pending, self._ranks = pending, with_pending(self._settled, pending)
-        self._most_pending = max(self._most_pending, len(pending)) if pending else 0
+        """Take the peers and the ranks from the state. Keep the epoch's peak of pending partitions, for the progress
+        bar."""
+        self._peers, self._ranking = {peer.id: peer for peer in state.peers}, state.ranking()
+        epoch, pending = state.ring and state.ring["epoch"], len(self._ranking.pending)
+        self._most_pending = max(self._most_pending, pending) if pending and epoch == self._epoch else pending
+        self._epoch = epoch
 
     # --- drawing
 
     def _draw(self, state: State) -> None:
         """Draw all parts of the page, with the ranks that `_learn` computed last."""
         view = self.query_one(MapView)
-        view.show(self._ranks, self._marks(), dim=state.stale)
+        view.show(self._ranking.ranks, self._marks(), dim=state.stale)
         self._write("#ring-legend", self._legend(state, view))
         self._write("#ring-progress", self._progress(state))
         self._draw_about()
@@ -141,47 +118,46 @@ class Ring(Page):
 
     def _marks(self) -> Marks:
         """What to mark on the map: the partitions of the selected peer, or else the looked-up key."""
-        if self._whose is not None and self._table is not None:
-            return Marks(held=self._table.now.held.get(self._whose, ()))
+        if self._whose is not None and self._ranking.table is not None:
+            return Marks(held=self._ranking.table.now.held.get(self._whose, ()))
         found = self._lookup.found
         return Marks() if found is None else Marks(spots=spots_of(found))
 
     def _legend(self, state: State, view: MapView) -> Text:
         """The number of partitions in each class, how many the selected peer owns, and a note if the ring's epoch is
         not the cluster's. Until the ring is known, only a sentence that says so."""
-        if self._table is None or not self._ranks:
+        if (table := self._ranking.table) is None or not self._ranking.ranks or state.cluster is None:
             return Text("the ring is not known yet")
-        counts, fewer = agreed(counts_of(self._ranks), state.cluster)
+        counts, fewer = agreed(counts_of(self._ranking.ranks), state.cluster.told["partitions"])
         text = legend(counts, fewer, blocks=view.blocks)
         if self._whose is not None:
-            name = next((name for member, name in self._table.members if member == self._whose), "?")
-            held = len(self._table.now.held.get(self._whose, ()))
+            name = next((name for member, name in table.members if member == self._whose), "?")
+            held = len(table.now.held.get(self._whose, ()))
             name = clean(name, unicode=self.unicode)
             text.append(f"\n{name} owns {held:,} partitions: the darker, the more of a cell", style="bold")
-        if note := epoch_note(self._table, state.cluster.epoch if state.cluster is not None else None):
+        if note := epoch_note(table, state.cluster.epoch):
             text.append(f"\n{note}", style="yellow")
         return text
 
     def _progress(self, state: State) -> Text:
         """How far a change of the ring is, or the copying that goes on after one; empty if there is neither."""
-        if self._table is None or state.ring is None:
+        if (table := self._ranking.table) is None or state.ring is None:
             return Text()
-        joint = self._table.before is not None or self._table.kind == "joint"
-        if not joint and not self._pending:
+        joint = table.before is not None or table.epoch["kind"] == "joint"
+        if not joint and not self._ranking.pending:
             return Text()
-        reports_pending = "pending" in state.ring
-        total = max(len(self._table.changed), self._most_pending)
-        return progress(
-            Progress(total, len(self._pending) if reports_pending else None, joint), unicode=self.unicode
-        )
+        total = max(len(table.changed), self._most_pending)
+        pending = len(self._ranking.pending) if "pending" in state.ring else None
+        return progress(total, pending, joint=joint, unicode=self.unicode)
 
     def _draw_about(self) -> None:
         """Describe the partition under the cursor."""
         view = self.query_one(MapView)
-        if self._table is None or (partition := view.cursor) is None:
+        if (partition := view.cursor) is None or partition >= len(self._ranking.ranks):
             return
-        under = Under(partition, rank_at(self._ranks, partition), view.under, not view.exact)
-        text = about(self._table, under, self._pending, self._peers, unicode=self.unicode)
+        text = about(
+            self._ranking, partition, view.under, self._peers, worst=not view.exact, unicode=self.unicode
+        )
         lines = self.query_one("#ring-about", Static)
         if lines.content != text:
             lines.update(text, layout=False)
@@ -248,9 +224,9 @@ class Ring(Page):
     def action_whose(self, by: int) -> None:
         """Mark the partitions of the next peer (`by` 1) or the previous one (-1); between the last peer and the first
         mark none."""
-        if self._table is None:
+        if self._ranking.table is None:
             return
-        order: list[str | None] = [None, *(member for member, _ in self._table.members)]
+        order: list[str | None] = [None, *(member for member, _ in self._ranking.table.members)]
         at = order.index(self._whose) if self._whose in order else 0
         self._whose = order[(at + by) % len(order)]
         self.top.redraw_page()
@@ -258,7 +234,7 @@ class Ring(Page):
     def action_trouble(self) -> None:
         """Put the cursor on the next partition that the map does not show as full, wrapping around. If there is none,
         say so in the journal. Does nothing until the ring is known."""
-        if self._ranks and not self.query_one(MapView).go_to_trouble():
+        if self._ranking.ranks and not self.query_one(MapView).go_to_trouble():
             self.top.say("every partition has all its live replicas")
 
     def action_digits(self) -> None:

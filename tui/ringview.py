@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from itertools import pairwise
+from itertools import groupby, pairwise
 
 from rich.text import Text
 from textual.widget import Widget
 
+from peer.status.partitions import CLASSES, class_of
 from tui.circle import Arc, Drawing, draw, texture_of
 from tui.model import shares
-from tui.partitions import CLASSES, Table, class_of, pending_in, ranks_of, standing_of, table_of, with_pending
 from tui.state import State
 
 HEALTH_SLOTS = 240  # more than the circle has dots at any usual size
@@ -28,7 +28,6 @@ class RingView(Widget):
         self._middle: list[str] = []
         self._stale = False
         self._drawn: tuple[object, ...] = ()
-        self._table: Table | None = None
 
     def show(self, state: State) -> None:
         """Compute the arcs and the partitions' health, and draw. Does nothing unless a `cluster` or `ring` event has
@@ -37,8 +36,7 @@ class RingView(Widget):
         if drawn == self._drawn:
             return
         self._drawn, self._stale = drawn, state.stale
-        cluster, ring = state.cluster, state.ring
-        if cluster is not None:
+        if (cluster := state.cluster) is not None:
             self._arcs = [
                 Arc(
                     peer.label,
@@ -48,12 +46,7 @@ class RingView(Widget):
                 )
                 for peer, share in shares(cluster.peers)
             ]
-            self._health = []
-            if ring is not None:
-                table = self._table = table_of(ring, self._table)
-                ranks = ranks_of(table, standing_of(cluster))
-                pending = pending_in(ring, table.partitions)
-                self._health = health_around(with_pending(ranks, pending), HEALTH_SLOTS)
+            self._health = health_around(state.ranking().ranks, HEALTH_SLOTS) if state.ring else []
             serving = sum(
                 peer.node["state"] == "alive" and not peer.standing["down"] for peer in cluster.peers
             )
@@ -83,11 +76,6 @@ def drawing_text(drawing: Drawing, *, dim: bool) -> Text:
     for number, row in enumerate(drawing):
         if number:
             text.append("\n")
-        start = 0
-        for index in range(1, len(row) + 1):
-            if index == len(row) or row[index].colour != row[start].colour:
-                run = "".join(cell.char for cell in row[start:index])
-                style = " ".join(filter(None, ("dim" if dim else "", row[start].colour)))
-                text.append(run, style=style or None)
-                start = index
+        for colour, run in groupby(row, key=lambda cell: cell.colour):
+            text.append("".join(cell.char for cell in run), style=f"{'dim ' * dim}{colour}".strip() or None)
     return text

@@ -3,14 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
 
 from rich.text import Text
 
-from tui.clean import clean
-from tui.heatmap import COLOURS, SIGNS, colour_of
-from tui.model import LOOKS, Peer, epoch_words
-from tui.partitions import (
+from peer.status.partitions import (
     CLASSES,
     DEGRADED,
     FULL,
@@ -19,11 +15,14 @@ from tui.partitions import (
     UNAVAILABLE,
     UNKNOWN,
     Counts,
+    Ranking,
     Table,
     class_of,
-    hash_range,
     live_of,
 )
+from tui.clean import clean
+from tui.heatmap import COLOURS, SIGNS, colour_of
+from tui.model import LOOKS, Peer, epoch_words, numbers_of
 
 BAR = 24
 SHOWN_ALWAYS = (FULL, DEGRADED, UNAVAILABLE)
@@ -52,56 +51,36 @@ def legend(counts: Counts, fewer: int, *, blocks: bool) -> Text:
     return text
 
 
-@dataclass(frozen=True, slots=True)
-class Progress:
-    """A change of the ring (`joint`), or chunks that still move after one. `total` and `pending` count partitions;
-    `pending` is None if the peer does not report it."""
-
-    total: int
-    pending: int | None
-    joint: bool
-
-
-def progress(found: Progress, *, unicode: bool) -> Text:
-    """How far the change is, as a bar and in numbers. If `pending` is None, a sentence says instead that this is not
-    reported."""
-    if found.pending is None:
+def progress(total: int, pending: int | None, *, joint: bool, unicode: bool) -> Text:
+    """How far a change of the ring (`joint`) is, or the chunks that still move after one, as a bar and in numbers of
+    partitions. `pending` is None if the peer does not report it."""
+    if pending is None:
         return Text(
-            f"owners of {found.total:,} partitions change; the peer that answers does not report the progress",
+            f"owners of {total:,} partitions change; the peer that answers does not report the progress",
             style="yellow",
         )
-    done = max(0, found.total - found.pending)
-    full = BAR * done // found.total if found.total else BAR
+    done = max(0, total - pending)
+    full = BAR * done // total if total else BAR
     bar = ("█" * full + "░" * (BAR - full)) if unicode else f"[{'#' * full}{'.' * (BAR - full)}]"
     text = Text("moving ", style="bold")
     text.append(bar, style=COLOURS[MOVING])
-    text.append(f" {done:,} of {found.total:,} partitions have moved", style="not bold")
-    if found.joint and not found.pending:
+    text.append(f" {done:,} of {total:,} partitions have moved", style="not bold")
+    if joint and not pending:
         text.append("; the change is about to end", style="not bold")
     return text
 
 
-@dataclass(frozen=True, slots=True)
-class Under:
-    """The partition under the cursor, its rank, and the partitions of its cell. `worst`: it was chosen as the worst of
-    them."""
-
-    partition: int
-    rank: int
-    cell: range
-    worst: bool
-
-
 def about(
-    table: Table, under: Under, pending: Collection[int], peers: Mapping[str, Peer], *, unicode: bool
+    ranking: Ranking, partition: int, cell: range, peers: Mapping[str, Peer], *, worst: bool, unicode: bool
 ) -> Text:
     """Describe the partition under the cursor: its number, state, owners and range of hashes. Each owner is shown with
-    its state. While the owners change, the former ones are shown too. `pending`: the partitions that a new owner has
-    still to fetch. `peers`: by id."""
-    partition, rank = under.partition, under.rank
+    its state. While the owners change, the former ones are shown too. `worst`: it was chosen as the worst of its
+    `cell`. `peers`: by id."""
+    table, rank = ranking.table, ranking.ranks[partition]
+    assert table is not None
     text = Text(f"partition {partition:,}  ", style="bold")
     text.append(_state(rank, table), style=colour_of(rank))
-    if partition in pending:
+    if partition in ranking.pending:
         text.append("; a new owner has still to fetch it", style="not bold")
     elif class_of(rank) == MOVED:
         text.append("; its new owners have it, the change goes on", style="not bold")
@@ -115,14 +94,17 @@ def about(
     if holders := table.holders(partition):
         text.append("\nseats  ")
         text.append_text(_seats(holders, table.k, peers, unicode=unicode))
-    first, last = hash_range(partition, table.power)
+    first, last = hash_range(partition, (table.partitions - 1).bit_length())
     where = f"\nhash {first} to {last}"
-    if len(under.cell) > 1:
-        where += f", the worst of its cell, {under.cell.start:,} to {under.cell.stop - 1:,}"
-    text.append(
-        where if under.worst else where.replace("the worst of", "one of"), style="not bold bright_black"
-    )
-    return text
+    if len(cell) > 1:
+        where += f", {'the worst' if worst else 'one'} of its cell, {cell.start:,} to {cell.stop - 1:,}"
+    return text.append(where, style="not bold bright_black")
+
+
+def hash_range(partition: int, power: int) -> tuple[str, str]:
+    """The first and the last hash of a partition in a ring of 2**`power`, as their first 32 bits in hexadecimal."""
+    shift = max(0, 32 - power)
+    return f"{partition << shift:08x}", f"{((partition + 1) << shift) - 1:08x}"
 
 
 def _state(rank: int, table: Table) -> str:
@@ -143,7 +125,7 @@ def _seats(
         look = peer.look if peer is not None else LOOKS["unknown"]
         living += peer is not None and not peer.standing["down"]
         name = clean(holder[1], unicode=unicode) if holder else "vacant"
-        text.append(f"{index}{look.glyph if unicode else look.plain}{name} ", style=look.colour)
+        text.append(f"{index}{look.sign(unicode)}{name} ", style=look.colour)
     return text.append(f"({living} of {len(holders)} live, {k} needed)")
 
 
@@ -154,9 +136,7 @@ def _append_owners(
     for member, name in owners:
         peer = peers.get(member)
         look = peer.look if peer is not None else LOOKS["unknown"]
-        text.append(
-            f"{look.glyph if unicode else look.plain} {clean(name, unicode=unicode)} ", style=look.colour
-        )
+        text.append(f"{look.sign(unicode)} {clean(name, unicode=unicode)} ", style=look.colour)
         text.append(f"{look.word}", style="not bold")
         if peer is not None and not peer.standing["down"] and not peer.node.get("whole", True):
             text.append(" but no full copy", style="yellow")
@@ -168,6 +148,6 @@ def _append_owners(
 def epoch_note(table: Table, newest: tuple[int, int] | None) -> str:
     """A sentence if the table's epoch differs from the cluster's, `newest`; "" if they are equal or one is not
     known."""
-    if newest is None or table.epoch is None or table.epoch == newest:
+    if newest is None or (shown := numbers_of(table.epoch)) in (None, newest):
         return ""
-    return f"this is the ring of epoch {epoch_words(table.epoch)}; that of {epoch_words(newest)} is not known yet"
+    return f"this is the ring of epoch {epoch_words(shown)}; that of {epoch_words(newest)} is not known yet"

@@ -6,13 +6,14 @@ In a narrow terminal the least important columns are left out first. The cursor 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar, Generic, TypeVar
 
 from rich.cells import cell_len, set_cell_size
 from rich.segment import Segment
 from rich.style import Style
+from rich.text import Text
 from textual import events
 from textual.binding import Binding, BindingType
 from textual.geometry import Size
@@ -25,6 +26,11 @@ from tui.clean import clean
 T = TypeVar("T")
 Cell = tuple[str, str]
 """Words and their style ("" is the terminal's own)."""
+
+
+def lines_text(lines: Iterable[Cell]) -> Text:
+    """Each cell as a line."""
+    return Text("\n").join(Text.assemble(line) for line in lines)
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,27 +80,11 @@ class Rows(ScrollView, Generic[T], can_focus=True):
         Binding("enter", "choose", show=False),
     ]
 
-    @dataclass
     class Moved(Message):
         """The cursor has moved to another row."""
 
-        rows: Rows  # type: ignore[type-arg]
-
-        @property
-        def control(self) -> Rows:  # type: ignore[type-arg]
-            """The table that sent the message."""
-            return self.rows
-
-    @dataclass
     class Chosen(Message):
         """Enter, or a click on the row under the cursor."""
-
-        rows: Rows  # type: ignore[type-arg]
-
-        @property
-        def control(self) -> Rows:  # type: ignore[type-arg]
-            """The table that sent the message."""
-            return self.rows
 
     def __init__(
         self,
@@ -236,7 +226,7 @@ class Rows(ScrollView, Generic[T], can_focus=True):
     def action_choose(self) -> None:
         """Post `Chosen` if a row is under the cursor."""
         if self.current is not None:
-            self.post_message(self.Chosen(self))
+            self.post_message(self.Chosen())
 
     def on_click(self, event: events.Click) -> None:
         """Move the cursor to the clicked row; choose the row if the cursor was already there."""
@@ -246,14 +236,6 @@ class Rows(ScrollView, Generic[T], can_focus=True):
             self._go(number)
             if chosen:
                 self.action_choose()
-
-    def on_focus(self) -> None:
-        """Draw again, to show the cursor."""
-        self.refresh()
-
-    def on_blur(self) -> None:
-        """Draw again, to hide the cursor."""
-        self.refresh()
 
     def _go(self, number: int) -> None:
         """Move the cursor to the row with this index, or the nearest one, and scroll it into view. Posts `Moved` if it
@@ -267,4 +249,4 @@ class Rows(ScrollView, Generic[T], can_focus=True):
             self.scroll_to(y=number - seen + 1, animate=False, immediate=True)
         self.refresh()
         if moved:
-            self.post_message(self.Moved(self))
+            self.post_message(self.Moved())

@@ -15,9 +15,10 @@ from datetime import UTC, datetime
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
+from peer.status.partitions import Ranking
 from tui import reading
 from tui.journal import Journal, entry_of
-from tui.model import Cluster, cluster_of, refreshed
+from tui.model import Cluster, Peer, cluster_of, refreshed
 
 if TYPE_CHECKING:
     from peer.client import Event
@@ -57,6 +58,7 @@ class State:
         default_factory=lambda: {name: deque(maxlen=HISTORY) for name in RATES}
     )
     changed: dict[str, int] = field(default_factory=dict)
+    _ranking: Ranking = field(default_factory=Ranking)
     _overview: object = None  # the last event `cluster`, as it came
 
     @property
@@ -65,8 +67,18 @@ class State:
         return self.outage is not None or bool(self.refused)
 
     @property
+    def peers(self) -> tuple[Peer, ...]:
+        return self.cluster.peers if self.cluster is not None else ()
+
+    @property
     def _paused(self) -> bool:
         return self.repair is not None and any(one["state"] == "paused" for one in self.repair["workers"])
+
+    def ranking(self) -> Ranking:
+        """The partitions by the newest ring and peers; empty until both are known."""
+        if self.ring is not None and self.cluster is not None:
+            self._ranking.update(self.ring, self.cluster.told["nodes"])
+        return self._ranking
 
     def age_s(self, now: float) -> float | None:
         """Seconds since a peer last confirmed the data (VIEW-2); None if none has yet."""

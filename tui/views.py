@@ -91,7 +91,7 @@ class Views(Page):
         """The glyph and the word of each state, and the mark of a difference."""
         text = Text()
         for look in LOOKS.values():
-            text.append(f"{look.glyph if self.unicode else look.plain}", style=look.colour)
+            text.append(look.sign(self.unicode), style=look.colour)
             text.append(f" {look.word}  ")
         return text.append("! differs", style="bold yellow")
 

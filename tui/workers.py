@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from peer.base.words import counted, rate_text
 from peer.status.work import LOOKS, kind_of, left_s
 from tui.clean import printable
 from tui.model import DASH, Look, age_words, colour_of, size_words
@@ -108,7 +109,7 @@ def summary(repair: Workers) -> list[tuple[str, str]]:
     reports, kinds = repair["workers"], repair["kinds"]
     if not reports and not repair["failed"]:
         return [("the background workers are not known yet", "bright_black")]
-    parts = [(f"{_count(len(kinds), 'worker')} on {_count(peers_in(repair), 'peer')}:", "bold")]
+    parts = [(f"{counted(len(kinds), 'worker')} on {counted(peers_in(repair), 'peer')}:", "bold")]
     parts += [(f" {len(ones):,} {look.word}", look.colour) for look, ones in _by_look(reports)]
     queue, rate = total(kind["queue"] for kind in kinds), total(one.get("rate") for one in reports)
     ending = f", {_left_words(left_s(reports))}" if queue != 0 else ""
@@ -145,7 +146,7 @@ def silent_words(repair: Workers) -> str:
     names = printable(", ".join(one["node"] for one in silent[:SILENT_MOST]))
     more = len(silent) - SILENT_MOST
     also = f" and {more:,} more (below)" if more > 0 else ""
-    return f"Not known of {_count(len(silent), 'peer')} that did not answer: {names}{also}"
+    return f"Not known of {counted(len(silent), 'peer')} that did not answer: {names}{also}"
 
 
 def detail_lines(line: Line | None) -> list[tuple[str, str]]:
@@ -156,7 +157,7 @@ def detail_lines(line: Line | None) -> list[tuple[str, str]]:
     if (work := line.work) is None:
         return [(f"{line.peer}: {line.why}", "yellow")]
     done = total(one.get("done") for one in line.reports)
-    where = line.peer or _count(len(line.reports), "peer")
+    where = line.peer or counted(len(line.reports), "peer")
     lines = [(f"{line.worker} on {where}: {_many(done)} done since the start{_counters(line.reports)}", "")]
     for one in line.reports:
         if one["last_error"]:
@@ -181,9 +182,7 @@ def _counters(reports: Sequence[Worker]) -> str:
 
 def rate_words(rate: float | None) -> str:
     """A rate as text, such as "1,200/s" or "0.25/s"; a dash for None."""
-    if rate is None:
-        return DASH
-    return f"{rate:,.0f}/s" if rate >= 99.5 else f"{rate:.3g}/s"
+    return DASH if rate is None else f"{rate_text(rate)}/s"
 
 
 def limits(reports: Iterable[Worker]) -> str:
@@ -213,10 +212,9 @@ def _state(line: Line) -> Cell:
     """The state cell: the row's worst state. If only some of its peers are in that state, their number comes first: "2
     failing"."""
     look = look_of(work) if (work := line.work) else SILENT
-    glyph = look.glyph if line.unicode else look.plain
     same = sum(one["standing"]["word"] == look.word for one in line.reports)
     count = f"{same} " if 1 <= same < len(line.reports) else ""
-    return f"{glyph} {count}{look.word}", look.colour
+    return f"{look.sign(line.unicode)} {count}{look.word}", look.colour
 
 
 def _error(line: Line) -> Cell:
@@ -258,11 +256,6 @@ WORKER_COLUMNS: Sequence[Column[Line]] = (
 
 
 # --- words
-
-
-def _count(number: int, what: str) -> str:
-    """The number with its noun: "1 peer", "2 peers"."""
-    return f"{number:,} {what}{'' if number == 1 else 's'}"
 
 
 def _many(number: float | None) -> str:

@@ -12,6 +12,7 @@ coding           with a code: what may fail by the seats, usable space, and the 
 machines         the cluster by machine: how each is doing, and what to say and do about it
 disks            the disks of machines under `atoll serve`, and their faults
 answers          the cluster's state in words: four questions with answers, and what to do
+partitions       the class of each partition, for maps of the ring
 standing         how one peer is doing, in a word
 opinions         whether the peers agree on who is alive
 work             how the background workers are doing, and what holds them back

@@ -15,7 +15,7 @@ import pytest
 
 from peer.base.remedies import REMEDIES
 from peer.replication import messages
-from peer.status import disks
+from peer.status.standing import DISK_CODES
 from tests import ROOT
 from tests.support.documents import anchors, every_option, fences, health_codes, parse, prose
 from tools.clikit import exits
@@ -172,7 +172,7 @@ def test_documented_exit_codes_match_the_code() -> None:
 
 def test_every_health_code_is_explained() -> None:
     """Goal: troubleshoot.md has a meaning and a remedy for each code that a reason or warning of the verdict can have."""
-    codes = {*disks.CODES.values(), *(code for code in REMEDIES if code.startswith("backup_"))}
+    codes = {*DISK_CODES.values(), *(code for code in REMEDIES if code.startswith("backup_"))}
     for name in (
         "answers",
         "health",

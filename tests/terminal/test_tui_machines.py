@@ -23,7 +23,14 @@ def flat(app: TopApp) -> str:
 def death(name: str) -> Event:
     at = datetime(2026, 11, 21, tzinfo=UTC).isoformat()
     return Event(
-        "log", {"id": name, "time": at, "code": "peer_dead", "message": f"{name} (10.0.0.3:7402) is dead"}
+        "log",
+        {
+            "id": name,
+            "time": at,
+            "code": "peer_dead",
+            "about": [name],
+            "message": f"{name} (10.0.0.3:7402) is dead",
+        },
     )
 
 

@@ -18,13 +18,13 @@ from textual.widgets import Static
 
 from peer.client import Event
 from peer.errors import Invalid, NotFound, Unavailable
+from peer.status.partitions import CLASSES
 from tests.support.recordings import DATA
 from tests.support.tui_canned import JSON, PEERS, Clock, cluster, healthy_events, node, play, screen, tell
 from tui.app import TopApp
 from tui.found import FOUND_COLUMNS, FoundRow, rows_of, summary
 from tui.mapview import MapView
 from tui.model import cluster_of
-from tui.partitions import CLASSES
 from tui.reading import lookup as found_of
 from tui.ringwords import _append_owners
 from tui.rows import Rows
@@ -481,7 +481,7 @@ def test_an_unchanged_map_is_neither_computed_nor_drawn_again() -> None:
         await shown(app, pilot, "3")
         told, ring = nodes(300), wide_ring(65_536, 300)
         with (
-            mock.patch("tui.ring.ranks_of", side_effect=AssertionError),
+            mock.patch("peer.status.partitions.ranks_of", side_effect=AssertionError),
             mock.patch.object(MapView, "relay") as drawn,
         ):
             await tell(app, pilot, Event("cluster", told), Event("ring", ring), Event("requests", {}))

@@ -28,8 +28,7 @@ from ring.seats import first_seats
 from tests.support.ring_samples import POWER
 from tests.support.status_machines import SETTLED, Machines
 from tools.cli.cluster import text
-from tui import found, partitions, reading
-from tui.model import cluster_of
+from tui import found, reading
 
 SHAPES = [
     ((1, 1, 1), 3, "2+1"),
@@ -331,18 +330,6 @@ def test_the_journal_has_recoding_once_for_an_epoch() -> None:
         world.healing["m2-1"] = {"coding": SETTLED | {"copy_bytes": copy_bytes}}
         asyncio.run(journal.check())
     assert written == ["verdict_healthy", "recoding", "recoding_over"]
-
-
-def test_top_ranks_partitions_as_the_peer_does() -> None:
-    world = Machines(*[1] * 7, replicas=5, code="3+1")
-    world.dead = {"m2-1", "m3-1"}
-    cluster = cluster_of(world.told())
-    table = partitions.table_of(reading.ring(asyncio.run(world.view.ring())))
-    counts = partitions.counts_of(partitions.ranks_of(table, partitions.standing_of(cluster)))
-    assert counts["unavailable"] > 0
-    assert {"total": 256} | {key: counts[key] for key in ("full", "degraded", "unavailable")} == cluster.told[
-        "partitions"
-    ]
 
 
 def test_no_more_partitions_are_said_to_be_fetched_than_there_are() -> None:

@@ -8,23 +8,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.support.tui_canned import JSON, cluster, node, ring
-from tui import reading
-from tui.heatmap import (
-    CHUNK,
-    KEY,
-    Fit,
-    cells_of,
-    fit,
-    next_trouble,
-    runs,
-    shade,
-    shares_of,
-    spots_of,
-    worst_in,
-)
-from tui.model import cluster_of
-from tui.partitions import (
+from peer.status.partitions import (
     CLASSES,
     DEGRADED,
     FULL,
@@ -36,7 +20,6 @@ from tui.partitions import (
     agreed,
     class_of,
     counts_of,
-    hash_range,
     live_of,
     pending_in,
     ranks_of,
@@ -44,6 +27,22 @@ from tui.partitions import (
     table_of,
     with_pending,
 )
+from tests.support.tui_canned import JSON, cluster, node, ring
+from tui import reading
+from tui.heatmap import (
+    CHUNK,
+    KEY,
+    Fit,
+    cells_of,
+    fit,
+    next_trouble,
+    shade,
+    shares_of,
+    spots_of,
+    worst_in,
+)
+from tui.model import cluster_of
+from tui.ringwords import hash_range
 
 PLACES = st.integers(1, 260)
 
@@ -124,9 +123,9 @@ def test_suspected_peers_count_as_live_replicas_but_dead_or_incomplete_ones_do_n
         node(4, whole=False),
         node(5, "unknown", whole=True),
     ]
-    standing = standing_of(cluster_of(cluster(nodes=nodes)))
+    standing = standing_of(cluster_of(cluster(nodes=nodes)).told["nodes"])
     assert standing == Standing(ids(1, 2, 4), ids(1, 2))
-    assert standing_of(None) == Standing()
+    assert standing_of([]) == Standing()
     table = table_of(five([[0, 1, 3], [0, 1, 2], [2, 4, 0], [3, 4, 2]]))
     ranks = ranks_of(table, standing)
     assert [(CLASSES[class_of(rank)], live_of(rank)) for rank in ranks] == [
@@ -193,10 +192,10 @@ def test_the_legend_uses_the_counts_of_the_peer_if_they_are_worse_than_the_map()
 
     def told(total: int, full: int | None, unavailable: int) -> tuple[dict[str, int], int]:
         partitions = {"total": total, "full": full, "degraded": 0, "unavailable": unavailable}
-        return agreed(counts, cluster_of(cluster(partitions=partitions)))
+        return agreed(counts, cluster_of(cluster(partitions=partitions)).told["partitions"])
 
     assert told(16, 10, 1) == told(16, 15, 0) == told(16, None, 0) == (counts, 0)
-    assert told(99, 0, 99) == agreed(counts, None) == (counts, 0)
+    assert told(99, 0, 99) == agreed(counts, {}) == (counts, 0)
     assert told(16, 8, 4) == (dict(zip(CLASSES, (8, 1, 1, 2, 4, 0), strict=True)), 2)
     assert told(16, 0, 16) == (dict(zip(CLASSES, (0, 0, 0, 0, 16, 0), strict=True)), 10)
 
@@ -208,7 +207,6 @@ def test_cells_mark_the_share_of_a_peer_and_the_locations_of_a_key() -> None:
     assert [shade(share, 4, unicode=True) for share in range(5)] == ["·", "░", "▒", "▓", "█"]
     assert [shade(share, 1000, unicode=False) for share in (0, 1, 999, 1000)] == [".", "-", "+", "#"]
     assert spots_of({0: KEY, 1: CHUNK, 9: CHUNK, 99: KEY}, fitted) == {0: KEY, 2: CHUNK}
-    assert runs("aabccc") == [(0, 2), (2, 3), (3, 6)] and runs("") == []
 
 
 def test_hash_ranges_of_partitions_adjoin_and_end_at_the_highest_hash() -> None:

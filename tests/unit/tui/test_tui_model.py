@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from peer.status.partitions import CLASSES, pending_in, ranks_of, standing_of, table_of, with_pending
 from tests.support.tui_canned import JSON, cluster, degraded, node, ring
 from tui import reading
 from tui.circle import Arc, draw, texture_of
@@ -21,7 +22,6 @@ from tui.model import (
     shares,
     size_words,
 )
-from tui.partitions import CLASSES, pending_in, ranks_of, standing_of, table_of, with_pending
 from tui.peers import PEER_COLUMNS, PeerRow, _heard
 from tui.reasons import reason_lines
 from tui.ringview import health_around
@@ -128,7 +128,8 @@ def test_each_section_of_the_ring_has_the_state_of_its_worst_partition() -> None
     def around(table: dict[str, Any], slots: int, **changes: Any) -> list[str]:
         read = table_of(reading.ring(table))
         ranks = with_pending(
-            ranks_of(read, standing_of(cluster_of(cluster(**changes)))), pending_in(table, read.partitions)
+            ranks_of(read, standing_of(cluster_of(cluster(**changes)).told["nodes"])),
+            pending_in(table, read.partitions),
         )
         return health_around(ranks, slots)
 

@@ -1,8 +1,8 @@
 /** The buckets of all tenants, and the settings of one. */
 
-import { h, show } from "../core/dom.js";
+import { h, showFor } from "../core/dom.js";
 import { place, to } from "../core/route.js";
-import { derived, signal, untracked } from "../core/signal.js";
+import { derived, signal } from "../core/signal.js";
 import { bucketList } from "../buckets/list.js";
 import { oneBucket } from "../buckets/one.js";
 
@@ -19,8 +19,5 @@ function page(name) {
 
 export function buckets() {
   const name = derived(() => place.value[2] ?? "");
-  return show(h("div", { class: "page-part" }), () => {
-    const shown = name.value;
-    return untracked(() => page(shown));
-  });
+  return showFor(h("div", { class: "page-part" }), name, page);
 }

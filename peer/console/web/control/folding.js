@@ -58,7 +58,7 @@ export function folded(entries) {
 }
 
 /** By code, the words for several peers of one machine. @type {Record<string, string>} */
-const SEVERAL = {
+export const SEVERAL = {
   peer_suspect: "are suspect",
   peer_dead: "are dead",
   peer_left: "have stopped",

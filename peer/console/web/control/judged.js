@@ -1,5 +1,5 @@
-/** Reads the judgements in the peers' answers; the page makes none. If it has gone on at a peer of an older version, which
- * sends none, it shows the bare facts and calls nothing fine. Pure. */
+/** Reads the judgements in the peers' answers. If the page has gone on at a peer of an older version, which sends none, it
+ * shows the bare facts and calls nothing fine. The few rules that no answer has are those of `peer/status/standing.py`. Pure. */
 
 /** @typedef {Record<string, any>} Told */
 
@@ -12,6 +12,19 @@ export function standingOf(peer) {
 
 /** @param {Told} peer */
 export const isDown = (peer) => standingOf(peer).down;
+
+/** How much more a peer can take. An older one tells only its capacity. @param {Told} peer */
+export const freeOf = (peer) => peer.free_bytes ?? Math.max(0, peer.capacity_bytes - (peer.used_bytes ?? 0));
+
+/** How full a peer is, from 0 to 1. @param {Told} peer */
+export const usedPart = (peer) => (freeOf(peer) ? (peer.used_bytes ?? 0) / ((peer.used_bytes ?? 0) + freeOf(peer)) : 1);
+
+/** A chunk's fragments, without its empty seats while it is in another form. @param {Told} chunk @returns {Told[]} */
+export function fragmentsOf({ copies, fragments = [] }) {
+  const there = fragments.filter((/** @type {Told} */ one) => one.node?.holds);
+  const moves = there.length && there.every((/** @type {Told} */ one) => one.misplaced);
+  return moves || copies.some((/** @type {Told} */ one) => one.holds) ? there : fragments;
+}
 
 /** @param {Told} worker @returns {{word: string, look: string}} */
 export const workStanding = (worker) => worker.standing ?? { word: worker.state, look: "rest" };

@@ -38,8 +38,7 @@ export function log() {
     placeholder: "Find",
     oninput: choose(words),
   });
-  const end = shortcut("/", "Find in the log", () => find.focus());
-  ended(end);
+  ended(shortcut("/", "Find in the log", () => find.focus()));
   const row = (/** @type {{value: import("./folding.js").Folded}} */ one) => {
     const { at } = one.value;
     const today = new Date(at).toDateString() === new Date().toDateString();

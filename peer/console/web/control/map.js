@@ -1,6 +1,6 @@
 /** The page of the ring: its partitions as a map, the worst first, and how far a change is. */
 
-import { h, s, show } from "../core/dom.js";
+import { h, s, show, showFor } from "../core/dom.js";
 import { count, counted } from "../core/format.js";
 import { place, to } from "../core/route.js";
 import { derived, ended, signal, untracked } from "../core/signal.js";
@@ -11,19 +11,7 @@ import { giveUp, mayAct, setCode, setReplicas } from "./act.js";
 import { beliefs, inShort } from "./beliefs.js";
 import { coding } from "./coding.js";
 import { finder } from "./objects.js";
-import {
-  DEGRADED,
-  FULL,
-  missing,
-  MOVED,
-  moved,
-  MOVING,
-  outline,
-  ranked,
-  THIN,
-  UNAVAILABLE,
-  UNREADABLE,
-} from "./partitions.js";
+import { CLASSES, DEGRADED, FULL, missing, MOVED, moved, MOVING, outline, ranked, UNKNOWN } from "./partitions.js";
 import { standingOf } from "./judged.js";
 
 /** @typedef {Record<string, any>} Told */
@@ -35,21 +23,14 @@ const REASONS_MOST = 4;
 const EPOCHS_MOST = 12;
 
 /** The state of a run of partitions, in words. @param {Run} run @param {Told} ring */
-function words({ kind, live }, { replicas: copies, holders }) {
+function words({ kind, seats, live }, { replicas: copies, holders }) {
   if (kind === FULL) return holders ? "with all owners and holders" : "with all copies";
-  if (kind === THIN) return `with ${live} of ${holders[0].length} fragments`;
-  if (kind === UNREADABLE) return `unreadable, with ${live} of ${holders[0].length} fragments`;
   if (kind === MOVED) return "moved, waiting for the change to end";
   if (kind === MOVING) return "moving to new owners";
-  if (kind === DEGRADED) return `with ${live} of ${Math.max(copies, live)} copies`;
-  return kind === UNAVAILABLE
-    ? `out of reach, with ${live} of ${Math.max(copies, live)} copies`
-    : "with unknown owners";
+  if (kind === UNKNOWN) return "with unknown owners";
+  const left = seats ? `${live} of ${holders[0].length} fragments` : `${live} of ${Math.max(copies, live)} copies`;
+  return kind === DEGRADED ? `with ${left}` : `${seats ? "unreadable" : "out of reach"}, with ${left}`;
 }
-
-/** @param {Run} run */
-const lookOf = (run) =>
-  ["full", "moved", "moving", "degraded", "degraded", "unavailable", "unavailable", "unknown"][run.kind];
 
 /** @param {{value: Told | undefined}} ring @param {() => Told[]} nodes */
 function map(ring, nodes) {
@@ -110,7 +91,7 @@ function map(ring, nodes) {
     const runs = ranks.runs.map((run) => {
       const d = outline(start, start + run.count, across);
       start += run.count;
-      return s("path", { d, class: `cells ${lookOf(run)}` });
+      return s("path", { d, class: `cells ${CLASSES[run.kind]}` });
     });
     const lines = total <= GRID_MOST
       ? [
@@ -156,7 +137,7 @@ function map(ring, nodes) {
   );
   const legend = () => {
     return (found.value?.runs ?? []).map((run) =>
-      h("li", { class: lookOf(run) }, h("b", {}, count(run.count)), ` ${words(run, ring.value ?? {})}`)
+      h("li", { class: CLASSES[run.kind] }, h("b", {}, count(run.count)), ` ${words(run, ring.value ?? {})}`)
     );
   };
   return [
@@ -305,8 +286,5 @@ function ring() {
 /** The page of the ring, or the one that shows which peers consider each other alive. */
 export function ringPage() {
   const part = derived(() => place.value[2] ?? "");
-  return show(h("div", { class: "page-part" }), () => {
-    const wanted = part.value;
-    return untracked(() => (wanted === "beliefs" ? beliefs() : ring()));
-  });
+  return showFor(h("div", { class: "page-part" }), part, (wanted) => (wanted === "beliefs" ? beliefs() : ring()));
 }

@@ -1,6 +1,6 @@
 /** Where an object is stored: its head and its chunks, with their copies or fragments on peers. */
 
-import { h, show } from "../core/dom.js";
+import { h, show, showFor } from "../core/dom.js";
 import { count, counted, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { shortcut } from "../core/keys.js";
@@ -8,7 +8,7 @@ import { go, place, to } from "../core/route.js";
 import { derived, ended, signal, untracked } from "../core/signal.js";
 import { ask, at, query } from "../link/api.js";
 import { states } from "../link/events.js";
-import { standingOf } from "./judged.js";
+import { fragmentsOf, standingOf } from "./judged.js";
 import { ring } from "./ring.js";
 
 /** @typedef {Record<string, any>} Told */
@@ -32,8 +32,7 @@ export function finder(before = "") {
     const [bucket, ...key] = input.value.trim().split("/");
     if (bucket) go("~control", "objects", bucket, ...key);
   };
-  const end = shortcut("/", "Find an object", () => input.focus());
-  ended(end);
+  ended(shortcut("/", "Find an object", () => input.focus()));
   return h("form", { class: "finder", role: "search", onsubmit: find }, input, h("button", {}, icon("search"), "Find"));
 }
 
@@ -71,11 +70,6 @@ function named({ k, index, misplaced }) {
   const name = index < k ? `data ${index + 1}` : `parity ${index - k + 1}`;
   return misplaced ? `${name}, to be moved or recoded` : name;
 }
-
-/** The fragments to show: while a chunk has all its copies, its empty seats are no fault.
- * @param {Told} chunk @returns {Told[]} */
-const fragmentsOf = ({ copies, fragments = [], standing }) =>
-  fragments.filter((/** @type {Told} */ one) => one.node?.holds || !copies.length || standing.look !== "fine");
 
 /** @param {string} title @param {string} more @param {Told} chunk */
 function row(title, more, chunk) {
@@ -165,10 +159,8 @@ function way(bucket, key) {
     ];
   };
   const owners = derived(() => (found.value?.owners ?? []).map((/** @type {Told} */ one) => one.id).join());
-  const drawn = () => {
-    const lit = new Set(owners.value.split(","));
-    return untracked(() => ring(states.value.cluster?.nodes ?? [], 0, signal(""), lit));
-  };
+  const drawn = (/** @type {string} */ ids) =>
+    ring(states.value.cluster?.nodes ?? [], 0, signal(""), new Set(ids.split(",")));
   const toggle = (/** @type {Event} */ event) => {
     only.value = /** @type {HTMLInputElement} */ (event.target).checked;
   };
@@ -186,7 +178,7 @@ function way(bucket, key) {
       "div",
       { class: "way-part" },
       show(h("div", {}), rows),
-      show(h("div", { class: "map", "aria-hidden": "true" }), drawn),
+      showFor(h("div", { class: "map", "aria-hidden": "true" }), owners, drawn),
     ),
     h(
       "button",
@@ -247,24 +239,22 @@ function choices(bucket, prefix) {
 
 export function objects() {
   const wanted = derived(() => JSON.stringify(place.value.slice(2)));
-  return show(h("section", { class: "page-part" }), () => {
-    const [bucket, ...parts] = JSON.parse(wanted.value);
+  return showFor(h("section", { class: "page-part" }), wanted, (path) => {
+    const [bucket, ...parts] = JSON.parse(path);
     const key = parts.join("/");
-    return untracked(() => {
-      if (!bucket) {
-        return [
-          h("h1", {}, "Objects"),
-          h("p", { class: "soft" }, "Which peers have the bytes of a file, and whether a copy is missing."),
-          finder(),
-          choices("", ""),
-        ];
-      }
-      const is_object = key && !key.endsWith("/");
+    if (!bucket) {
       return [
-        h("h1", {}, key.split("/").filter(Boolean).pop() || bucket),
-        finder([bucket, key].filter(Boolean).join("/")),
-        ...(is_object ? way(bucket, key) : [choices(bucket, key)]),
+        h("h1", {}, "Objects"),
+        h("p", { class: "soft" }, "Which peers have the bytes of a file, and whether a copy is missing."),
+        finder(),
+        choices("", ""),
       ];
-    });
+    }
+    const is_object = key && !key.endsWith("/");
+    return [
+      h("h1", {}, key.split("/").filter(Boolean).pop() || bucket),
+      finder([bucket, key].filter(Boolean).join("/")),
+      ...(is_object ? way(bucket, key) : [choices(bucket, key)]),
+    ];
   });
 }

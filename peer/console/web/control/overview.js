@@ -2,11 +2,11 @@
  * newest events. */
 
 import { now } from "../core/clock.js";
-import { h, show } from "../core/dom.js";
+import { h, show, showFor } from "../core/dom.js";
 import { each } from "../core/each.js";
 import { exactly, time } from "../core/format.js";
 import { to } from "../core/route.js";
-import { derived, signal, untracked } from "../core/signal.js";
+import { derived, signal } from "../core/signal.js";
 import { heardAt, journal, paused, states } from "../link/events.js";
 import { fail } from "../ui/toast.js";
 import { mayAct, remove } from "./act.js";
@@ -175,17 +175,17 @@ export function overview() {
     }));
     return cluster ? JSON.stringify([peers, cluster.partitions]) : "";
   });
-  const map = () => {
-    if (!drawn.value) return "";
-    const [peers, { total, full }] = JSON.parse(drawn.value);
-    return untracked(() => ring(peers, total ? 1 - full / total : 0, lit));
+  const map = (/** @type {string} */ json) => {
+    if (!json) return "";
+    const [peers, { total, full }] = JSON.parse(json);
+    return ring(peers, total ? 1 - full / total : 0, lit);
   };
   return [
     verdict(),
     h(
       "div",
       { class: () => (isOld() ? "rooms old" : "rooms") },
-      show(h("section", { class: "map", "aria-label": "Ring" }), map),
+      showFor(h("section", { class: "map", "aria-label": "Ring" }), drawn, map),
       h("section", { class: "peers", "aria-label": "Peers" }, peerTable(lit)),
       requests(),
       happened(),

@@ -1,4 +1,4 @@
-/** Ranks the partitions of the ring by the state of their copies. Pure.
+/** Ranks the partitions of the ring by the state of their copies, as `peer/status/partitions.py` does. Pure.
  *
  * A partition is never shown better than it is: during a change of the ring the worse of its two sets of owners
  * counts, and a copy counts only if its peer is not down, and is not reported to lack anything. */
@@ -7,19 +7,20 @@ import { isDown } from "./judged.js";
 
 /** @typedef {Record<string, any>} Told */
 /** Classes of partitions, the worst last. In MOVED and MOVING no copy is missing. A new owner must still fetch a MOVING
- * partition. A MOVED one waits for the end of the change. THIN and UNREADABLE are DEGRADED and UNAVAILABLE for
- * fragments. */
-export const [FULL, MOVED, MOVING, DEGRADED, THIN, UNAVAILABLE, UNREADABLE, UNKNOWN] =
-  /** @type {const} */ ([0, 1, 2, 3, 4, 5, 6, 7]);
+ * partition. A MOVED one waits for the end of the change. */
+export const CLASSES = ["full", "moved", "moving", "degraded", "unavailable", "unknown"];
+export const [FULL, MOVED, MOVING, DEGRADED, UNAVAILABLE, UNKNOWN] = /** @type {const} */ ([0, 1, 2, 3, 4, 5]);
 const LIVE_MOST = 31;
+const OF_SEATS = 32;
+const RANKS = 64 * CLASSES.length;
 
-/** Partitions with the same state, which lie side by side on the map.
- * @typedef {{kind: number, live: number, count: number}} Run */
+/** Partitions with the same state, which lie side by side on the map. `seats`: `live` counts fragments, not copies.
+ * @typedef {{kind: number, seats: boolean, live: number, count: number}} Run */
 /** `order`: the numbers of all partitions, the worst first. @typedef {{order: Uint32Array, runs: Run[]}} Ranked */
 
-/** The rank of a partition in one byte; the greater, the worse. It consists of the class, and of how few copies live.
+/** The rank of a partition; the greater, the worse. It consists of the class, and of how few copies live.
  * @param {number} kind @param {number} live */
-const rank = (kind, live) => (kind << 5) | (LIVE_MOST - Math.min(live, LIVE_MOST));
+const rank = (kind, live) => (kind << 6) | (LIVE_MOST - Math.min(live, LIVE_MOST));
 
 /** The rank of a partition by one set of owners. Without a majority of living owners it is UNAVAILABLE.
  * @param {number[]} owners @param {boolean[]} whole @param {boolean[]} votes */
@@ -39,8 +40,13 @@ function rankOf(owners, whole, votes) {
 function rankOfSeats(holders, k, whole, votes) {
   const among = (/** @type {boolean[]} */ marks) => holders.filter((one) => one !== null && marks[one]).length;
   const live = among(whole);
-  return live === holders.length ? 0 : rank(among(votes) < k ? UNREADABLE : THIN, live);
+  return live === holders.length ? 0 : rank(among(votes) < k ? UNAVAILABLE : DEGRADED, live) | OF_SEATS;
 }
+
+/** Whether a change of the ring gives a partition other owners, or more.
+ * @param {number[] | undefined} before @param {number[]} owners */
+const differ = (before, owners) =>
+  before !== undefined && (before.length !== owners.length || before.some((owner) => !owners.includes(owner)));
 
 /** Returns a function that tells whether a bitmap contains a partition.
  * @param {string | undefined} bitmap In base64; partition p is bit p & 7 of byte p >> 3. */
@@ -61,13 +67,13 @@ export function ranked(ring, nodes) {
   const is_pending = pendingIn(ring.pending);
   const total = ring.owners.length;
   const k = parseInt(ring.code ?? "0");
-  const ranks = new Uint8Array(total);
-  const counts = new Uint32Array(256);
+  const ranks = new Uint16Array(total);
+  const counts = new Uint32Array(RANKS);
   for (let at = 0; at < total; at += 1) {
     const owners = /** @type {number[]} */ (ring.owners[at]);
     let found = rankOf(owners, whole, votes);
     const before = ring.before?.[at];
-    if (before && before.some((/** @type {number} */ owner) => !owners.includes(owner))) {
+    if (differ(before, owners)) {
       found = Math.max(found, rankOf(before, whole, votes), rank(MOVED, owners.length));
     }
     if (is_pending(at)) found = Math.max(found, rank(MOVING, owners.length));
@@ -79,17 +85,17 @@ export function ranked(ring, nodes) {
 }
 
 /** Sorts the partitions by their ranks. `counts` has how many partitions have each rank.
- * @param {Uint8Array} ranks @param {Uint32Array} counts @returns {Ranked} */
+ * @param {Uint16Array} ranks @param {Uint32Array} counts @returns {Ranked} */
 function inOrder(ranks, counts) {
-  const starts = new Uint32Array(256);
+  const starts = new Uint32Array(RANKS);
   /** @type {Run[]} */
   const runs = [];
   let start = 0;
-  for (let found = 255; found >= 0; found -= 1) {
+  for (let found = RANKS - 1; found >= 0; found -= 1) {
     starts[found] = start;
     const count = counts[found] ?? 0;
     start += count;
-    if (count) runs.push({ kind: found >> 5, live: LIVE_MOST - (found & 31), count });
+    if (count) runs.push({ kind: found >> 6, seats: Boolean(found & OF_SEATS), live: LIVE_MOST - (found & 31), count });
   }
   const order = new Uint32Array(ranks.length);
   ranks.forEach((found, partition) => {
@@ -107,10 +113,9 @@ export function moved(ring) {
   const is_pending = pendingIn(ring.pending);
   let [all, left] = [0, 0];
   ring.owners.forEach((/** @type {number[]} */ owners, /** @type {number} */ at) => {
-    const before = ring.before?.[at];
     const waits = is_pending(at);
     if (waits) left += 1;
-    if (waits || before?.some((/** @type {number} */ owner) => !owners.includes(owner))) all += 1;
+    if (waits || differ(ring.before?.[at], owners)) all += 1;
   });
   return { all, done: all - left };
 }

@@ -1,16 +1,4 @@
-import {
-  DEGRADED,
-  FULL,
-  missing,
-  MOVED,
-  moved,
-  MOVING,
-  outline,
-  ranked,
-  THIN,
-  UNAVAILABLE,
-  UNREADABLE,
-} from "./partitions.js";
+import { DEGRADED, FULL, missing, MOVED, moved, MOVING, outline, ranked, UNAVAILABLE } from "./partitions.js";
 
 /** @param {unknown} seen @param {unknown} wanted */
 function same(seen, wanted) {
@@ -26,12 +14,22 @@ const nodes = (states = {}) =>
 const owners = [[0, 1, 2], [1, 2, 3], [2, 3, 0], [3, 0, 1]];
 
 Deno.test("the worst partitions come first, and no copy of a dead peer counts", () => {
-  same(ranked({ members, owners }, nodes()).runs, [{ kind: FULL, live: 3, count: 4 }]);
+  same(ranked({ members, owners }, nodes()).runs, [{ kind: FULL, seats: false, live: 3, count: 4 }]);
   const one = ranked({ members, owners }, nodes({ a: "dead" }));
-  same(one.runs, [{ kind: DEGRADED, live: 2, count: 3 }, { kind: FULL, live: 3, count: 1 }]);
+  same(one.runs, [{ kind: DEGRADED, seats: false, live: 2, count: 3 }, {
+    kind: FULL,
+    seats: false,
+    live: 3,
+    count: 1,
+  }]);
   same([...one.order], [0, 2, 3, 1]);
   const two = ranked({ members, owners }, nodes({ a: "dead", b: "dead" }));
-  same(two.runs, [{ kind: UNAVAILABLE, live: 1, count: 2 }, { kind: DEGRADED, live: 2, count: 2 }]);
+  same(two.runs, [{ kind: UNAVAILABLE, seats: false, live: 1, count: 2 }, {
+    kind: DEGRADED,
+    seats: false,
+    live: 2,
+    count: 2,
+  }]);
   same(missing({ members, owners }, nodes({ b: "dead" })).map((/** @type {any} */ one) => [one.peer.id, one.count]), [[
     "b",
     3,
@@ -44,14 +42,25 @@ Deno.test("during a ring change the worse of old and new owners counts, and move
   same(ranked(ring, nodes()).runs.map((one) => [one.kind, one.count]), [[MOVING, 1], [MOVED, 1], [FULL, 2]]);
   same(moved(ring), { all: 2, done: 1 });
   same(moved({ members, owners }), null);
+  same(moved({ ...ring, before: owners.map((row) => row.slice(0, 2)) }), { all: 4, done: 3 });
   same(ranked(ring, nodes({ c: "dead" })).runs.map((one) => [one.kind, one.count]), [[DEGRADED, 4]]);
 });
 
 Deno.test("under a code a partition also needs its holders, and a vacant seat counts as a dead one", () => {
   const ring = { members, owners, code: "3+1", holders: owners.map((_, at) => [0, 1, 2, at ? 3 : null]) };
-  same(ranked(ring, nodes()).runs, [{ kind: THIN, live: 3, count: 1 }, { kind: FULL, live: 3, count: 3 }]);
+  same(ranked(ring, nodes()).runs, [{ kind: DEGRADED, seats: true, live: 3, count: 1 }, {
+    kind: FULL,
+    seats: false,
+    live: 3,
+    count: 3,
+  }]);
   const dead = nodes({ a: "dead" });
-  same(ranked(ring, dead).runs, [{ kind: UNREADABLE, live: 2, count: 1 }, { kind: THIN, live: 3, count: 3 }]);
+  same(ranked(ring, dead).runs, [{ kind: UNAVAILABLE, seats: true, live: 2, count: 1 }, {
+    kind: DEGRADED,
+    seats: true,
+    live: 3,
+    count: 3,
+  }]);
   same(missing(ring, dead)[0].count, 4);
 });
 

@@ -1,6 +1,6 @@
 /** The page of one peer: its state, and all that is known of it. */
 
-import { h, show } from "../core/dom.js";
+import { h, show, showFor } from "../core/dom.js";
 import { each } from "../core/each.js";
 import { count, duration, exactly, size, time } from "../core/format.js";
 import { to } from "../core/route.js";
@@ -87,7 +87,7 @@ function inFull(peer) {
         h(
           "p",
           { class: "soft" },
-          show(h("span", {}), () => (state.value ? untracked(() => stateWord(peer.value)) : "")),
+          showFor(h("span", {}), state, () => stateWord(peer.value)),
           () => (peer.value.self ? ", serves you" : `, heard ${heardOf(peer.value)}`),
           () => (told.value?.process && !told.value.silent ? `, up ${duration(told.value.process.uptime_s)}` : ""),
           () => `, version ${peer.value.version ?? "not known"}`,
@@ -95,7 +95,7 @@ function inFull(peer) {
       ),
       show(h("div", { class: "acts" }), () => (mayAct() ? actions(peer, ring.value) : "")),
     ),
-    show(h("div", {}), () => (down.value ? untracked(() => comeBack(peer.value, told)) : "")),
+    showFor(h("div", {}), down, (is) => (is ? comeBack(peer.value, told) : "")),
     h(
       "div",
       { class: "cards" },

@@ -1,7 +1,7 @@
 /** The table of peers, by machine if the cluster is judged so. Keys drain, take back and remove the one that is pointed at. */
 
 import { addCommands } from "../core/commands.js";
-import { h, show } from "../core/dom.js";
+import { h, show, showFor } from "../core/dom.js";
 import { each } from "../core/each.js";
 import { count, counted, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
@@ -12,11 +12,11 @@ import { states } from "../link/events.js";
 import { copyable } from "../ui/dialog.js";
 import { fail } from "../ui/toast.js";
 import { drain, mayAct, remove, undrain } from "./act.js";
-import { isDown, standingOf } from "./judged.js";
+import { isDown, standingOf, usedPart } from "./judged.js";
 import { addButton, dev } from "./lab.js";
 import { disksOf, grouped, whole } from "./machines.js";
 import { onePeer } from "./peer.js";
-import { advice, everybody, heardOf, stateWord, usedBar, usedPart } from "./standing.js";
+import { advice, everybody, heardOf, stateWord, usedBar } from "./standing.js";
 
 /** @typedef {Record<string, any>} Peer */
 /** @typedef {{value: Peer}} Live */
@@ -48,7 +48,7 @@ const requests = (peer) => (peer.all === null || peer.all === undefined ? "none"
 /** The state of a peer. Its element is made again only when the state changes. @param {Live} peer */
 function stateCell(peer) {
   const state = derived(() => JSON.stringify(standingOf(peer.value)));
-  return show(h("span", {}), () => (state.value ? untracked(() => stateWord(peer.value)) : ""));
+  return showFor(h("span", {}), state, () => stateWord(peer.value));
 }
 
 /** @type {Column[]} */
@@ -152,10 +152,7 @@ export function peerTable(lit) {
   return h(
     "div",
     {},
-    show(h("div", {}), () => {
-      const by = by_machine.value;
-      return untracked(() => build(by));
-    }),
+    showFor(h("div", {}), by_machine, build),
     h(
       "p",
       { class: "rest", hidden: () => rest() <= 0 },
@@ -249,14 +246,10 @@ function allPeers() {
     if (peer && mayAct()) run(peer).catch(fail);
   };
   keys(pointed);
-  const ends = shortcut("/", "Find peers", () => find.focus());
-  ended(ends);
+  ended(shortcut("/", "Find peers", () => find.focus()));
   return [
     h("header", { class: "heading" }, h("div", {}, h("h1", {}, "Peers"), h("p", { class: "soft" }, summed)), find),
-    show(h("div", {}), () => {
-      const by = by_machine.value;
-      return untracked(() => table(FULL, shown, lit, head, by));
-    }),
+    showFor(h("div", {}), by_machine, (by) => table(FULL, shown, lit, head, by)),
     h("p", { class: "soft", hidden: () => !words.value || shown().length > 0 }, "No peer matches."),
     more(),
   ];
@@ -265,14 +258,9 @@ function allPeers() {
 /** Keys that change a peer, until the page closes. `on` chooses the peer.
  * @param {(run: (peer: Peer) => Promise<unknown>) => () => void} on */
 function keys(on) {
-  const ends = [
-    shortcut("x", "Remove what is pointed at", on(remove)),
-    shortcut("u", "Take back what is pointed at", on(undrain)),
-    shortcut("d", "Drain the peer or machine that is pointed at", on(drain)),
-  ];
-  ended(() => {
-    for (const end of ends) end();
-  });
+  ended(shortcut("x", "Remove what is pointed at", on(remove)));
+  ended(shortcut("u", "Take back what is pointed at", on(undrain)));
+  ended(shortcut("d", "Drain the peer or machine that is pointed at", on(drain)));
 }
 
 /** How to add a peer. In a cluster of `atoll dev` a button does it. */

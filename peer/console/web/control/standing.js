@@ -5,7 +5,7 @@ import { duration, size, time } from "../core/format.js";
 import { derived, effect } from "../core/signal.js";
 import { states } from "../link/events.js";
 import { sentence } from "./folding.js";
-import { standingOf } from "./judged.js";
+import { freeOf, standingOf, usedPart } from "./judged.js";
 
 /** @typedef {Record<string, any>} Peer */
 
@@ -61,12 +61,6 @@ export function everybody() {
 
 /** The last known usage of each peer. @type {Map<string, {used_bytes: number, free_bytes: number, seen_ms: number}>} */
 const last_used = new Map();
-
-/** How much more a peer can take. An older one tells only its capacity. @param {Peer} peer */
-export const freeOf = (peer) => peer.free_bytes ?? Math.max(0, peer.capacity_bytes - (peer.used_bytes ?? 0));
-
-/** How full a peer is, from 0 to 1. @param {Peer} peer */
-export const usedPart = (peer) => (freeOf(peer) ? (peer.used_bytes ?? 0) / ((peer.used_bytes ?? 0) + freeOf(peer)) : 1);
 
 /** The used space as a bar, and in words. @param {() => Peer} peer */
 export function usedBar(peer) {

@@ -74,8 +74,7 @@ export function searchField(bucket, title, text = "") {
       },
     })
   );
-  const end = shortcut("/", "Find", () => input.focus());
-  ended(end);
+  ended(shortcut("/", "Find", () => input.focus()));
   if (text) {
     queueMicrotask(() => {
       if (document.activeElement !== document.body) return;

@@ -1,9 +1,8 @@
 /** Recent: the newest files of all drives. */
 
-import { h, show } from "../core/dom.js";
+import { h, showFor } from "../core/dom.js";
 import { exactly, size, when } from "../core/format.js";
 import { icon } from "../core/icons.js";
-import { untracked } from "../core/signal.js";
 import { drives } from "./drives.js";
 import { entryOf, everything } from "./listing.js";
 import { marks } from "./marks.js";
@@ -52,9 +51,6 @@ export function recent() {
     { class: "table-page" },
     state,
     h("p", { class: "none soft", hidden: () => busy.value || Boolean(found.value?.length) }, "Nothing is stored yet."),
-    show(h("ul", { class: "listing" }), () => {
-      const all = found.value ?? [];
-      return untracked(() => all.map(row));
-    }),
+    showFor(h("ul", { class: "listing" }), found, (all) => (all ?? []).map(row)),
   );
 }

@@ -1,6 +1,6 @@
 /** The list of uploads on the page: their progress, speed and errors, and those that were left unfinished. */
 
-import { h, show } from "../core/dom.js";
+import { h, show, showFor } from "../core/dom.js";
 import { count, counted, duration, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { place } from "../core/route.js";
@@ -224,19 +224,13 @@ export function tray() {
       show(h("span", { class: "acts" }), tools),
     ),
     show(h("div", { class: "told", role: "status" }), told),
-    show(h("ul", {}), () => {
-      const lines = rows.value.slice(0, SHOWN);
-      return untracked(() => lines.map(line));
-    }),
+    showFor(h("ul", {}), rows, (all) => all.slice(0, SHOWN).map(line)),
     h(
       "p",
       { class: "soft", hidden: () => rows.value.length <= SHOWN },
       () => `and ${count(rows.value.length - SHOWN)} more`,
     ),
     h("h2", { class: "left", hidden: () => !rows.value.length || !unfinished.value.length }, "Unfinished"),
-    show(h("ul", {}), () => {
-      const some = unfinished.value;
-      return untracked(() => some.map(lineOf));
-    }),
+    showFor(h("ul", {}), unfinished, (some) => some.map(lineOf)),
   );
 }

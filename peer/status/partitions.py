@@ -1,5 +1,5 @@
-"""The partitions of a ring, ranked by the state of their copies. Pure. The table is read once an epoch; the ranks are
-computed again when the state of a peer changes.
+"""Ranks the partitions of a ring by the state of their copies, for a map of them. Pure: clients rank from the answers
+about ring and nodes. The page's `control/partitions.js` is held to the same classes by a test.
 
 A rank is one byte that holds a partition's health class and its number of live replicas. A greater rank is worse.
 
@@ -17,10 +17,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from tui.model import Cluster, Peer, numbers_of
-
 if TYPE_CHECKING:
-    from peer.reports.records import Ring
+    from peer.reports.records import Epoch, Node, Partitions, Ring
 
 FULL, MOVED, MOVING, DEGRADED, UNAVAILABLE, UNKNOWN = range(6)
 """The classes, the worst last. MOVED and MOVING come from a change of the ring, and no copy is missing in them. In a MOVING
@@ -58,8 +56,7 @@ class Table:
     """The ring of one epoch. `now` and `before` are the owners after and before the change that is going on; `changed` are
     the partitions that get other owners by it."""
 
-    epoch: tuple[int, int] | None
-    kind: str
+    epoch: Epoch
     members: tuple[tuple[str, str], ...]
     now: Owners
     before: Owners | None
@@ -72,11 +69,6 @@ class Table:
     def partitions(self) -> int:
         """The number of partitions."""
         return len(self.now.rows)
-
-    @property
-    def power(self) -> int:
-        """The partition power: there are 2**power partitions."""
-        return max(0, self.partitions - 1).bit_length()
 
     def owners(self, partition: int, *, before: bool = False) -> list[tuple[str, str]]:
         """(id, name) of the partition's owners, in order of preference; [] if they are not known. Invalid entries are
@@ -101,10 +93,9 @@ class Table:
 def table_of(ring: Ring, known: Table | None = None) -> Table:
     """The answer of `GET /v1/cluster/ring` as data. Returns `known` itself if epoch, members and owners are
     unchanged."""
-    number, kind = numbers_of(ring["epoch"]), ring["epoch"]["kind"]
     members = tuple((one["id"], one["name"] or one["id"] or "?") for one in ring["members"])
     rows, rows_before = ring["owners"], ring.get("before", ())
-    if known is not None and (known.epoch, known.kind, known.members) == (number, kind, members):
+    if known is not None and (known.epoch, known.members) == (ring["epoch"], members):
         before = known.before.rows if known.before is not None else ()
         if known.now.rows == rows and before == rows_before:
             return known
@@ -112,10 +103,10 @@ def table_of(ring: Ring, known: Table | None = None) -> Table:
     now = _owners(rows, ids)
     seats, k = _seats(ring, ids)
     if len(rows_before) != len(rows):
-        return Table(number, kind, members, now, None, seats=seats, k=k)
+        return Table(ring["epoch"], members, now, None, seats=seats, k=k)
     pairs = enumerate(zip(rows, rows_before, strict=True))
     changed = frozenset(partition for partition, pair in pairs if _differ(*pair))
-    return Table(number, kind, members, now, _owners(rows_before, ids), changed, seats, k)
+    return Table(ring["epoch"], members, now, _owners(rows_before, ids), changed, seats, k)
 
 
 def _seats(ring: Ring, ids: Sequence[str]) -> tuple[Owners | None, int]:
@@ -189,14 +180,29 @@ class Standing:
     whole: frozenset[str] = frozenset()
 
 
-def standing_of(cluster: Cluster | None) -> Standing:
-    """The ids of the members that vote, and of those that also count as a copy; both empty for None."""
-    peers: Iterable[Peer] = cluster.peers if cluster is not None else ()
-    voting = [peer for peer in peers if not peer.standing["down"]]
+def standing_of(nodes: Iterable[Node]) -> Standing:
+    voting = [node for node in nodes if not node["standing"]["down"]]
     return Standing(
-        frozenset(peer.id for peer in voting),
-        frozenset(peer.id for peer in voting if peer.node.get("whole", True)),
+        frozenset(node["id"] for node in voting),
+        frozenset(node["id"] for node in voting if node.get("whole", True)),
     )
+
+
+class Ranking:
+    """The ranks of the newest ring. The table is read once an epoch, and ranked again when a peer's standing changes."""
+
+    def __init__(self) -> None:
+        self.table: Table | None = None
+        self.pending: frozenset[int] = frozenset()
+        self.ranks = self._settled = b""
+        self._standing = Standing()
+
+    def update(self, ring: Ring, nodes: Iterable[Node]) -> None:
+        table, standing = table_of(ring, self.table), standing_of(nodes)
+        if table is not self.table or standing != self._standing:
+            self.table, self._standing, self._settled = table, standing, ranks_of(table, standing)
+        self.pending = frozenset(pending_in(ring, table.partitions))
+        self.ranks = with_pending(self._settled, self.pending)
 
 
 def ranks_of(table: Table, standing: Standing) -> bytes:
@@ -267,12 +273,12 @@ def counts_of(ranks: bytes) -> Counts:
     return {name: classes.count(number) for number, name in enumerate(CLASSES)}
 
 
-def agreed(counts: Counts, cluster: Cluster | None) -> tuple[Counts, int]:
+def agreed(counts: Counts, reported: Partitions) -> tuple[Counts, int]:
     """Correct the map's `counts` where the cluster reports worse ones: the peer knows of faults that it does not report
     by partition. Returns the corrected counts, and how many fewer partitions are full in them. Returns (`counts`, 0) if
     the cluster reports another total, or none."""
     total = sum(counts.values())
-    if cluster is None or (reported := cluster.told["partitions"]).get("total") != total:
+    if reported.get("total") != total:
         return counts, 0
     reported_full, reported_unavailable = reported.get("full"), reported.get("unavailable")
     unavailable = max(counts["unavailable"], reported_unavailable or 0)
@@ -288,9 +294,3 @@ def agreed(counts: Counts, cluster: Cluster | None) -> tuple[Counts, int]:
         "unavailable": unavailable,
     }
     return worse, counts["full"] - full
-
-
-def hash_range(partition: int, power: int) -> tuple[str, str]:
-    """The first and the last hash of a partition in a ring of 2**`power`, as their first 32 bits in hexadecimal."""
-    shift = max(0, 32 - power)
-    return f"{partition << shift:08x}", f"{((partition + 1) << shift) - 1:08x}"
