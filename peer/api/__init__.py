@@ -28,7 +28,6 @@ keys          /v1/keys
 checks        /v1/keys/{key}/check
 applied       /v1/applied
 versions      /v1/buckets/{bucket}/versions
-past          reads objects as they were at an earlier time
 rewind        /v1/buckets/{bucket}/rewind
 backups       /v1/backups
 restore       /v1/restore
