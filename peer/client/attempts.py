@@ -27,6 +27,7 @@ import errno
 from collections.abc import Callable, Collection
 from random import Random
 
+from peer.base.backoff import Backoff
 from peer.client.peers import PeerBook
 from peer.client.wire import WRONG_PORT, Repeat, Request
 from peer.errors import AtollError, NoPeerAnswers, Unavailable, UnknownOutcome
@@ -46,8 +47,7 @@ MAX_RESTARTS = 8
 MOST_GIVEN_UP = 2
 """A request is given up at a silent peer only if it has lost fewer answers than this. After that, changing the peer has not
 helped."""
-SHORTEST_PAUSE_S = 0.05
-LONGEST_PAUSE_S = 2.0
+RETRY = Backoff(0.05, 2.0, jitter=(0.5, 1.0))
 _NOT_AGAIN = (Repeat.ONCE, Repeat.NEVER)
 
 
@@ -238,15 +238,14 @@ class Attempts:
     def _pause_s(self, failure: AttemptError) -> float:
         """Return the seconds until the next attempt: 0 while a peer that may be alive is untried in this round.
 
-        Otherwise begin a new round, and return a jittered back-off that doubles with each round up to LONGEST_PAUSE_S,
+        Otherwise begin a new round, and return a jittered back-off that doubles with each round (RETRY),
         or the peer's Retry-After if that is longer. The pause is cut to the patience that is left, if any is.
         """
         if not self._tried.issuperset(self._book.promising()):
             return 0.0
         self._tried.clear()
-        top = min(SHORTEST_PAUSE_S * 2.0**self._rounds, LONGEST_PAUSE_S)
-        self._rounds = min(self._rounds + 1, 10)
-        pause_s = max(failure.pause_s, top * (0.5 + self._rng.random() / 2))
+        pause_s = max(failure.pause_s, RETRY.spread(RETRY.pause_s(self._rounds), self._rng.random))
+        self._rounds += 1
         left_s = (self._since or 0.0) + self._patience_s - self._clock()
         return min(pause_s, left_s) if left_s > 0 else pause_s  # a last attempt when patience ends
 
