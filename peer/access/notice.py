@@ -7,10 +7,7 @@ from __future__ import annotations
 
 import logging
 from contextlib import suppress
-from functools import partial
 from typing import Final
-
-import msgpack
 
 from peer.access.policy import DENY, Policy
 from peer.access.rules import owner_of, policy_in
@@ -19,8 +16,6 @@ from peer.errors import AtollError, NotFound
 from peer.objects.buckets import rights_id
 from peer.objects.callers import as_system
 from peer.objects.store import Objects
-from peer.replication import meta
-from peer.replication.env import RowStore, durable
 from peer.replication.replica import Replica
 
 log = logging.getLogger(__name__)
@@ -35,9 +30,8 @@ AGAIN_S: Final = 10.0
 class Widened:
     """The buckets whose policy denied their own tenant something when this peer was upgraded."""
 
-    def __init__(self, replica: Replica, rows: RowStore, objects: Objects) -> None:
+    def __init__(self, replica: Replica, objects: Objects) -> None:
         self._replica = replica
-        self._rows = rows
         self._objects = objects
         self._until_us = replica.env.wall_us() + SHOWN_US
         self._names: list[str] = []
@@ -48,9 +42,9 @@ class Widened:
 
     async def look(self) -> None:
         """Find the buckets, unless an earlier start has. Tries again while the cluster is out of reach."""
-        env, stored = self._replica.env, meta.load(self._rows, ROW)
+        env, stored = self._replica.env, self._replica.notes.load(ROW, None)
         if stored is not None:
-            self._until_us, self._names = msgpack.unpackb(stored)
+            self._until_us, self._names = stored
             return
         after: str | None = "" if self._replica.identity.boot > 1 else None
         while after is not None and len(self._names) < NAMES_MOST and env.wall_us() < self._until_us:
@@ -60,9 +54,8 @@ class Widened:
             except AtollError as error:
                 log.debug("cannot look for policies with a Deny yet: %s", error)
                 await env.sleep(AGAIN_S)
-        write = meta.write(ROW, bytes(msgpack.packb([self._until_us, self._names])))
         with suppress(AtollError):  # then the next start looks again
-            await durable(env, partial(self._rows.commit, [write]))
+            await self._replica.notes.keep(ROW, [self._until_us, self._names])
 
     async def _page(self, after: str) -> tuple[list[str], str | None]:
         buckets, rest = await self._objects.buckets.page(after, PAGE)

@@ -115,8 +115,6 @@ class Sweep(PassWorker):
     """Removes the records for which this peer is responsible."""
 
     name = "sweep"
-    every_s = 0.5
-    rest_most_s = 60.0
 
     def __init__(
         self, replica: Replica, rows: RowStore, rules: Sequence[Rule[Any]], *, pass_every_s: float = PASS_EVERY_S
@@ -131,15 +129,13 @@ class Sweep(PassWorker):
         """Where to go on in the shard; b"" at its beginning."""
         self._turn = int(self.env.rng.random() * PASSES)
         """This pass looks for records of deleted users in each shard whose number modulo PASSES is this."""
-        self.detail = dict.fromkeys(("passes", "records", "removed"), 0)
+        self.detail |= dict.fromkeys(("records", "removed"), 0)
 
     async def step(self) -> bool:
         """Examine the next records, and remove those that have expired or lost their owner. Do nothing unless a pass is
         due, the ring is not changing, and its format level allows accounts. Return whether to go on at once."""
         epoch = self._replica.epoch
-        if not self.env.clocks.known:
-            return False
-        if epoch.previous is not None or epoch.format_level < LEVEL or self.env.now() < self._next_s:
+        if not self._is_due or epoch.previous is not None or epoch.format_level < LEVEL:
             return False  # while owners change, a new one may not have its rows yet
         if self._rule == len(self._rules):
             self._end()

@@ -210,12 +210,16 @@ class PassWorker(Worker):
     """A worker that examines everything in passes. The next pass begins `pass_every_s` after the end of the last one,
     or at most PASS_AGAIN_S after it if something failed."""
 
+    every_s = 0.5
+    rest_most_s = 60.0
+
     def __init__(self, env: Env, pass_every_s: float) -> None:
         """The first pass is due at once."""
         super().__init__(env)
         self._pass_every_s = pass_every_s
         self._next_s = env.now()
         self._failures = 0
+        self.detail["passes"] = 0
 
     def start(self) -> None:
         """Make the next pass due now, and wake the worker. During a pass no further one follows from this."""
@@ -225,6 +229,11 @@ class PassWorker(Worker):
     def due_s(self) -> float:
         """The time of the next pass, on the clock of `env.now()`."""
         return self._next_s
+
+    @property
+    def _is_due(self) -> bool:
+        """Whether a pass is due or under way, and the time is known (CLOCK-2)."""
+        return self.env.clocks.known and self.env.now() >= self._next_s
 
     async def _do(self, job: Job) -> None:
         """Do one job that a pass has found. Conflict and NotFound are ignored. Other AtollErrors go to `_failed`, and

@@ -16,12 +16,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-import msgpack
-
 from peer.errors import AtollError
 from peer.jobs.clocks import AGREE_S, Trusted
 from peer.replication import messages, meta
-from peer.replication.env import Done, Reply, RowStore, Signal, durable
+from peer.replication.env import Done, Reply, RowStore, Signal
 from peer.replication.messages import CLOCK, FAILED, INFO, OK
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
@@ -54,8 +52,9 @@ class Timekeeper:
         self._env = replica.env
         self._clocks = replica.env.clocks
         self._rows = rows
-        stored = meta.load(rows, _KEY)
-        self._clocks.begin(Trusted(*msgpack.unpackb(stored)[:3]) if stored else None)
+        self._notes = meta.Notes(self._env, rows)
+        stored = self._notes.load(_KEY, None)
+        self._clocks.begin(Trusted(*stored[:3]) if stored else None)
         self._readings: dict[str, _Reading] = {}  # by member, the newest last
         self._older: set[str] = set()  # members that tell their time only in INFO
         self._wake = Signal(self._env)
@@ -181,6 +180,5 @@ class Timekeeper:
         """A disk that takes no writes keeps an earlier time, which is only more cautious."""
         self._kept_s = self._env.now()
         if self._clocks.known and (trusted := self._clocks.trusted()) is not None:
-            write = meta.write(_KEY, bytes(msgpack.packb(trusted)))
             with suppress(AtollError):
-                await durable(self._env, partial(self._rows.commit, [write]))
+                await self._notes.keep(_KEY, trusted)

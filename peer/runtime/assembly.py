@@ -301,7 +301,7 @@ class Assembly:
         objects.damage.all_answer = self.cluster.all_answer
         damage_search = DamageSearch(self.replica, self.rows, self.chunks, self.healing, objects.damage)
         self.running.losses = damage_search.report
-        self.widened = Widened(self.replica, self.rows, objects)
+        self.widened = Widened(self.replica, objects)
         self.cluster.widened = self.widened.names
         self.hasher = Argon2()
         options = AccountOptions(

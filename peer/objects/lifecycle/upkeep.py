@@ -151,8 +151,6 @@ class Upkeep(PassWorker):
     length of a day in lifecycle rules."""
 
     name = "upkeep"
-    every_s = 0.5
-    rest_most_s = 60.0
 
     def __init__(
         self, replica: Replica, rows: RowStore, objects: Objects, *,
@@ -193,9 +191,7 @@ class Upkeep(PassWorker):
         listing of the buckets, so it does not search."""
         self._strays: dict[bytes, int] = {}
         """By row whose bucket may be deleted: the generation that its gate accepts."""
-        self.detail = dict.fromkeys(
-            ("passes", "rows", "expired", "tidied", "strays", "encrypted", "plain"), 0
-        )
+        self.detail |= dict.fromkeys(("rows", "expired", "tidied", "strays", "encrypted", "plain"), 0)
 
     def summary(self) -> tuple[Any, Any, Any]:
         """What need not be read again (UPKEEP-4)."""
@@ -239,9 +235,7 @@ class Upkeep(PassWorker):
         buckets, then examines the rows of each bucket and does the jobs that they need. Does nothing while the ring
         changes, or the time is not known."""
         epoch = self._replica.epoch
-        if not self.env.clocks.known:
-            return False
-        if epoch.previous is not None or self.env.now() < self._next_s:
+        if not self._is_due or epoch.previous is not None:
             return False  # while owners change, a new one may lack rows
         if self._partition < 1 << epoch.partition_power:
             await warm_rows(self.env, self._rows, partial(self._touch_strays, self._partition))

@@ -526,7 +526,7 @@ async def test_a_request_loses_a_bucket_that_is_given_away(scene: Scene) -> None
 @in_scene
 async def test_an_upgraded_peer_names_the_denies_for_a_week(scene: Scene) -> None:
     def started() -> notice.Widened:
-        return notice.Widened(scene.peer.replica, scene.peer.rows, scene.objects)
+        return notice.Widened(scene.peer.replica, scene.objects)
 
     named = {"all": "*", "user": "ann", "team": "team", "but-ann": "!ann"}
     for name, who in (named | {"rivals": "rivals", "but-team": "!team", "but-all": "!*"}).items():
@@ -561,5 +561,5 @@ async def test_a_new_peer_names_no_denies(scene: Scene) -> None:
     await scene.govern(rule("Deny"))
     for boot in (1, 2):
         scene.peer.replica.identity.boot = boot
-        await (widened := notice.Widened(scene.peer.replica, scene.peer.rows, scene.objects)).look()
+        await (widened := notice.Widened(scene.peer.replica, scene.objects)).look()
         assert widened.names() == []
