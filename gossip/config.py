@@ -34,7 +34,7 @@ class Config:
     # datagram of a hundred bytes. The accused refutes it to each of them directly. Gossip alone would not bring the
     # refutation to every member under heavy loss, and each that missed it would declare a death. At 30 % loss
     # among 1,000 members, reminders and telling the accused first divide false deaths by sixteen
-    # (tools/lab/sim/gossip_sim.py).
+    # (tools/lab/sim/gossip/experiments.py).
     reminders: int = 3
 
     # The highest score of `awareness`, for the worst local health: at 7 an unanswered probe fails after 8 s.

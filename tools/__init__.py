@@ -13,6 +13,8 @@ from peer.base import moved
 
 moved.keep("tools", "dev", "cluster layout profile run server settings view", prefix="dev")
 moved.keep("tools", "dev", "demo launch picture rot")
-moved.keep("tools", "lab.sim", "background gossip_air gossip_sim gossip_world hours ring_table")
+moved.keep("tools", "lab.sim", "background hours ring_table")
+moved.keep("tools", "lab.sim.gossip", "air world", prefix="gossip_")
+moved.MOVED["tools.gossip_sim"] = "tools.lab.sim.gossip.experiments"
 moved.MOVED |= {"tools.devlink": "tools.dev.firstlink", "tools.sim_command": "tools.lab.sim.command"}
 moved.MOVED["tools.devowner"] = "tools.clikit.owner"

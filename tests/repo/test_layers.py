@@ -143,14 +143,14 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "tui": ("tui", "peer.client", "peer.errors", "peer.base.remedies", "peer.base.system", *FOR_CLIENTS),
     "tools.lab.sim": ("tools.lab.sim", "peer", "ring", "gossip"),
     "tools.lab.sim.command": ("tools", "peer", "ring", "gossip"),
-    "tools.lab.sim.gossip_sim": ("tools.lab.sim.gossip_world", "tools.clikit.rules", "gossip"),
-    "tools.lab.sim.gossip_world": ("tools.lab.sim.gossip_air", "gossip"),
-    "tools.lab.sim.gossip_air": ("gossip",),
+    "tools.lab.sim.gossip.experiments": ("tools.lab.sim.gossip.world", "tools.clikit.rules", "gossip"),
+    "tools.lab.sim.gossip.world": ("tools.lab.sim.gossip.air", "gossip"),
+    "tools.lab.sim.gossip.air": ("gossip",),
     "tools.lab.sim.hours": ("tools.lab.sim.background", "tools.lab.sim"),
     "tools.lab.churn": (
         "tools.lab.churn",
         "tools.lab.sim.hours",
-        "tools.lab.sim.gossip_air",
+        "tools.lab.sim.gossip.air",
         "tools.lab.sim",
         "peer",
         "ring",
@@ -439,8 +439,12 @@ def within_ignored(path: Path) -> bool:
 @pytest.mark.parametrize(
     "package",
     [
-        *("ring", "gossip", "tools/lab/sim", "tools/lab/chaos", "tools/lab/churn"),
-        *sorted(str(path.parent.relative_to(ROOT)) for path in (ROOT / "peer").rglob("__init__.py")),
+        *("ring", "gossip", "tools/lab/chaos", "tools/lab/churn"),
+        *sorted(
+            str(path.parent.relative_to(ROOT))
+            for top in ("peer", "tools/lab/sim")
+            for path in (ROOT / top).rglob("__init__.py")
+        ),
     ],
     ids=str,
 )

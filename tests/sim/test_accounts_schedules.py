@@ -19,7 +19,7 @@ from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser
 from peer.errors import AtollError
 from tests.support.accounts_world import accounts_of
 from tests.support.replication_world import Peer, World, simulate
-from tools.lab.sim.network import Weather
+from tools.lab.sim.machine.network import Weather
 
 SEEDS = 16
 CLIENTS = 4

@@ -10,9 +10,9 @@ from peer.objects.heads import MANIFEST
 from peer.objects.multipart.completion import RequestedPart
 from ring.changes import drained
 from tests.support.repairing import Repairing, simulate
-from tools.lab.sim.object_end import BUCKET
-from tools.lab.sim.object_run import CHUNK_BYTES
-from tools.lab.sim.object_store import Body, Store
+from tools.lab.sim.objects.clients import CHUNK_BYTES
+from tools.lab.sim.objects.ending import BUCKET
+from tools.lab.sim.objects.store import Body, Store
 
 
 def missing(cluster: Repairing) -> int:

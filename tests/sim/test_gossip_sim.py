@@ -11,8 +11,8 @@ from click.testing import CliRunner
 from gossip.config import Config
 from gossip.messages import ALIVE, DEAD
 from tests.support.effort import few, only
-from tools.lab.sim.gossip_sim import Report, expected_failure, gossip_sim, measure, stalls
-from tools.lab.sim.gossip_world import World
+from tools.lab.sim.gossip.experiments import Report, expected_failure, gossip_sim, measure, stalls
+from tools.lab.sim.gossip.world import World
 
 NO_TCP = replace(Config(), tcp_probe=False)
 

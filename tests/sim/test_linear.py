@@ -10,8 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.support.effort import examples
-from tools.lab.sim import linear
-from tools.lab.sim.linear import Op, check, check_key
+from tools.lab.sim.judges import linear
+from tools.lab.sim.judges.linear import Op, check, check_key
 
 
 def history(text: str) -> list[Op]:

@@ -9,8 +9,8 @@ from click.testing import CliRunner
 
 from tests.support.effort import seeds
 from tests.support.sim_repeats import digests_elsewhere
-from tools.lab.sim.backup_controls import BACKUP_CONTROLS, SCHEDULED, removal_overtaken
-from tools.lab.sim.backup_world import ENOUGH_BACKUP_SEEDS, BackupOptions, backup_totals, run_backup_seed
+from tools.lab.sim.backup.controls import BACKUP_CONTROLS, SCHEDULED, removal_overtaken
+from tools.lab.sim.backup.world import ENOUGH_BACKUP_SEEDS, BackupOptions, backup_totals, run_backup_seed
 from tools.lab.sim.batch import run_seeds
 from tools.lab.sim.command import sim
 
@@ -48,7 +48,7 @@ def test_a_slow_peer_does_not_record_a_removal_after_the_next_version() -> None:
 @pytest.mark.slow
 def test_the_same_seed_gives_the_same_run_in_every_process() -> None:
     digest = run_backup_seed(6, story=True).digest
-    assert digests_elsewhere("tools.lab.sim.backup_world", "run_backup_seed", 6) == {digest}
+    assert digests_elsewhere("tools.lab.sim.backup.world", "run_backup_seed", 6) == {digest}
 
 
 def test_the_command_reports_a_missing_safeguard() -> None:

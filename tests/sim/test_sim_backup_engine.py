@@ -19,8 +19,8 @@ from peer.backup.target.marks import MARKER, take_over
 from peer.backup.target.store import TargetError
 from peer.errors import Corrupt
 from tests.support.backup_schedules import BUCKETS, ask, contents, put, report, run
-from tools.lab.sim.backup_world import CLAIMS, NAME, SALT, BackupWorld
-from tools.lab.sim.target import MemoryStore
+from tools.lab.sim.backup.target import MemoryStore
+from tools.lab.sim.backup.world import CLAIMS, NAME, SALT, BackupWorld
 
 
 def test_a_change_is_claimed_within_seconds_and_then_nothing_is_written() -> None:

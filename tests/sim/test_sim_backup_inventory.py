@@ -10,8 +10,8 @@ from peer.backup.target.store import TargetError
 from peer.jobs.clocks import Clocks
 from peer.reports.backups import CheckReport
 from tests.support.backup_schedules import ask, contents, put, report, run
-from tools.lab.sim.backup_world import NAME, BackupWorld
-from tools.lab.sim.target import MemoryStore
+from tools.lab.sim.backup.target import MemoryStore
+from tools.lab.sim.backup.world import NAME, BackupWorld
 
 
 async def checked(world: BackupWorld) -> CheckReport:

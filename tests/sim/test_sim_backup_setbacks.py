@@ -20,9 +20,9 @@ from peer.backup.target.store import Entry, TargetError
 from peer.backup.worker import Order
 from peer.errors import Corrupt, UnknownOutcome
 from tests.support.backup_schedules import BUCKETS, ask, contents, put, report, run
-from tools.lab.sim.backup_world import CLAIMS, NAME, BackupWorld
-from tools.lab.sim.env import SimEnv
-from tools.lab.sim.target import Change, File, MemoryStore
+from tools.lab.sim.backup.target import Change, File, MemoryStore
+from tools.lab.sim.backup.world import CLAIMS, NAME, BackupWorld
+from tools.lab.sim.machine.env import SimEnv
 
 slow = pytest.mark.slow
 

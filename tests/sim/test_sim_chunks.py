@@ -7,8 +7,8 @@ from collections import Counter
 import pytest
 
 from tests.support.effort import few
-from tools.lab.sim.chunk_controls import CHUNK_CONTROLS
-from tools.lab.sim.chunk_world import run_chunk_seed
+from tools.lab.sim.chunks.controls import CHUNK_CONTROLS
+from tools.lab.sim.chunks.world import run_chunk_seed
 
 SEEDS = few(10, 40)
 

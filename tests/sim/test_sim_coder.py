@@ -18,9 +18,9 @@ from ring.changes import drained, removed
 from ring.epoch import Epoch
 from tests.support.coder_world import LEAST_BYTES, Coding, coding
 from tests.support.effort import only
-from tools.lab.sim.bulk import BULK_PUT
-from tools.lab.sim.cluster import SimPeer
-from tools.lab.sim.object_run import CHUNK_BYTES
+from tools.lab.sim.cluster.peers import SimPeer
+from tools.lab.sim.objects.bulk import BULK_PUT
+from tools.lab.sim.objects.clients import CHUNK_BYTES
 
 Scenario = Callable[[Coding], Awaitable[None]]
 

@@ -14,9 +14,9 @@ from ring.changes import Arrival, aborted, admitted, drained, removed
 from tests.support.effort import seeds
 from tests.support.sim_repeats import digests_elsewhere
 from tools.lab.sim.batch import run_seeds
-from tools.lab.sim.codeschedules import LOST, Stage
-from tools.lab.sim.object_batch import CODE_SAFEGUARDS, object_totals
-from tools.lab.sim.object_world import ObjectOptions, ObjectWorld, Schedule, run_object_seed
+from tools.lab.sim.objects.codeschedules import LOST, Stage
+from tools.lab.sim.objects.expected import CODE_SAFEGUARDS, object_totals
+from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld, Schedule, run_object_seed
 
 
 def play(schedule: Schedule, peers: int, **more: Any) -> None:
@@ -130,7 +130,7 @@ def test_damaged_misplaced_bytes_without_references_go_although_the_chunk_lives(
 def test_a_seed_with_a_code_gives_the_same_run_in_another_process() -> None:
     told = run_object_seed(6, story=True)
     assert told.faults["code changes"] and told.problems == []
-    assert digests_elsewhere("tools.lab.sim.object_world", "run_object_seed", 6) == {told.digest}
+    assert digests_elsewhere("tools.lab.sim.objects.world", "run_object_seed", 6) == {told.digest}
 
 
 def test_a_misplaced_copy_whose_row_is_damaged_is_repaired_and_then_deleted() -> None:

@@ -11,12 +11,12 @@ import pytest
 from peer.errors import Full
 from peer.storage.records import Extent
 from tests.support.storage_contract import CHUNKS_CONTRACT, ROWS_CONTRACT, ChunksBench, RowsBench
-from tools.lab.sim.chunkfiles import SimChunkFiles, file_name
-from tools.lab.sim.disk import SimDisk, SimRows
-from tools.lab.sim.env import SimEnv
-from tools.lab.sim.files import SimFiles
-from tools.lab.sim.loop import VirtualLoop
-from tools.lab.sim.story import Story
+from tools.lab.sim.chunks.chunkfiles import SimChunkFiles, file_name
+from tools.lab.sim.chunks.files import SimFiles
+from tools.lab.sim.machine.disk import SimDisk, SimRows
+from tools.lab.sim.machine.env import SimEnv
+from tools.lab.sim.machine.loop import VirtualLoop
+from tools.lab.sim.machine.story import Story
 
 
 class SimBench:

@@ -9,8 +9,8 @@ from tests.support.effort import few
 from tests.support.sim_repeats import digests_elsewhere
 from tools.lab.sim.batch import run_seeds
 from tools.lab.sim.command import sim
-from tools.lab.sim.founding_controls import FOUNDING_CONTROLS
-from tools.lab.sim.machine_world import machine_totals, run_machine_seed
+from tools.lab.sim.founding.controls import FOUNDING_CONTROLS
+from tools.lab.sim.founding.world import machine_totals, run_machine_seed
 
 SECOND, DIFFERENT = "holds a second cluster", "different lists or options"
 SHOWN_BY = {
@@ -44,7 +44,7 @@ def test_a_missing_rule_of_the_founding_is_caught(rule: str) -> None:
 def test_the_same_seed_gives_the_same_founding_in_every_process() -> None:
     digest = run_machine_seed(7).digest
     assert run_machine_seed(7, story=True).digest == digest
-    assert digests_elsewhere("tools.lab.sim.machine_world", "run_machine_seed", 7) == {digest}
+    assert digests_elsewhere("tools.lab.sim.founding.world", "run_machine_seed", 7) == {digest}
 
 
 def test_the_command_reports_foundings_and_a_missing_rule() -> None:

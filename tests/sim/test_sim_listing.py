@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tools.lab.sim.linear import Op
-from tools.lab.sim.listing import PageSeen, judge
+from tools.lab.sim.judges.linear import Op
+from tools.lab.sim.judges.listing import PageSeen, judge
 
 KEYS = ("a", "b", "c")
 

@@ -11,15 +11,15 @@ from click.testing import CliRunner
 from peer.errors import Corrupt
 from tests.support.effort import few, only, seconds, seeds
 from tests.support.sim_repeats import digests_elsewhere
-from tools.lab.sim import linear
 from tools.lab.sim.batch import Totals, run_seeds
 from tools.lab.sim.command import sim
-from tools.lab.sim.machinefaults import MACHINE_FAULTS
-from tools.lab.sim.object_batch import EXPECTED_SAFEGUARDS, object_totals
-from tools.lab.sim.object_controls import EXPIRING, OBJECT_CONTROLS
-from tools.lab.sim.object_day import long_options
-from tools.lab.sim.object_end import Ending
-from tools.lab.sim.object_world import ObjectOptions, ObjectWorld, run_object_seed
+from tools.lab.sim.faults.zones import MACHINE_FAULTS
+from tools.lab.sim.judges import linear
+from tools.lab.sim.objects.controls import EXPIRING, OBJECT_CONTROLS
+from tools.lab.sim.objects.day import long_options
+from tools.lab.sim.objects.ending import Ending
+from tools.lab.sim.objects.expected import EXPECTED_SAFEGUARDS, object_totals
+from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld, run_object_seed
 
 SEEDS = few(6, 12)
 FOUND_BUGS = {
@@ -116,7 +116,7 @@ def test_a_missing_safeguard_is_caught(name: str) -> None:
 def test_the_same_seed_gives_the_same_run_in_another_process() -> None:
     """Goal: the same seed gives the same run in another process, with and without its story."""
     told = run_object_seed(9, story=True)
-    assert digests_elsewhere("tools.lab.sim.object_world", "run_object_seed", 9) == {told.digest}
+    assert digests_elsewhere("tools.lab.sim.objects.world", "run_object_seed", 9) == {told.digest}
 
 
 @pytest.mark.soak

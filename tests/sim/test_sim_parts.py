@@ -15,13 +15,13 @@ from rich.console import Console
 
 from peer.errors import AtollError, Full, Unavailable
 from tests.support.waiting import wait_until
-from tools.lab.sim.disk import SimDisk, SimRows
-from tools.lab.sim.env import SimEnv
-from tools.lab.sim.files import BLOCK_BYTES, SimFiles
+from tools.lab.sim.chunks.files import BLOCK_BYTES, SimFiles
 from tools.lab.sim.hours import VirtualHours
-from tools.lab.sim.loop import Crashed, Deadlock, Stuck, VirtualLoop
-from tools.lab.sim.network import SimLink, SimNetwork, Weather
-from tools.lab.sim.story import Story
+from tools.lab.sim.machine.disk import SimDisk, SimRows
+from tools.lab.sim.machine.env import SimEnv
+from tools.lab.sim.machine.loop import Crashed, Deadlock, Stuck, VirtualLoop
+from tools.lab.sim.machine.network import SimLink, SimNetwork, Weather
+from tools.lab.sim.machine.story import Story
 
 
 def test_sleeping_tasks_wake_in_order_at_their_exact_virtual_times() -> None:

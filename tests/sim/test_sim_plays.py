@@ -10,9 +10,9 @@ from peer.replication.messages import COPY_DIGESTS, COPY_FETCH, COPY_LEAVES, COP
 from ring.changes import drained
 from tests.support.effort import few
 from tests.support.waiting import until
-from tools.lab.sim import linear
-from tools.lab.sim.cluster import SimPeer
-from tools.lab.sim.object_world import ObjectOptions, ObjectWorld, Schedule, run_object_seed
+from tools.lab.sim.cluster.peers import SimPeer
+from tools.lab.sim.judges import linear
+from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld, Schedule, run_object_seed
 
 LOST = -1.0
 COPIES = (COPY_DIGESTS, COPY_LEAVES, COPY_LIST, COPY_FETCH)

@@ -13,9 +13,9 @@ from peer.objects.conditions import Conditions
 from peer.objects.heads import ENABLED, SUSPENDED
 from peer.objects.renames import renames_space
 from peer.replication.messages import NO_GATE
-from tools.lab.sim import linear
-from tools.lab.sim.object_store import Store
-from tools.lab.sim.object_world import ObjectOptions, ObjectWorld, run_object_seed
+from tools.lab.sim.judges import linear
+from tools.lab.sim.objects.store import Store
+from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld, run_object_seed
 
 BUCKETS = ("plain", "kept", "suspended")
 NAMES = [(bucket, b"%d" % number) for bucket in BUCKETS for number in range(3)]

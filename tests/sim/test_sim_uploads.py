@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.support.effort import only, seeds
-from tools.lab.sim.object_world import ObjectOptions, run_object_seed
+from tools.lab.sim.objects.world import ObjectOptions, run_object_seed
 
 OPTIONS = ObjectOptions(in_parts=0.5, operations=60, faulty_s=20.0, coding=0.0)
 

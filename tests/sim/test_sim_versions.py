@@ -10,13 +10,13 @@ from click.testing import CliRunner
 
 from tests.support.effort import few
 from tests.support.sim_repeats import digests_elsewhere
-from tools.lab.sim import versioned
 from tools.lab.sim.batch import run_seeds
 from tools.lab.sim.command import sim
-from tools.lab.sim.linear import Undecided
-from tools.lab.sim.version_controls import VERSION_CONTROLS
-from tools.lab.sim.version_world import VersionOptions, run_version_seed, version_totals
-from tools.lab.sim.versioned import Op, Read, ReadAll, Refused, Remove, Retag, Version, Write, check
+from tools.lab.sim.judges import versioned
+from tools.lab.sim.judges.linear import Undecided
+from tools.lab.sim.judges.versioned import Op, Read, ReadAll, Refused, Remove, Retag, Version, Write, check
+from tools.lab.sim.versions.controls import VERSION_CONTROLS
+from tools.lab.sim.versions.world import VersionOptions, run_version_seed, version_totals
 
 SEEDS = few(1_000, 3_000)
 
@@ -46,7 +46,7 @@ def test_the_same_seed_gives_the_same_run_in_every_process() -> None:
     """Goal: the same seed gives the same run, with and without its story, in every process."""
     digest = run_version_seed(7).digest
     assert run_version_seed(7, story=True).digest == digest
-    assert digests_elsewhere("tools.lab.sim.version_world", "run_version_seed", 7) == {digest}
+    assert digests_elsewhere("tools.lab.sim.versions.world", "run_version_seed", 7) == {digest}
 
 
 def test_the_command_reports_a_batch_and_a_missing_rule() -> None:
@@ -129,6 +129,6 @@ def test_an_undecided_history_is_a_problem_but_catches_no_missing_rule(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Goal: a search that reaches its bound is reported as a problem of its seed. A negative control does not pass by it."""
-    monkeypatch.setattr("tools.lab.sim.version_world.check", Mock(side_effect=Undecided("no verdict")))
+    monkeypatch.setattr("tools.lab.sim.versions.world.check", Mock(side_effect=Undecided("no verdict")))
     assert run_version_seed(7).problems == ["undecided: no verdict"]
     assert replace(VERSION_CONTROLS["order"], seeds=2).hunt() is None

@@ -12,15 +12,15 @@ from rich.console import Console
 
 from tests.support.effort import few, only, seeds
 from tests.support.sim_repeats import digests_elsewhere
-from tools.lab.sim import ringschedules
 from tools.lab.sim.batch import Totals, run_seeds
 from tools.lab.sim.command import sim, tell
 from tools.lab.sim.control import Replaced
-from tools.lab.sim.machinefaults import MACHINE_FAULTS
-from tools.lab.sim.register_controls import REGISTER_CONTROLS
-from tools.lab.sim.result import Result
-from tools.lab.sim.workload import Habits
-from tools.lab.sim.world import LEAST_FAULTS, LEAST_OPERATIONS, Options, Schedule, run_seed
+from tools.lab.sim.faults.zones import MACHINE_FAULTS
+from tools.lab.sim.machine.result import Result
+from tools.lab.sim.registers import ringschedules
+from tools.lab.sim.registers.controls import REGISTER_CONTROLS
+from tools.lab.sim.registers.workload import Habits
+from tools.lab.sim.registers.world import LEAST_FAULTS, LEAST_OPERATIONS, Options, Schedule, run_seed
 
 SEEDS = few(26, 200)
 SCHEDULED = few(4, 20)
@@ -99,7 +99,7 @@ def test_the_same_seed_gives_the_same_run() -> None:
 
 def test_the_same_seed_gives_the_same_run_in_another_process() -> None:
     """Goal: the same seed gives the same run in another process."""
-    assert digests_elsewhere("tools.lab.sim.world", "run_seed", 9) == {run_seed(9).digest}
+    assert digests_elsewhere("tools.lab.sim.registers.world", "run_seed", 9) == {run_seed(9).digest}
 
 
 @pytest.mark.parametrize(

@@ -20,13 +20,13 @@ from ring.changes import with_code
 from ring.code import Code
 from ring.epoch import Epoch
 from ring.hashing import partition_of
-from tools.lab.sim.cluster import SimPeer
-from tools.lab.sim.founding import PARTITION_POWER, founding_epoch, member
-from tools.lab.sim.object_controls import OBJECT_CONTROLS
-from tools.lab.sim.object_end import BUCKET
-from tools.lab.sim.object_run import CHUNK_BYTES
-from tools.lab.sim.object_store import Body, Store
-from tools.lab.sim.object_world import ObjectOptions, ObjectWorld
+from tools.lab.sim.cluster.first_ring import PARTITION_POWER, founding_epoch, member
+from tools.lab.sim.cluster.peers import SimPeer
+from tools.lab.sim.objects.clients import CHUNK_BYTES
+from tools.lab.sim.objects.controls import OBJECT_CONTROLS
+from tools.lab.sim.objects.ending import BUCKET
+from tools.lab.sim.objects.store import Body, Store
+from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld
 
 LEAST_BYTES = 100
 SELDOM_S = 3600.0

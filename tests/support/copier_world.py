@@ -16,7 +16,7 @@ from peer.backup.target.records import read_content, read_record
 from peer.backup.target.store import Store
 from peer.base.times import DAY_US
 from peer.replication.env import Env
-from tools.lab.sim.target import MemoryStore
+from tools.lab.sim.backup.target import MemoryStore
 
 SALT = bytes(range(32))
 START_US = 20_000 * DAY_US

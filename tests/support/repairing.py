@@ -14,8 +14,8 @@ from peer.replication.healing.service import Healing
 from peer.storage.records import Extent
 from ring.changes import removed
 from tests.support.coder_world import Coding, without
-from tools.lab.sim.cluster import SimPeer
-from tools.lab.sim.founding import PARTITION_POWER
+from tools.lab.sim.cluster.first_ring import PARTITION_POWER
+from tools.lab.sim.cluster.peers import SimPeer
 
 
 class Repairing(Coding):

@@ -32,9 +32,9 @@ from peer.storage.records import TRAILER_BYTES, Extent, lay_out, unpack_trailer
 from tests.support.pools import OverwritingPool
 from tests.support.replication_world import POWER, Peer, Scenario, World, simulate
 from tests.support.waiting import until
-from tools.lab.sim.bulk import Transfer
-from tools.lab.sim.disk import SimRows
-from tools.lab.sim.extents import spoil_around
+from tools.lab.sim.machine.disk import SimRows
+from tools.lab.sim.objects.bulk import Transfer
+from tools.lab.sim.objects.extents import spoil_around
 
 BULK = 91
 CHUNK_BYTES = 512 * 1024

@@ -11,10 +11,10 @@ from peer.replication.messages import NO_GATE, Accept, Ballot, Prepare, Read
 from peer.replication.registers.acceptor import Acceptor
 from peer.replication.value import Accepted, decode_row, wrap
 from tests.support.replication_world import KEY, OP_ID, rot
-from tools.lab.sim.disk import SimDisk, SimRows
-from tools.lab.sim.env import SimEnv
-from tools.lab.sim.loop import VirtualLoop
-from tools.lab.sim.story import Story
+from tools.lab.sim.machine.disk import SimDisk, SimRows
+from tools.lab.sim.machine.env import SimEnv
+from tools.lab.sim.machine.loop import VirtualLoop
+from tools.lab.sim.machine.story import Story
 
 
 class Owner:

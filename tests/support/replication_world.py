@@ -34,11 +34,11 @@ from ring.epoch import Epoch
 from ring.members import Member
 from ring.placement import place
 from ring.table import Table
-from tools.lab.sim.disk import SimDisk, SimRows
-from tools.lab.sim.env import SimEnv
-from tools.lab.sim.loop import VirtualLoop
-from tools.lab.sim.network import SimNetwork
-from tools.lab.sim.story import Story
+from tools.lab.sim.machine.disk import SimDisk, SimRows
+from tools.lab.sim.machine.env import SimEnv
+from tools.lab.sim.machine.loop import VirtualLoop
+from tools.lab.sim.machine.network import SimNetwork
+from tools.lab.sim.machine.story import Story
 
 POWER = 8
 SPACE = Space(SYSTEM, b"testing!", 1, POWER)

@@ -11,7 +11,7 @@ from peer.objects.store import Objects
 from tests.support.objects_world import Body
 from tests.support.replication_chunks import Store, simulate_stores
 from tests.support.replication_world import World
-from tools.lab.sim.object_end import weighed
+from tools.lab.sim.objects.ending import weighed
 
 
 class Gateway:

@@ -12,7 +12,10 @@ from tools.cli.root import LazyGroup, adopt
 from tools.clikit.common_options import of
 
 _SIMULATORS = {
-    "gossip": ("tools.lab.sim.gossip_sim:gossip_sim", "Membership: detection, false deaths, traffic."),
+    "gossip": (
+        "tools.lab.sim.gossip.experiments:gossip_sim",
+        "Membership: detection, false deaths, traffic.",
+    ),
     "ring-churn": (
         "tools.lab.churn.command:ring_churn",
         "Hundreds of members that come and go: gossip and ring.",

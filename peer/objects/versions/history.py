@@ -25,7 +25,7 @@ not count while the head is a null version.
 
 A restore from a backup adds versions at old places, by the rules of `peer.objects.versions.from_backup`.
 
-`tools/lab/sim/versions.py` is a model of these rules. If one of them is left out, the simulator finds a schedule that
+`tools/lab/sim/versions/model.py` is a model of these rules. If one of them is left out, the simulator finds a schedule that
 loses a version or brings back a removed one.
 """
 

@@ -11,7 +11,7 @@ from peer.accounts.sealing import Sealer
 from ring.changes import ChangeRefused, joint_of, rekeyed
 from ring.epoch import Epoch
 from ring.members import Member
-from tools.lab.sim.founding import founding_epoch
+from tools.lab.sim.cluster.first_ring import founding_epoch
 
 NOW_S = 1_800_000_000
 ISSUED = "011fb42e427362e99babddc3c3287e82d3fb14207f4750d8b690a8b2cb3a8150d284fb85c7"

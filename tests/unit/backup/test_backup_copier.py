@@ -22,7 +22,7 @@ from peer.base.times import DAY_US
 from peer.errors import Corrupt, Unavailable
 from tests.support.copier_world import ODD_KEYS, START_US, CopierWorld
 from tests.support.effort import examples
-from tools.lab.sim.target import File
+from tools.lab.sim.backup.target import File
 from tools.restoring.plan import unrecorded
 
 KEY = b"a.jpg"

@@ -44,7 +44,7 @@ from tests.support.replication_chunks import Store, simulate_stores
 from tests.support.replication_collected import PASS_S, collected
 from tests.support.replication_world import POWER, World
 from tests.support.waiting import until
-from tools.lab.sim.target import MemoryStore
+from tools.lab.sim.backup.target import MemoryStore
 
 KEY = b"a/key"
 CHUNKED = 1000  # times a word, more than lies beside a head

@@ -25,8 +25,8 @@ from ring.changes import Arrival
 from ring.epoch import Epoch
 from ring.members import Member
 from tests.support.replication_world import member, ring_of
-from tools.lab.sim.env import SimEnv
-from tools.lab.sim.loop import VirtualLoop
+from tools.lab.sim.machine.env import SimEnv
+from tools.lab.sim.machine.loop import VirtualLoop
 
 PORT = 7402
 RING = ring_of(member(1), member(2), member(3))

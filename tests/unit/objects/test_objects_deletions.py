@@ -13,7 +13,7 @@ from peer.errors import AtollError, Conflict, Unavailable, UnknownOutcome
 from peer.objects.deletions import ALL_AT_ONCE, CALL_AT_ONCE, EXTRA_MOST, Deletion, Deletions
 from peer.objects.store import Deleted
 from peer.replication.registers.coordinator import ROUND_S
-from tools.lab.sim.loop import VirtualLoop
+from tools.lab.sim.machine.loop import VirtualLoop
 
 
 class Objects:

@@ -26,7 +26,7 @@ from tests.support.objects_told import ALL, KEY, Told
 from tests.support.objects_world import configure
 from tests.support.replication_chunks import LARGE, Store, simulate_stores
 from tests.support.replication_world import World, error_of
-from tools.lab.sim.notified import Receiver
+from tools.lab.sim.objects.notified import Receiver
 
 HOOKS = Rule("all", "hooks", ALL)
 

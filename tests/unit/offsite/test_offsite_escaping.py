@@ -14,7 +14,7 @@ from peer.backup.target import marks
 from peer.backup.target.escaping import MARK, EscapingStore
 from peer.backup.target.names import folder_of, prefix_of
 from peer.backup.target.store import Entry, Store
-from tools.lab.sim.target import MemoryStore
+from tools.lab.sim.backup.target import MemoryStore
 
 PIECES = [b".uploads", b".versions", b"%2Euploads", b"%2Eversions", b"a", b".", b"/", b"/", b"y" * 90]
 keys = st.lists(st.sampled_from(PIECES), min_size=1, max_size=8).map(b"".join)

@@ -22,7 +22,7 @@ from peer.errors import Conflict, Invalid
 from tests import ROOT
 from tests.support.copier_world import ODD_KEYS, SALT, START_US, CopierWorld, restored
 from tests.support.effort import examples
-from tools.lab.sim.target import Change, File, MemoryStore
+from tools.lab.sim.backup.target import Change, File, MemoryStore
 
 
 @pytest.mark.parametrize("writes", range(5))

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 from peer.replication.ballot import BALLOT_BYTES, NONE, BallotClock, ceiling, counter_of
 from tests.support.effort import examples
 from tests.support.replication_world import ballot_at
-from tools.lab.sim.env import SimEnv
-from tools.lab.sim.loop import VirtualLoop
+from tools.lab.sim.machine.env import SimEnv
+from tools.lab.sim.machine.loop import VirtualLoop
 
 COUNTERS = st.integers(0, 2**64 - 1)
 PARTS = st.tuples(COUNTERS, st.integers(0, 2**64 - 1), st.integers(0, 2**32 - 1))

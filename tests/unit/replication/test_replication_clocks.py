@@ -16,7 +16,7 @@ from peer.replication.messages import FAILED, OK
 from peer.replication.timekeeper import EVERY_S, FORGET_S, KEEP_EVERY_S, PATIENCE_S, Timekeeper
 from tests.support.replication_world import Peer, World, simulate
 from tests.support.waiting import until
-from tools.lab.sim.env import WALL_START_S
+from tools.lab.sim.machine.env import WALL_START_S
 
 DAY_S = 86_400
 FAR = st.integers(10, 20 * 365 * DAY_S).flatmap(lambda far: st.sampled_from([far, -far]))

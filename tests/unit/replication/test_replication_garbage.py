@@ -18,8 +18,8 @@ from tests.support.replication_chunks import LARGE, SMALL, Store, name_of, owner
 from tests.support.replication_collected import PASS_S, Collected, collected
 from tests.support.replication_world import KEY, POWER, SPACE, World, ballot_at, error_of, ring_of, rot
 from tests.support.waiting import until
-from tools.lab.sim.env import SimEnv
-from tools.lab.sim.loop import VirtualLoop
+from tools.lab.sim.machine.env import SimEnv
+from tools.lab.sim.machine.loop import VirtualLoop
 
 OTHER = SPACE.row_key(b"other")
 

@@ -17,7 +17,7 @@ from ring.changes import removed, revised
 from ring.epoch import Epoch
 from tests.support.replication_world import KEY, Peer, World, error_of, simulate
 from tests.support.waiting import until
-from tools.lab.sim.disk import SimDisk
+from tools.lab.sim.machine.disk import SimDisk
 
 
 async def votes(peer: Peer) -> bool:

@@ -17,7 +17,7 @@ from ring.changes import ChangeRefused, joined, upgraded
 from ring.epoch import Epoch
 from tests.support.replication_world import Peer, World, error_of, member, ring_of, simulate
 from tests.support.waiting import until
-from tools.lab.sim.disk import SimDisk
+from tools.lab.sim.machine.disk import SimDisk
 
 OLD, NEW = needs(1).database, needs(2).database
 

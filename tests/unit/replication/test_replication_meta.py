@@ -15,10 +15,10 @@ from peer.replication import meta
 from peer.replication.agreement.proposals import renumbered
 from peer.replication.messages import NO_GATE, PREPARE
 from tests.support.replication_world import KEY, Peer, World, ballot_at, simulate
-from tools.lab.sim.disk import SimDisk, SimRows
-from tools.lab.sim.env import SimEnv
-from tools.lab.sim.loop import VirtualLoop
-from tools.lab.sim.story import Story
+from tools.lab.sim.machine.disk import SimDisk, SimRows
+from tools.lab.sim.machine.env import SimEnv
+from tools.lab.sim.machine.loop import VirtualLoop
+from tools.lab.sim.machine.story import Story
 
 KINDS = (
     b"amnesiac",

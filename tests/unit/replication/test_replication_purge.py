@@ -27,7 +27,7 @@ from tests.support.replication_purging import purging, rows_of
 from tests.support.replication_world import KEY, SPACE, Peer, World, error_of, simulate
 from tests.support.waiting import until
 from tools.lab.sim.control import answering
-from tools.lab.sim.object_controls import OBJECT_CONTROLS
+from tools.lab.sim.objects.controls import OBJECT_CONTROLS
 
 
 def forget_promises(peer: Peer) -> None:

@@ -31,8 +31,8 @@ from tests.support.effort import examples
 from tests.support.objects_world import objects_of, put
 from tests.support.replication_chunks import Store, simulate_stores
 from tests.support.replication_world import POWER, Peer, World, ballot_at, error_of, rot, simulate
-from tools.lab.sim.disk import SimRows
-from tools.lab.sim.listing import is_indexed
+from tools.lab.sim.judges.listing import is_indexed
+from tools.lab.sim.machine.disk import SimRows
 
 
 async def index(*peers: Peer) -> None:

@@ -8,7 +8,7 @@ from peer.replication.value import decode_side
 from tests.support.replication_owner import Owner
 from tests.support.replication_world import KEY, Peer, World, ballot_at, simulate
 from tests.support.waiting import until
-from tools.lab.sim.disk import SimDisk
+from tools.lab.sim.machine.disk import SimDisk
 
 
 def rot_sides(disk: SimDisk) -> None:

@@ -14,7 +14,7 @@ from peer.replication.value import decode_row, payload_of
 from tests.support.effort import examples
 from tests.support.replication_owner import Owner
 from tests.support.replication_world import SPACE, ballot_at
-from tools.lab.sim.disk import DiskTraits
+from tools.lab.sim.machine.disk import DiskTraits
 
 KEYS = [SPACE.row_key(b"%d" % number) for number in range(8)]
 PARTITION = partition_in(KEYS[0])

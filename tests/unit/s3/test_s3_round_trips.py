@@ -17,7 +17,7 @@ from peer.objects.events import DONE, EVENTS_ID, Event
 from peer.replication.keys import OBJECT, PREFIX_BYTES
 from tests.support.objects_world import Body
 from tests.support.s3_inside import Answer, Inside
-from tools.lab.sim.disk import DiskTraits
+from tools.lab.sim.machine.disk import DiskTraits
 
 ROUND_TRIP_S = 0.041
 KEYS = [f"folder/{number}" for number in range(1000)]

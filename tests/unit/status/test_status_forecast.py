@@ -16,7 +16,7 @@ from ring.code import CODES_LEVEL, Code
 from ring.epoch import Epoch
 from ring.placement import place
 from ring.wishes import understood, with_wish
-from tools.lab.sim.founding import founding_epoch, member
+from tools.lab.sim.cluster.first_ring import founding_epoch, member
 
 TB = 10**12
 

@@ -20,7 +20,7 @@ from ring.members import ACTIVE
 from tools.lab.churn.clients import within
 from tools.lab.churn.fleet import Fleet
 from tools.lab.churn.machine import FleetMachine
-from tools.lab.sim.founding import REPLICAS
+from tools.lab.sim.cluster.first_ring import REPLICAS
 
 Change = Callable[[Epoch], Epoch]
 

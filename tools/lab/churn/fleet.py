@@ -11,10 +11,10 @@ from gossip.messages import DEAD, SUSPECT
 from ring.epoch import Epoch
 from ring.members import Member
 from tools.lab.churn.machine import CLUSTER, FleetMachine
-from tools.lab.sim.founding import founding_epoch
-from tools.lab.sim.gossip_air import Air, Node
-from tools.lab.sim.network import SimNetwork
-from tools.lab.sim.run import Run
+from tools.lab.sim.cluster.first_ring import founding_epoch
+from tools.lab.sim.gossip.air import Air, Node
+from tools.lab.sim.machine.network import SimNetwork
+from tools.lab.sim.machine.run import Run
 
 LOSS = 0.005
 """The share of datagrams that are lost without a fault."""

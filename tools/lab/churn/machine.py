@@ -30,12 +30,12 @@ from peer.runtime.join import LeftOut, admit, check_membership, join
 from peer.runtime.settings import PeerConfig
 from ring.epoch import Epoch
 from ring.members import Member
-from tools.lab.sim.disk import SimDisk, SimRows
-from tools.lab.sim.env import SimEnv
-from tools.lab.sim.gossip_air import Air, Node, address_of, machine_at
-from tools.lab.sim.machine import ReplicaMachine
-from tools.lab.sim.network import SimLink, SimNetwork
-from tools.lab.sim.run import Run
+from tools.lab.sim.gossip.air import Air, Node, address_of, machine_at
+from tools.lab.sim.machine.disk import SimDisk, SimRows
+from tools.lab.sim.machine.env import SimEnv
+from tools.lab.sim.machine.machines import ReplicaMachine
+from tools.lab.sim.machine.network import SimLink, SimNetwork
+from tools.lab.sim.machine.run import Run
 
 CLUSTER = "5e" * 16
 RESTART_S = 5.0  # until the machine's supervisor starts an ended peer again

@@ -10,9 +10,9 @@ from tools.lab.churn.clients import Clients
 from tools.lab.churn.faults import FAULTS, Faults, Pace
 from tools.lab.churn.fleet import Fleet
 from tools.lab.churn.judge import Judge
-from tools.lab.sim.loop import VirtualLoop
-from tools.lab.sim.result import Result
-from tools.lab.sim.run import Run
+from tools.lab.sim.machine.loop import VirtualLoop
+from tools.lab.sim.machine.result import Result
+from tools.lab.sim.machine.run import Run
 
 CONVERGE_S = 1800.0
 STEP_S = 0.5

@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from itertools import repeat
 from typing import TypeVar
 
-from tools.lab.sim.faults import AWAY, FAULTS
-from tools.lab.sim.result import Result
+from tools.lab.sim.faults.nemesis import AWAY, FAULTS
+from tools.lab.sim.machine.result import Result
 
 ENOUGH_SEEDS = 50  # from here on, a zero is a failure
 

@@ -23,29 +23,29 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from rich.table import Table
 
 from tools.clikit.rules import Case, needs, overrides
-from tools.lab.sim.backup_controls import BACKUP_CONTROLS
-from tools.lab.sim.backup_world import ENOUGH_BACKUP_SEEDS, backup_totals, run_backup_seed
+from tools.lab.sim.backup.controls import BACKUP_CONTROLS
+from tools.lab.sim.backup.world import ENOUGH_BACKUP_SEEDS, backup_totals, run_backup_seed
 from tools.lab.sim.batch import ENOUGH_SEEDS, Totals, run_seeds
-from tools.lab.sim.chunk_controls import CHUNK_CONTROLS
+from tools.lab.sim.chunks.controls import CHUNK_CONTROLS
 from tools.lab.sim.control import Control
-from tools.lab.sim.founding_controls import FOUNDING_CONTROLS
+from tools.lab.sim.faults.zones import MACHINE_FAULTS
+from tools.lab.sim.founding.controls import FOUNDING_CONTROLS
+from tools.lab.sim.founding.world import ENOUGH_MACHINE_SEEDS, machine_totals, run_machine_seed
 from tools.lab.sim.hours import VirtualHours
-from tools.lab.sim.machine_world import ENOUGH_MACHINE_SEEDS, machine_totals, run_machine_seed
-from tools.lab.sim.machinefaults import MACHINE_FAULTS
-from tools.lab.sim.object_batch import ENOUGH_OBJECT_SEEDS, object_totals
-from tools.lab.sim.object_controls import OBJECT_CONTROLS
-from tools.lab.sim.object_day import PEERS as LONG_PEERS
-from tools.lab.sim.object_day import long_options
-from tools.lab.sim.object_world import ObjectOptions, ObjectWorld, run_object_seed
-from tools.lab.sim.register_controls import REGISTER_CONTROLS
-from tools.lab.sim.result import Result
-from tools.lab.sim.version_controls import VERSION_CONTROLS
-from tools.lab.sim.version_world import (
+from tools.lab.sim.machine.result import Result
+from tools.lab.sim.objects.controls import OBJECT_CONTROLS
+from tools.lab.sim.objects.day import PEERS as LONG_PEERS
+from tools.lab.sim.objects.day import long_options
+from tools.lab.sim.objects.expected import ENOUGH_OBJECT_SEEDS, object_totals
+from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld, run_object_seed
+from tools.lab.sim.registers.controls import REGISTER_CONTROLS
+from tools.lab.sim.registers.world import Options, run_seed
+from tools.lab.sim.versions.controls import VERSION_CONTROLS
+from tools.lab.sim.versions.world import (
     ENOUGH_VERSION_SEEDS,
     run_version_seed,
     version_totals,
 )
-from tools.lab.sim.world import Options, run_seed
 
 UNSAID = click.core.ParameterSource.DEFAULT
 Decorator = Callable[[Any], Any]

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 from unittest.mock import patch
 
-from tools.lab.sim.result import Result
+from tools.lab.sim.machine.result import Result
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ from rich.control import Control
 from rich.segment import ControlType
 
 from tools.lab.sim.background import Background
-from tools.lab.sim.loop import VirtualLoop
+from tools.lab.sim.machine.loop import VirtualLoop
 
 SHORTEST_S = 3600.0
 """Virtual seconds. Shorter runs report no progress."""

@@ -1,0 +1,8 @@
+"""Simulated peers in a ring, and what their disks hold.
+
+Modules:
+    peers, first_ring    the peers, and their first ring
+    belief               what gossip reports
+    spell                messages in words
+    holdings, damage     which rows, copies and fragments the disks hold; how much of them is damaged
+"""

@@ -1,0 +1,9 @@
+"""What goes wrong in a cluster. Each module adds faults to the class of the one below it.
+
+Modules:
+    nemesis               draws the faults from the seed; those of network, processes and disks
+    codes                 an erasure code is set and changed; drained members, disks at their floor
+    zones                 faults of whole machines with several peers
+    changes               changes of the ring as faults
+    striking, survival    which peer a fault may strike; which data may be destroyed without breaking a promise
+"""

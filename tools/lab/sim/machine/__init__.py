@@ -1,0 +1,8 @@
+"""What a process gets in place of a machine, and what the parts of one run share.
+
+Modules:
+    machines              the one simulated machine: start, pause, crash, disk and clock
+    loop, env             time; one process, which can pause, die and have a wrong clock
+    network, disk         messages between peers; metadata rows
+    run, result, story    the base of every world; its result; its events in words
+"""

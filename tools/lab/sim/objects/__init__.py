@@ -1,0 +1,11 @@
+"""`atoll sim objects`: whole peers, with objects, chunks and garbage collection.
+
+Modules:
+    world, day, expected                 one run; the options of a long one; what many must contain
+    store, bulk, extents                 what a whole peer has besides its registers; transfers and files of chunk bytes
+    expiry, notified                     the worker that lets objects expire; the target of notifications
+    clients, uploads, version_clients    what all clients share; puts in parts; a bucket that keeps versions
+    ending                               after all faults, owners and holders have exactly what heads name
+    margins, wholeness                   with a code: never less redundancy than promised (P2); "whole" only if it is so (P7)
+    codeschedules, controls              directed runs with a code; the negative controls
+"""

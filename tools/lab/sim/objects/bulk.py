@@ -1,0 +1,181 @@
+"""Bulk transfers between simulated peers: what the bulk client and the bulk service do with threads, on virtual time."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Annotated, Any, NamedTuple
+
+from peer.base.buffers import Buffer, BufferPool, Lease
+from peer.errors import AtollError, NotFound, ProtocolError, Unavailable
+from peer.replication import fields
+from peer.replication.chunks.ranges import GET_RANGE, GetRange, answer_range
+from peer.replication.chunks.store import ChunkStore, answer_to
+from peer.replication.env import Reply
+from peer.replication.fragments import holder
+from peer.replication.fragments.names import fragment_name
+from peer.replication.messages import DECODERS, FAILED, MISSING, OK
+from peer.runtime.bulkservice import Put
+from tools.lab.sim.cluster.peers import SimPeer
+
+BULK, BULK_PUT, BULK_FRAGMENT, BULK_RANGE = 90, 96, 97, 89  # the simulator's own operations
+_NO_BUFFER = (FAILED, "ServiceUnavailable", "no buffer is free")
+
+
+class Bulk(NamedTuple):
+    """Asks for the bytes of a chunk."""
+
+    tag: fields.Tag
+    name: fields.ChunkName
+
+
+class BulkPut(NamedTuple):
+    """The header of a real put, and its payload."""
+
+    tag: fields.Tag
+    header: Annotated[tuple[Any, ...], tuple]
+    payload: fields.Value
+
+
+BulkFragment = holder.GetFragment
+_PUT = fields.Decoder("put", Put, grows=False)
+assert not DECODERS.keys() & {BULK, BULK_PUT, BULK_FRAGMENT, BULK_RANGE}, "a real operation has this number"
+DECODERS[BULK] = fields.Decoder("BULK", Bulk, grows=False)
+DECODERS[BULK_PUT] = fields.Decoder("BULK_PUT", BulkPut, grows=False)
+DECODERS[BULK_FRAGMENT] = holder.decode_get
+DECODERS[BULK_RANGE] = fields.Decoder("BULK_RANGE", GetRange, grows=False)
+
+
+class Transfer:
+    """A bulk call that is running. `cancel` ends it early."""
+
+    def __init__(self, done: Callable[[Any], None]) -> None:
+        """`done` gets the result of the transfer, at most once."""
+        self._done: Callable[[Any], None] | None = done
+
+    @property
+    def ended(self) -> bool:
+        """Whether `done` has been called, with a result or after `cancel`."""
+        return self._done is None
+
+    def end(self, result: Any) -> None:
+        """End the transfer with a result, unless it has ended already."""
+        done, self._done = self._done, None
+        if done is not None:
+            done(result)
+
+    def cancel(self) -> None:
+        """End the transfer with Unavailable, unless it has ended already. The request is not withdrawn."""
+        self.end(Unavailable("the transfer was cut off"))
+
+
+class SimBulk:
+    """Both ends of a peer's bulk transfers. A transfer is one message, so its bytes arrive all at once or not at all."""
+
+    def __init__(self, peer: SimPeer, pool: BufferPool) -> None:
+        """Link to the network as the peer's present process, which must run. `pool` has the buffers for serving."""
+        assert peer.env is not None
+        self._peer = peer
+        self._env = peer.env
+        self._pool = pool
+        self._link = peer.cluster.network.link(peer.id, peer.env)
+        self.on_progress: Callable[[str], None] = lambda member: None
+
+    def listen(self, store: ChunkStore) -> None:
+        """Serve the transfers of other peers."""
+        replica = self._peer.live_replica
+        replica.serve(Bulk, partial(self.serve, store))
+        replica.serve(BulkPut, partial(self._put, store))
+        replica.serve(BulkFragment, partial(self._get_fragment, store), votes=False)
+        replica.serve(GetRange, partial(self._get_range, store), votes=False)
+
+    def call(
+        self, member_id: str, header: tuple[Any, ...], payload: memoryview | None, into: Buffer | memoryview | None,
+        silence_s: float, done: Callable[[Any], None],
+    ) -> Transfer:  # fmt: skip
+        """Send `header` and `payload`, and receive into `into`; with None the bytes are dropped. `silence_s` is the
+        deadline of the whole call. `done` gets (reply, bytes received) or an AtollError."""
+        transfer = Transfer(done)
+
+        def send() -> None:
+            if header[0] == GET_RANGE:
+                message = (BULK_RANGE, *header[1:])
+            elif payload is None:
+                message = (BULK if len(header) == 3 else BULK_FRAGMENT, *header[1:])
+            elif transfer.ended:
+                return  # the payload's buffer may be another's by now
+            else:
+                message = (BULK_PUT, header[1], header, bytes(payload))
+            self._link.call(member_id, message, silence_s, arrived)
+
+        def arrived(reply: Any) -> None:
+            """End the transfer with the reply. The bytes are copied into `into` only if the transfer was not cancelled."""
+            if transfer.ended or isinstance(reply, AtollError):
+                return transfer.end(reply)
+            if reply[0] != OK or into is None:
+                return transfer.end((reply, 0))
+            data, room = reply[-1], into.payload() if isinstance(into, Buffer) else into
+            if len(data) > len(room):
+                return transfer.end(ProtocolError(f"a payload of {len(data)} bytes, where {len(room)} fit"))
+            room[: len(data)] = data
+            return transfer.end((tuple(reply[:-1]), len(data)))
+
+        self._env.call_later(0.0002, send)
+        return transfer
+
+    def serve(
+        self,
+        store: ChunkStore,
+        message: Bulk,
+        reply: Reply,
+        *,
+        verify: bool = True,
+        wanted: range | None = None,
+    ) -> None:
+        """Reply with (OK, the chunk's bytes), with MISSING, or with FAILED if no buffer is free or the read fails."""
+        name = message.name
+        if store.find(name) is None:
+            return reply((MISSING,))
+        lease = self._pool.try_take()
+        if lease is None:
+            return reply(_NO_BUFFER)
+
+        def read(lease: Lease, result: int | AtollError) -> None:
+            if isinstance(result, int):
+                lease.select(result)
+                if wanted is not None:
+                    answer = answer_range(lease, name, result, wanted)
+                else:
+                    answer = holder.strip(lease, result) if store is store.fragments else (OK,)
+                return reply((*answer, bytes(lease.data)))
+            return reply((MISSING,) if isinstance(result, NotFound) else (FAILED, "Corrupt", "damaged here"))
+
+        with lease:
+            return store.read(name, lease, read, verify=verify, wanted=wanted)
+
+    def _get_range(self, store: ChunkStore, message: GetRange, reply: Reply) -> None:
+        tag, name, start, stop = message
+        self.serve(store.of(name), Bulk(tag, name), reply, wanted=range(start, stop))
+
+    def _get_fragment(self, store: ChunkStore, message: BulkFragment, reply: Reply) -> None:
+        wanted = Bulk(message.tag, fragment_name(*message[1:4]))
+        self.serve(store.fragments, wanted, reply, verify=not message.unverified)
+
+    def _put(self, store: ChunkStore, message: BulkPut, reply: Reply) -> None:
+        lease = self._pool.try_take()
+        if lease is None:
+            return reply(_NO_BUFFER)
+        with lease:
+            lease.fill(message.payload)
+            put: Put | holder.PutFragment
+            more: dict[str, Any]
+            if message.header[0] == holder.PUT_FRAGMENT:
+                put = holder.decode_put(message.header)
+                name, more = holder.complete(put, lease, self._peer.live_replica.epoch), {"sum": put.sum}
+            else:
+                put = _PUT(message.header)
+                name, more = put.name, {"instead_of": put.instead_of}
+            return store.of(name).put(
+                lease, name, put.attempt, put.back, lambda error: reply(answer_to(error)), tag=put.tag,
+                by_coder=put.by_coder, **more,
+            )  # fmt: skip

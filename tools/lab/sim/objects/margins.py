@@ -1,0 +1,141 @@
+"""Judges, in runs with a code, that peers never have less redundancy than they promise (FRAG-1, FRAG-2, FRAG-4, FRAG-7).
+
+Waiting until a read fails would need a fault at just the wrong moment. So the disks are examined whenever a reference is
+acknowledged, bytes with references are deleted, or a member leaves. What faults have destroyed still counts here: it is
+the loss that was promised to be survived.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
+from typing import Any
+
+from peer.replication.chunks.coordinator import Chunks
+from peer.replication.chunks.rows import BOTH, FRAGMENTS, KEYS_END, chunk_key, chunk_partition
+from peer.replication.chunks.store import ChunkStore
+from peer.replication.fragments.names import COPY
+from peer.replication.garbage.attempts import ATTEMPT_BYTES
+from ring.code import tolerated_losses
+from ring.epoch import Epoch
+from tools.lab.sim.cluster.first_ring import PARTITION_POWER, REPLICAS
+from tools.lab.sim.cluster.holdings import Form, split_key, survives
+from tools.lab.sim.cluster.peers import Cluster, SimPeer
+from tools.lab.sim.machine.disk import SimDisk
+
+Reference = tuple[bytes, bytes]
+"""(chunk name, attempt)"""
+
+
+class Margins:
+    """Watches the chunks of every process of a cluster, and adds what it finds to the cluster's `failures`."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._disks: dict[int, tuple[SimPeer, SimDisk]] = {}  # all that ever ran, by their identity
+        self._left: set[SimPeer] = set()  # those that left the ring of their own accord
+        self._dead: set[bytes] = set()  # attempts of which a reference was dropped
+        self.acknowledged: dict[Reference, tuple[SimPeer, int, float]] = {}
+        """By whom, in which of its starts, and when."""
+
+    def watch(self, peer: SimPeer, chunks: Chunks) -> None:
+        """Wrap the methods of a new process that acknowledge, drop and delete."""
+        self._disks[id(peer.disk)] = peer, peer.disk
+        wrapped: Any = chunks
+        for method in ("put", "refer", "refer_all"):
+            setattr(wrapped, method, partial(self._acknowledge, peer, getattr(chunks, method)))
+        for store in (chunks.store, chunks.store.fragments):
+            wrapped = store
+            wrapped.drop = partial(self._drop, store.drop)
+            wrapped.remove = partial(self._remove, peer, store, store.remove)
+
+    def leaves(self, peer: SimPeer) -> None:
+        """The ring has let a living peer go, because it was leaving or its join was aborted."""
+        self._left.add(peer)
+        end = FRAGMENTS.name_end
+        for one in self._living(
+            (split_key(key[:end])[0], key[end:]) for key in peer.disk.tables[FRAGMENTS.refs]
+        ):
+            rest = [(other.name, form) for other, form in self.beside(one) if other not in self._left]
+            if not survives(rest, tolerated_losses(REPLICAS)):
+                return self._broken(f"{peer.name} left the ring with a fragment that is needed", one)
+        return None
+
+    def beside(self, reference: Reference) -> list[tuple[SimPeer, Form]]:
+        """The copies and fragments that have this reference beside them, or had until a fault destroyed it."""
+        name, attempt = reference
+        start, found = chunk_key(name, PARTITION_POWER)[:2], []
+        for peer, disk in self._disks.values():
+            keys = [
+                key for one in BOTH for key, _ in disk.tables[one.refs].scan(start, start + KEYS_END, 1 << 30)
+            ]
+            found += [
+                (peer, split_key(key[:-ATTEMPT_BYTES])[1])
+                for key in (*keys, *peer.destroyed)
+                if key.endswith(name + attempt)
+            ]
+        return found
+
+    def is_dead(self, attempt: bytes) -> bool:
+        return attempt in self._dead
+
+    def _living(self, references: Iterable[Reference]) -> list[Reference]:
+        return [one for one in references if one in self.acknowledged and one[1] not in self._dead]
+
+    async def _acknowledge(
+        self, peer: SimPeer, store: Callable[..., Awaitable[bytes | None]], what: Any, attempt: bytes, back: bytes
+    ) -> bytes | None:  # fmt: skip
+        replica = peer.live_replica
+        epoch = replica.epoch
+        stored = await store(what, attempt, back)
+        for name in [stored] if stored else [what] if isinstance(what, bytes) else what:
+            self.acknowledged[name, attempt] = peer, peer.starts, self._cluster.loop.time()
+            if attempt not in self._dead:
+                self._judge_acknowledged((name, attempt), epoch if replica.epoch is epoch else None)
+        return stored
+
+    def _judge_acknowledged(self, reference: Reference, epoch: Epoch | None) -> None:
+        """`epoch` is None if it has changed meanwhile."""
+        held = self.beside(reference)
+        if not survives([(peer.name, form) for peer, form in held], tolerated_losses(REPLICAS)):
+            return self._broken(
+                "a chunk was acknowledged that would not survive the loss of a peer", reference
+            )
+        if epoch is None or epoch.seats is None or any(form == COPY for _, form in held):
+            return None
+        zones = {one.id: one.member.zone for one, _ in self._disks.values()}
+        row = epoch.seats.holders(chunk_partition(chunk_key(reference[0], PARTITION_POWER)))
+        seated = [(zones.get(one or "", ""), (epoch.seats.code.k, at)) for at, one in enumerate(row)]
+        if None not in row and survives(seated, 1) and not survives([(p.member.zone, f) for p, f in held], 1):
+            return self._broken(
+                "a chunk was acknowledged that would not survive the loss of a zone", reference
+            )
+        return None
+
+    def _drop(self, drop: Callable[..., None], keys: Sequence[bytes], done: Callable[..., None]) -> None:
+        self._dead.update(key[-ATTEMPT_BYTES:] for key in keys)
+        drop(keys, done)
+
+    def _remove(
+        self, peer: SimPeer, store: ChunkStore, remove: Callable[..., None], chunk: bytes,
+        done: Callable[[int | None], None], *more: Any, **named: Any,
+    ) -> None:  # fmt: skip
+        name = split_key(chunk)[0]
+        references = [(name, attempt) for attempt, _ in store.references_of(chunk, 1 << 30)]
+
+        def removed(size: int | None) -> None:
+            for one in self._living(references) if size is not None else ():
+                if not survives(
+                    [(other.name, form) for other, form in self.beside(one)], self._cluster.least_parity
+                ):
+                    self._broken(f"{peer.name} deleted bytes before a complete set had their reference", one)
+            done(size)
+
+        remove(chunk, removed, *more, **named)
+
+    def _broken(self, what: str, reference: Reference) -> None:
+        held = self.beside(reference)
+        left = ", ".join(f"{peer.name} {'a copy' if form == COPY else form}" for peer, form in held)
+        self._cluster.failures.append(
+            f"P2 broken at {self._cluster.loop.time():.3f}: {what}; chunk {reference[0].hex()[:8]} is on {left or 'none'}"
+        )

@@ -1,0 +1,378 @@
+"""One seeded run of whole peers: objects of many chunks are put, overwritten, deleted and read while garbage is collected.
+
+Everything under `peer/objects` and `peer/replication` is real; machines, network and clients are simulated, and faults are
+drawn as in `registers.world`. Chunks are tiny and drawn from few contents, so that objects share them all the time.
+
+Judged: each key is linearizable (P3), what is read is what was written (P5), no existing object has lost a chunk (P2:
+nothing referenced is ever deleted), and at the end the disks hold exactly what the heads name.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from peer.errors import AtollError, NotFound
+from peer.objects.callers import as_system
+from peer.objects.conditions import Conditions
+from peer.objects.lifecycle.rules import SETTING, Lifecycle
+from peer.objects.notifications import RULES, stored
+from tools.lab.sim.cluster.belief import Belief
+from tools.lab.sim.cluster.first_ring import REPLICAS
+from tools.lab.sim.cluster.peers import Cluster, SimPeer
+from tools.lab.sim.faults.nemesis import CHUNK_FAULTS, CLOCK_FAULTS, FAULTS, Climate, Nemesis
+from tools.lab.sim.faults.survival import Survival
+from tools.lab.sim.judges import linear
+from tools.lab.sim.judges.linear import Op
+from tools.lab.sim.machine.loop import VirtualLoop
+from tools.lab.sim.machine.result import Result
+from tools.lab.sim.machine.run import end_watchers
+from tools.lab.sim.objects import expiry
+from tools.lab.sim.objects.clients import CHUNK_BYTES, ObjectRun
+from tools.lab.sim.objects.ending import BUCKET, Ending
+from tools.lab.sim.objects.margins import Margins
+from tools.lab.sim.objects.notified import RULE, Receiver
+from tools.lab.sim.objects.store import Body, Store, StoreOptions
+from tools.lab.sim.objects.uploads import SimUploads
+from tools.lab.sim.objects.version_clients import VERSIONED, VersionClients
+from tools.lab.sim.objects.wholeness import Wholeness
+
+PEERS = range(3, 13)
+MACHINES = range(2, 5)
+CODED_SHAPES = ((3, 1), (4, 1), (5, 1), (6, 1), (8, 1), (2, 2), (3, 2), (3, 2), (4, 2), (3, 3))
+"""(machines, peers on each) of runs with a code."""
+CALM_S = 600.0
+DAY_S = 5.0
+SERVING_S = 120.0
+EVICT_AFTER_S = 12.0
+EVICTING = 0.3
+"""The share of seeds in which dead members are removed automatically after that time."""
+LEFT_OUT = ("rotten row", "gates raised", "ring upgraded")
+WEIGHTS = {name: weight for name, weight in FAULTS.items() if name not in LEFT_OUT} | CHUNK_FAULTS
+MIX = {linear.GET: 30, linear.PUT: 30, linear.DELETE: 12, linear.PUT_IF_ABSENT: 8}
+
+Schedule = Callable[["ObjectWorld"], Awaitable[None]]
+
+
+@dataclass(frozen=True)
+class ObjectOptions(StoreOptions):
+    """The parameters of a run, except its seed. Times in seconds."""
+
+    peers: int | None = None  # drawn from PEERS
+    operations: int = 150
+    clients: int = 5
+    keys: int = 4
+    faulty_s: float = 40.0
+    calm_s: float = CALM_S  # after the faults, until everything must be clean
+    think_s: float = 0.25
+    in_parts: float = 0.2  # the share of puts that are uploads in parts
+    expiring: float = 0.3  # the share of seeds in which objects expire after DAY_S, if `day_s` is not given
+    wrong_clocks: float = (
+        0.3  # the share of seeds in which one machine's clock is far off, and objects expire
+    )
+    notifying: float = 0.3  # the share of seeds in which a target gets the events of all buckets
+    evict_after_s: float | None = None  # None: drawn, for a share of the seeds
+    climate: Climate = field(default_factory=lambda: Climate(every_s=1.5, weights=dict(WEIGHTS)))
+    versions: float = 0.5
+    """The share of operations on a bucket that keeps versions."""
+    schedule: Schedule | None = None  # instead of clients and nemesis
+    disks: int = 1  # peers on each machine; `peers` then counts machines
+    coding: float = 0.5
+    """The share of seeds in which an erasure code is set and changed. A schedule has one only with 1."""
+
+
+class ObjectWorld(ObjectRun):
+    """The parts of one run, wired together."""
+
+    def __init__(self, seed: int, options: ObjectOptions, story: bool = False) -> None:
+        """Build the run without starting it. The seed decides what `options` leave open. `story` keeps events as lines."""
+        if not options.day_s and options.schedule is None and _drawn(f"expiry {seed}") < options.expiring:
+            options = replace(options, day_s=DAY_S)
+        if options.expiring and options.schedule is None and _drawn(f"clocks {seed}") < options.wrong_clocks:
+            climate = replace(options.climate, weights=options.climate.weights | CLOCK_FAULTS)
+            options = replace(
+                options, compares_clocks=True, climate=climate, day_s=options.day_s or 4 * DAY_S
+            )
+        self.options = options
+        limit_s = options.faulty_s + options.calm_s + 300
+        super().__init__(seed, VirtualLoop(limit_s, max_turns=20_000_000 + int(2000 * limit_s)), story)
+        peers = options.peers or self.stream("size").choice(PEERS if options.disks == 1 else MACHINES)
+        coding = _drawn(f"coding {seed}") < options.coding and (
+            options.schedule is None or options.coding == 1
+        )
+        disks = options.disks
+        if coding and options.peers is None and disks == 1:
+            peers, disks = self.stream("shape").choice(CODED_SHAPES)
+        self.cluster = Cluster(self, peers, CHUNK_BYTES, disks)
+        self.cluster.coding = coding and peers * disks >= REPLICAS
+        self.margins = Margins(self.cluster) if self.cluster.coding else None
+        self.cluster.evict_after_s = _evict_after_s(seed, options)
+        self.cluster.on_removed = self._on_removed
+        self.cluster.on_start = self._on_start
+        self.cluster.on_serving = lambda peer: self.stores[peer.name].begin()
+        self.nemesis = Nemesis(self.cluster, self.stream("nemesis"), options.climate)
+        self.nemesis.survival = Survival(self.cluster)
+        self.belief = Belief(self.cluster, self.stream("belief"), self._on_news)
+        self.expiry.judges_time = options.compares_clocks
+        self.receiver: Receiver | None = None
+        if options.schedule is None and _drawn(f"notifications {seed}") < options.notifying:
+            self.receiver = Receiver(self.stream("receiver"))
+        self.uploads = SimUploads(BUCKET, self.cluster, self.stores, self.stream("uploads"))
+        self.keys = [f"k{number}" for number in range(options.keys)]
+        self.history: list[Op] = []
+        self.versions: VersionClients | None = None
+        if options.versions:
+            switched = options.schedule is None and _drawn(f"versioning {seed}") < 0.5
+            self.versions = VersionClients(self, max(2, options.keys // 2), switched=switched)
+        self.counts: Counter[str] = Counter()
+        self.stopping = False
+
+    def _on_start(self, peer: SimPeer) -> None:
+        """A peer has started: create its `Store`. The counters of its former one are added to the totals."""
+        self._collect(peer)
+        self.stores[peer.name] = Store(peer, self.options, self.expiry, self.receiver, self.margins)
+
+    def _on_news(self, peer: SimPeer, other: SimPeer, state: str) -> None:
+        """Tell the healing service of `peer` that `other` is "alive" or "dead". Does nothing if `peer` is down."""
+        store = self.stores.get(peer.name)
+        if store is not None and peer.env is not None:
+            peer.env.post(lambda: store.healing.heard(other.id, state, other.starts))
+
+    def _on_removed(self, peer: SimPeer) -> None:
+        """If the peer was evicted, that is, removed although it was not leaving, start its machine again, under a new
+        id and with its chunks."""
+        if peer.evicted:
+            again = self.cluster.readmit(peer)
+            self.story.fault("evicted peer returns", again.name, f"is {peer.name} as another peer")
+            again.start()
+
+    def _collect(self, peer: SimPeer) -> None:
+        """Remove the peer's store from `stores`, if it has one, and add its counters to the totals."""
+        store = self.stores.pop(peer.name, None)
+        if store is not None:
+            self.counts.update(store.counts())
+
+    def run(self) -> Result:
+        """Run the simulation and check its history. Crashed, Deadlock, Stuck and failed assertions are returned in
+        `problems`; any other error is raised."""
+        with as_system():
+            self.simulate(self._main())
+        for peer in self.cluster.peers:
+            self._collect(peer)
+            self.cluster.collect(peer)
+        self.problems += self.expiry.problems
+        self._judge()
+        completed = sum(self.outcomes[name] for name in (linear.OK, linear.ABSENT, linear.MISMATCH))
+        return self.result(completed, self.outcomes, self.counts, self.cluster.counts)
+
+    async def _main(self) -> None:
+        """Set up cluster and buckets, run the workload, end all faults, then do the final reads and checks."""
+        await self.cluster.found()
+        gossip = self.loop.create_task(self.belief.run(), name="gossip")
+        watchers = [gossip]
+        if self.margins is not None:
+            wholeness = Wholeness(self.cluster, self.stores, self.margins)
+            watchers.append(self.loop.create_task(wholeness.run(), name="status"))
+        await self._create_bucket()
+        if self.versions is not None:
+            await self.versions.create_bucket(self.cluster.peers[0])
+            await self._configure(VERSIONED, expiry.rules_of_versions())
+        await (self._work_under_faults() if self.options.schedule is None else self.options.schedule(self))
+        await self.nemesis.calm()
+        self.story.event("world", "all faults are over")
+        self._restart_rotten()
+        await self.cluster.until_serving(SERVING_S)
+        await self.nemesis.fill_seats()
+        await self.cluster.until_serving(SERVING_S)
+        await asyncio.sleep(6.0)  # longer than any deadline and any delayed message
+        await self._check_the_end()
+        end_watchers(watchers)
+
+    async def _check_the_end(self) -> None:
+        """Read everything through every peer, and wait until the disks are clean."""
+        for peer in self.cluster.members():
+            for key in self.keys:
+                await self.operate("final", peer, linear.GET, key)
+        await self.uploads.end()
+        if self.versions is not None:
+            await self.versions.uploads.end()
+        ending = Ending(self.cluster, self.stores)
+        clean = await self._until_clean(ending)
+        if self.versions is not None:
+            try:
+                standing = await ending.standing(VERSIONED)
+            except AtollError:
+                if clean:  # otherwise a problem says already what is wrong with the disks
+                    raise
+            else:
+                await self.versions.read_all(standing)
+
+    def _restart_rotten(self) -> None:
+        """Restart the running machines on which the row of a chunk was damaged: only a start finds the bytes that no
+        row names any more."""
+        assert self.nemesis.survival is not None
+        for peer in self.cluster.peers:
+            if peer.name in self.nemesis.survival.rotten and peer.running:
+                peer.restart()
+
+    async def _work_under_faults(self) -> None:
+        """Run clients and faults for at least `faulty_s`, and until `operations` requests have ended, failed ones
+        included. Then begin no more faults, and wait until the clients have stopped. Faults under way go on."""
+        if self.cluster.coding and _drawn(f"code at first {self.seed}") < 0.7:
+            await self.nemesis.code_changes()
+        clients = [self.loop.create_task(self._client(f"c{n}")) for n in range(self.options.clients)]
+        nemesis = self.loop.create_task(self.nemesis.run())
+        until_s = self.loop.time() + self.options.faulty_s
+        while self.loop.time() < until_s or self.outcomes.total() < self.options.operations:  # noqa: ASYNC110 - virtual time
+            await asyncio.sleep(max(0.1, self.options.faulty_s / 10_000))
+        self.stopping = True
+        self.nemesis.running = False
+        await asyncio.gather(nemesis, *clients)
+
+    async def _create_bucket(self) -> None:
+        """Create the bucket with the run's lifecycle and notification rules, retrying until that succeeds."""
+        peer = self.cluster.peers[0]
+        while True:
+            try:
+                await peer.request(lambda: self.stores[peer.name].objects.buckets.create(BUCKET, shards=3))
+                return await self._configure(BUCKET, expiry.rules())
+            except AtollError:
+                await asyncio.sleep(0.1)
+
+    async def _configure(self, bucket: str, rules: Lifecycle) -> None:
+        """Give the bucket these lifecycle rules if objects expire, and have it notify the run's target if there is one."""
+        peer = self.cluster.peers[0]
+        objects = self.stores[peer.name].objects
+
+        async def notify() -> None:
+            known = await objects.buckets.find(bucket, fresh=True)
+            await objects.buckets.set_more(known, RULES, stored([RULE]), obeyed=True)
+
+        if self.options.day_s:
+            await peer.request(lambda: objects.settings.set(bucket, SETTING, rules.encode()))
+        if self.receiver is not None:
+            await peer.request(notify)
+
+    async def _until_clean(self, ending: Ending) -> bool:
+        """Wait until `ending` finds no differences, and return True. After `calm_s`, add a problem and return False:
+        healing must end without an operator (P7)."""
+        calm_s = self.options.calm_s
+        until_s = self.loop.time() + calm_s
+        while wrong := await ending.differences():
+            if self.loop.time() > until_s:
+                self.problems.append(
+                    f"P7 not clean {calm_s:.0f} s after the last fault: {'; '.join(wrong[:4])}"
+                )
+                return False
+            await asyncio.sleep(max(2.0, calm_s / 300))
+        self.counts["clean after, s"] += int(self.loop.time() - until_s + calm_s)
+        return True
+
+    # --- clients
+
+    async def _client(self, name: str) -> None:
+        """One client: after random pauses it sends random operations to random peers, serving ones if there are any,
+        until `stopping` is set."""
+        while not self.stopping:
+            await asyncio.sleep(self.rng.expovariate(1 / self.options.think_s))
+            peer = self.cluster.any_serving(self.rng)
+            if self.versions is not None and self.rng.random() < self.options.versions:
+                await self.versions.operate(name, peer)
+                continue
+            kind = self.rng.choices(list(MIX), list(MIX.values()))[0]
+            await self.operate(name, peer, kind, self.keys[self.rng.randrange(len(self.keys))])
+
+    async def operate(
+        self, client: str, peer: SimPeer, kind: str, key: str, chunks: int | None = None
+    ) -> None:
+        """Run one operation on one key through one peer, and record it in the history. `kind` is a key of MIX.
+        `chunks`: the number of shared chunks in a put. The share `in_parts` of the puts are multipart uploads, which
+        use random peers instead of `peer`. A few puts fail on purpose, also in a schedule."""
+        value = self.new_value(chunks) if kind.startswith("put") else None
+        start_s, output = self.loop.time(), None
+
+        async def work(store: Store) -> str | None:
+            """Do the get, delete or put. Only a get that finds an object returns something: the name of its value."""
+            if kind == linear.GET:
+                return await self._get(store, key)
+            if kind == linear.DELETE:
+                await store.objects.delete(BUCKET, key.encode())
+            else:
+                await self._put(store, kind, key, value or "")
+            return None
+
+        if kind.startswith("put") and self.rng.random() < self.options.in_parts:
+            put = partial(
+                self.uploads.put, key.encode(), self.values[value or ""], value or "", _conditions(kind)
+            )
+            outcome, _, _ = await self.outcome(client, "several peers", key, put)
+        else:
+            outcome, output, _ = await self.ask(client, peer, key, work)
+        if kind == linear.GET and outcome == linear.OK and output is None:
+            outcome = linear.ABSENT
+        op = Op(client, kind, key, start_s, self.loop.time(), outcome, value, None, output)
+        self.history.append(op)
+        self.story.bytes(f"{op.kind}{op.key}{op.outcome}{op.output}".encode())
+        self.story.note(client, str(op))
+
+    async def _put(self, store: Store, kind: str, key: str, value: str) -> None:
+        """Put a value. In some cases the size is not announced, or the body ends too early."""
+        data = self.values[value]
+        size = len(data) if self.rng.random() < 0.7 else None
+        body = self.body(value)
+        if self.rng.random() < 0.05:
+            body, size = Body(data[: len(data) // 2], self.rng), len(data)  # ends too early
+        await store.objects.put(
+            BUCKET, key.encode(), body, size=size, content_type=value, conditions=_conditions(kind)
+        )
+
+    async def _get(self, store: Store, key: str) -> str | None:
+        """Read the object completely, and check its bytes (`read_whole`). Returns the name of its value; None if there
+        is no object."""
+        try:
+            found = await store.objects.find(BUCKET, key.encode())
+        except NotFound:
+            return None
+        await self.read_whole(store, found)
+        return found.head.content_type
+
+    def _judge(self) -> None:
+        """Check the history of every key, the versions and the notifications. Findings are added to `problems`. If a
+        key's history is undecided, that is the only finding."""
+        try:
+            verdicts = linear.check([*self.history, *self.expiry.operations])
+        except linear.Undecided as error:
+            self.problems.append(f"undecided: {error}")
+            return
+        self.problems += [f"P3 broken at {key}: {v.explain()}" for key, v in verdicts.items() if not v.ok]
+        if self.versions is not None:
+            self.problems += self.versions.judge()
+        if self.receiver is not None:
+            self.problems += self.receiver.judge(self.history)
+
+
+def _conditions(kind: str) -> Conditions | None:
+    """`If-None-Match: *` for PUT_IF_ABSENT; None for every other kind."""
+    return Conditions(if_none_match=frozenset("*")) if kind == linear.PUT_IF_ABSENT else None
+
+
+def _evict_after_s(seed: int, options: ObjectOptions) -> float:
+    """Seconds after which dead members are removed automatically in this run; 0: never."""
+    if options.evict_after_s is not None or options.schedule is not None:
+        return options.evict_after_s or 0.0
+    return EVICT_AFTER_S if _drawn(f"eviction {seed}") < EVICTING else 0.0
+
+
+def _drawn(what: str) -> float:
+    """A number between 0 and 1 that depends only on `what`."""
+    return random.Random(what).random()
+
+
+def run_object_seed(seed: int, options: ObjectOptions | None = None, story: bool = False) -> Result:
+    """Run one seed. Crashed, Deadlock, Stuck and failed assertions are returned in `problems`. With `story` the result
+    has the events as `lines`."""
+    return ObjectWorld(seed, options or ObjectOptions(), story).run()
