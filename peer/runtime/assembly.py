@@ -52,7 +52,7 @@ from peer.rpc.exchange import Exchange
 from peer.rpc.listener import Listener, Service
 from peer.rpc.peers import Peers
 from peer.rpc.stats import Stats
-from peer.runtime import join, preflight, rejoin
+from peer.runtime import join, rejoin
 from peer.runtime.bulkservice import BulkService
 from peer.runtime.census import Census
 from peer.runtime.changes import Changes
@@ -85,7 +85,6 @@ from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.datadir import DataDir
 from peer.storage.segments import Limits
 from peer.storage.sqlite import SqliteRows
-from peer.storage.sqlite_connections import SqliteOptions
 
 CLIENT_BUFFERS, REPLICA_BUFFERS, SERVE_BUFFERS = 24, 12, 4
 
@@ -119,15 +118,12 @@ class Assembly:
         self._shared = shared
         self.running = Running()
         self.key = cluster_key(config, directory)
-        self._unsafe = preflight.unsafe_switches()
         self.env = LoopEnv(loop)
         self.changes = Changes(directory)
         self.vitals = Vitals(directory.rows_path, directory.segments_path, self.changes)
-        synchronous = "OFF" if "no_row_sync" in self._unsafe else "FULL"
         self.rows = SqliteRows(
-            directory.rows_path, loop, options=SqliteOptions(synchronous=synchronous), space=directory.ballast,
-            damaged=damaged, monitor=self.vitals.rows,
-        )  # fmt: skip
+            directory.rows_path, loop, space=directory.ballast, damaged=damaged, monitor=self.vitals.rows
+        )
         try:
             self.me = self._member_id()
             logs.PEER.name, logs.PEER.id = config.name or self.me[:8], self.me
@@ -154,8 +150,6 @@ class Assembly:
         options = ChunkOptions(
             limits=Limits(floor=self._directory.floor_bytes, capacity=self._config.capacity_bytes),
             erase_after_s=self._config.erase_after_s,
-            sync_data="no_data_sync" not in self._unsafe,
-            sync_directory="no_directory_sync" not in self._unsafe,
         )
         self.files = ChunkFiles(self._directory.segments_path, options=options, monitor=self.vitals.segments)
         self.disk = DiskThreads(self.files, self._loop)

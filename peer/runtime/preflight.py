@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import os
 import socket
 from urllib.parse import urlsplit
 
@@ -15,26 +14,6 @@ from peer.runtime.settings import PeerConfig, remembered
 from peer.storage.datadir import DataDir
 
 log = logging.getLogger(__name__)
-
-
-def unsafe_switches() -> frozenset[str]:
-    """The safeguards that ATOLL_UNSAFE_FOR_TESTS switches off, for negative controls in tests: no_row_sync,
-    no_data_sync, no_directory_sync. If there are any, log that as critical.
-
-    A peer without them loses acknowledged writes when the power fails. Only this function reads the variable. Raises
-    StartupError for an unknown name.
-    """
-    named = frozenset(filter(None, os.environ.get("ATOLL_UNSAFE_FOR_TESTS", "").split(",")))
-    unknown = named - {"no_row_sync", "no_data_sync", "no_directory_sync"}
-    if unknown:
-        raise StartupError(f"ATOLL_UNSAFE_FOR_TESTS names no safeguard: {', '.join(sorted(unknown))}")
-    if named:
-        log.critical(
-            "UNSAFE: started without %s (ATOLL_UNSAFE_FOR_TESTS): this peer WILL LOSE acknowledged writes when the power"
-            " fails; it is for tests only",
-            ", ".join(sorted(named)),
-        )
-    return named
 
 
 def refuse_options(config: PeerConfig) -> None:

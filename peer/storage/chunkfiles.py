@@ -56,7 +56,7 @@ PUNCH_AGAIN_S = 30.0
 
 @dataclass(frozen=True, slots=True)
 class ChunkOptions:
-    """Set once, at the start. The two `sync_` switches are for tests only, which check that they notice a missing sync."""
+    """Set once, at the start."""
 
     limits: Limits = field(default_factory=Limits)
     direct: bool = True  # O_DIRECT for writes, where the file system takes it
@@ -65,8 +65,6 @@ class ChunkOptions:
     erase_after_s: float = 21_600.0  # how long they wait in the open segment before it is sealed for them
     full_for_s: float = 30.0  # how long a peer reports itself full after it refused a chunk
     space_every_s: float = 0.5  # how old the known free space may be when a chunk is accepted
-    sync_data: bool = True
-    sync_directory: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,12 +108,7 @@ class ChunkFiles:
         self._options = options or ChunkOptions()
         self._fatal = fatal
         self._monitor = monitor or DiskMonitor()
-        self._files = SegmentDir(
-            directory,
-            direct=self._options.direct,
-            open_files=self._options.open_files,
-            sync_names=self._options.sync_directory,
-        )
+        self._files = SegmentDir(directory, direct=self._options.direct, open_files=self._options.open_files)
         self._lock = threading.Lock()  # around each call of the machine
         self._changed = threading.Condition(self._lock)  # a segment was created, or could not be
         self._synced = threading.Condition(self._lock)
@@ -346,8 +339,7 @@ class ChunkFiles:
                     break
                 self._synced.wait()
         # This write returned before begin_sync, so one sync of our own always suffices.
-        if self._options.sync_data:
-            self._fdatasync(fd, extent.segment)
+        self._fdatasync(fd, extent.segment)
         with self._lock:
             machine.synced(sync)
             self._counts["syncs"] += 1

@@ -38,15 +38,11 @@ log = logging.getLogger(__name__)
 class SegmentDir:
     """Files of one directory. Every method may be called from any thread and may raise OSError."""
 
-    def __init__(
-        self, path: Path, *, direct: bool = True, open_files: int = 256, sync_names: bool = True
-    ) -> None:
-        """`direct`: use O_DIRECT for writes and scans if possible. `open_files`: descriptors kept open for reading.
-        `sync_names` is False only in tests."""
+    def __init__(self, path: Path, *, direct: bool = True, open_files: int = 256) -> None:
+        """`direct`: use O_DIRECT for writes and scans if possible. `open_files`: descriptors kept open for reading."""
         self.path = path
         self.direct = direct
         self._open_files = open_files
-        self._sync_names = sync_names
         self._lock = threading.Lock()
         self._writable: dict[int, int] = {}  # of unsealed segments
         self._readable: OrderedDict[int, _Descriptor] = OrderedDict()  # least recently used first
@@ -141,8 +137,7 @@ class SegmentDir:
         try:
             _preallocate(fd, size)
             os.fsync(fd)
-            if self._sync_names:
-                sync_directory(self.path)
+            sync_directory(self.path)
         except BaseException:
             os.close(fd)
             path.unlink()

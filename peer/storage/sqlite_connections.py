@@ -35,7 +35,7 @@ MULTI_ROWS = 64
 class SqliteOptions:
     """Sizes and limits. A peer runs with the defaults; tests shrink them."""
 
-    synchronous: str = "FULL"  # OFF only in the test that checks that it notices missing fsyncs
+    synchronous: str = "FULL"  # OFF where only speed is measured; a peer never sets it
     cache_bytes: int = 16 << 20  # the writer's page cache: inner pages and the leaves being filled
     reader_cache_bytes: int = 4 << 20  # of each reader; the kernel's cache is behind it
     queue_soft_bytes: int = 8 << 20  # above either of these two limits: congested

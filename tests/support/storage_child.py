@@ -25,6 +25,7 @@ from peer.storage.records import Extent, pack_trailer
 from peer.storage.segments import Limits
 from peer.storage.sqlite import SqliteRows
 from peer.storage.sqlite_connections import SqliteOptions
+from tests.support.missing_syncs import leave_out
 from tests.support.storage_tools import commit_wait
 
 KIB = 1024
@@ -74,12 +75,10 @@ def main() -> None:
         synchronous="OFF" if "--no-row-sync" in switches else "FULL", wal_soft_bytes=256 * KIB
     )
     rows = SqliteRows(directory / "rows" / "atoll.db", loop, options=row_options)
-    chunk_options = ChunkOptions(
-        limits=LIMITS,
-        sync_data="--no-data-sync" not in switches,
-        sync_directory="--no-directory-sync" not in switches,
-    )
-    files = ChunkFiles(directory / "segments", options=chunk_options)
+    for sync in ("data", "directory"):
+        if f"--no-{sync}-sync" in switches:
+            leave_out(sync)
+    files = ChunkFiles(directory / "segments", options=ChunkOptions(limits=LIMITS))
     files.open(chunk_rows(rows), lambda *lost: acknowledge(f"lost {lost}"))
     acknowledge("ready")
     workers = [threading.Thread(target=work, args=(rows, files, n, threads, count)) for n in range(threads)]

@@ -7,6 +7,7 @@ before it was written. As a control, the check must also find syncs that are lef
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,6 +20,7 @@ from tests.support.cluster_tools import content
 from tests.support.cluster_world import ClusterWorld
 from tests.support.storage_tools import CALL, PATH, RESUMED, UNFINISHED
 from tests.support.waiting import wait_until
+from tools.dev.layout import peer_environment
 
 pytestmark = pytest.mark.skipif(not shutil.which("strace"), reason="strace: install with: make test-deps")
 
@@ -153,13 +155,21 @@ def judge(traces: Mapping[int, Path], coordinator: int) -> tuple[int, list[str]]
     return len(stored), complaints
 
 
-def traced(directory: Path, peers: int, replicas: int, unsafe: str = "") -> tuple[int, list[str]]:
+def without_sync(sync: str, directory: Path) -> dict[str, str]:
+    """The environment of a peer that leaves out this kind of sync."""
+    (directory / "sitecustomize.py").write_text(
+        f"from tests.support.missing_syncs import leave_out\nleave_out({sync!r})"
+    )
+    return {"PYTHONPATH": os.pathsep.join((peer_environment()["PYTHONPATH"], str(directory)))}
+
+
+def traced(directory: Path, peers: int, replicas: int, missing: str = "") -> tuple[int, list[str]]:
     """Store objects through peer 0 while just a majority of the owners lives, so that each of them must sync every put.
     Return the result of `judge`."""
     traces = {index: directory / f"trace-{index}" for index in range(replicas // 2 + 1)}
     world = ClusterWorld(
         directory / "cluster", peers, replicas=replicas, options=["--chunk-size", "64KiB"],
-        environment={"ATOLL_UNSAFE_FOR_TESTS": unsafe},
+        environment=without_sync(missing, directory) if missing else {},
         under=lambda index: strace(traces[index]) if index in traces else [],
     )  # fmt: skip
     with world:
@@ -194,9 +204,9 @@ def test_a_majority_syncs_before_the_answer(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("switch", "complaint"),
     [
-        ("no_row_sync", "no row was synced"),
-        ("no_data_sync", "no segment was synced"),
-        ("no_directory_sync", "the directory of a new segment was not synced"),
+        ("row", "no row was synced"),
+        ("data", "no segment was synced"),
+        ("directory", "the directory of a new segment was not synced"),
     ],
 )
 def test_the_trace_check_detects_a_sync_that_is_switched_off(
@@ -205,6 +215,5 @@ def test_the_trace_check_detects_a_sync_that_is_switched_off(
     """Goal: if the sync of rows, segments or directories is switched off, the check finds it."""
     seen, complaints = traced(tmp_path, 1, 1, switch)
     assert seen == 12
-    assert len(complaints) == (12 if switch == "no_row_sync" else 6)
+    assert len(complaints) == (12 if switch == "row" else 6)
     assert all(complaint in line for line in complaints)
-    assert "UNSAFE" in (tmp_path / "cluster" / "peer-1.log").read_text()
