@@ -12,7 +12,7 @@ from __future__ import annotations
 import ipaddress
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any, get_args, get_type_hints
@@ -308,96 +308,80 @@ def is_wildcard(host: str) -> bool:
         return False
 
 
-def _problems(config: PeerConfig) -> list[str]:
+def _problems(config: PeerConfig) -> Iterator[str]:
     """What is wrong with a configuration, each with its remedy. Only what can be checked without looking at the machine."""
-    found: list[str] = []
+    yield from _address_problems(config)
+    yield from _label_problems("--name", config.name, NAME_BYTES)
+    yield from _label_problems("--zone", config.zone, MAX_TEXT_BYTES)
+    yield from _size_problems(config)
+    yield from _limit_problems(config)
+    yield from _port_problems(config)
+    yield from _other_problems(config)
+    yield from _text_problems(config)
 
-    def check(holds: bool, problem: str) -> None:
-        """Add `problem` to the list unless the condition `holds`."""
-        if not holds:
-            found.append(problem)
 
-    check(
-        not (config.found and config.join),
-        "--found and --join exclude each other: found a cluster with its first peer, and join with all others",
-    )
-    check(bool(config.join) or not config.replace, "--replace NODE goes with --join HOST:PEERPORT")
-    check(
-        bool(config.advertise) or not is_wildcard(config.host),
-        f"--host {config.host} listens on all addresses; give the one that others should use with --advertise HOST",
-    )
-    check(
-        not is_wildcard(config.advertise or "-"),
-        f"--advertise {config.advertise}: others cannot connect to a wildcard; give this machine's address",
-    )
+def _address_problems(config: PeerConfig) -> Iterator[str]:
+    if config.found and config.join:
+        yield "--found and --join exclude each other: found a cluster with its first peer, and join with all others"
+    if config.replace and not config.join:
+        yield "--replace NODE goes with --join HOST:PEERPORT"
+    if is_wildcard(config.host) and not config.advertise:
+        yield f"--host {config.host} listens on all addresses; give the one that others should use with --advertise HOST"
+    if is_wildcard(config.advertise):
+        yield f"--advertise {config.advertise}: others cannot connect to a wildcard; give this machine's address"
     for option, host in (("--host", config.host), ("--advertise", config.advertise)):
-        check(
-            not host or _is_host(host), f"{option} {host!r}: give a host name or an IP address, without port"
-        )
-    check(
-        not config.domain or _is_name(config.domain),
-        f"--domain {config.domain!r}: give a DNS name, without port, as in s3.example.org",
-    )
-    check(bool(config.host), "--host is empty; 127.0.0.1 listens for this machine only")
-    found += _label_problems("--name", config.name, NAME_BYTES)
-    found += _label_problems("--zone", config.zone, MAX_TEXT_BYTES)
-    found += _size_problems(config)
-    found += _limit_problems(config)
-    above = [base + 2 for base in config.ports[:1] if config.ports == (base, base + 1, base + 2)]
-    check(
-        not above or above[0] <= 65535,
-        f"--port {config.s3_port}: the API and the peers take the two ports above it, so 65533 is the last one",
-    )
+        if host and not _is_host(host):
+            yield f"{option} {host!r}: give a host name or an IP address, without port"
+    if config.domain and not _is_name(config.domain):
+        yield f"--domain {config.domain!r}: give a DNS name, without port, as in s3.example.org"
+    if not config.host:
+        yield "--host is empty; 127.0.0.1 listens for this machine only"
+
+
+def _port_problems(config: PeerConfig) -> Iterator[str]:
+    first = config.s3_port
+    if config.ports == (first, first + 1, first + 2) and config.peer_port > 65535:
+        yield f"--port {first}: the API and the peers take the two ports above it, so 65533 is the last one"
     for name, port in zip(("s3", "api", "peer"), config.ports, strict=True):
-        check(1 <= port <= 65535, f"--{name}-port {port}: a port lies between 1 and 65535")
-    check(
-        len(set(config.ports)) == 3,
-        f"S3, API and peers need three different ports, not {', '.join(map(str, config.ports))}",
-    )
-    check(
-        not config.public_url or _is_url(config.public_url),
-        f"--public-url {config.public_url}: give the address of the API as in https://files.example.org",
-    )
-    check(
-        not (config.encryption_key_file and config.encryption_key_command),
-        "--encryption-key-file and --encryption-key-command exclude each other",
-    )
-    check((config.tls_cert is None) == (config.tls_key is None), "--tls-cert and --tls-key belong together")
-    check(
-        config.tls in ("", "auto"), f"--tls {config.tls}: `auto` or `off`, or give --tls-cert and --tls-key"
-    )
-    check(
-        not (config.tls and config.tls_cert),
-        "--tls auto makes certificates; it excludes --tls-cert and --tls-key",
-    )
-    for option, value, known in (
-        ("level", config.log_level, LOG_LEVELS),
-        ("format", config.log_format, LOG_FORMATS),
-    ):
-        check(value in known, f"--log-{option} {value}: one of {', '.join(known)}")
-    check(
-        config.registration != "confirm" or bool(config.smtp),
-        "--registration confirm sends mails; name a mail server with --smtp",
-    )
-    check(
-        config.registration in REGISTRATION,
-        f"--registration {config.registration}: one of {', '.join(REGISTRATION)}",
-    )
-    check(
-        bool(config.first_user) == bool(config.first_user_password),
-        "the first user and the file with the password belong together "
-        "(ATOLL_FIRST_USER, ATOLL_FIRST_USER_PASSWORD_FILE)",
-    )
-    check(
-        bool(config.root_access_key) == bool(config.root_secret_key),
-        "the root access key and the file with its secret belong together "
-        "(ATOLL_ROOT_ACCESS_KEY, ATOLL_ROOT_SECRET_KEY_FILE)",
-    )
+        if not 1 <= port <= 65535:
+            yield f"--{name}-port {port}: a port lies between 1 and 65535"
+    if len(set(config.ports)) != 3:
+        yield f"S3, API and peers need three different ports, not {', '.join(map(str, config.ports))}"
+
+
+def _other_problems(config: PeerConfig) -> Iterator[str]:
+    if config.public_url and not _is_url(config.public_url):
+        yield f"--public-url {config.public_url}: give the address of the API as in https://files.example.org"
+    if config.encryption_key_file and config.encryption_key_command:
+        yield "--encryption-key-file and --encryption-key-command exclude each other"
+    if (config.tls_cert is None) != (config.tls_key is None):
+        yield "--tls-cert and --tls-key belong together"
+    if config.tls not in ("", "auto"):
+        yield f"--tls {config.tls}: `auto` or `off`, or give --tls-cert and --tls-key"
+    if config.tls and config.tls_cert:
+        yield "--tls auto makes certificates; it excludes --tls-cert and --tls-key"
+    if config.log_level not in LOG_LEVELS:
+        yield f"--log-level {config.log_level}: one of {', '.join(LOG_LEVELS)}"
+    if config.log_format not in LOG_FORMATS:
+        yield f"--log-format {config.log_format}: one of {', '.join(LOG_FORMATS)}"
+    if config.registration == "confirm" and not config.smtp:
+        yield "--registration confirm sends mails; name a mail server with --smtp"
+    if config.registration not in REGISTRATION:
+        yield f"--registration {config.registration}: one of {', '.join(REGISTRATION)}"
+    if bool(config.first_user) != bool(config.first_user_password):
+        yield (
+            "the first user and the file with the password belong together "
+            "(ATOLL_FIRST_USER, ATOLL_FIRST_USER_PASSWORD_FILE)"
+        )
+    if bool(config.root_access_key) != bool(config.root_secret_key):
+        yield (
+            "the root access key and the file with its secret belong together "
+            "(ATOLL_ROOT_ACCESS_KEY, ATOLL_ROOT_SECRET_KEY_FILE)"
+        )
     try:
         parse_networks(config.trusted_proxies)
     except Invalid as problem:
-        found.append(str(problem))
-    return found + _text_problems(config)
+        yield str(problem)
 
 
 def _text_problems(config: PeerConfig) -> list[str]:
@@ -409,27 +393,19 @@ def _text_problems(config: PeerConfig) -> list[str]:
     ]
 
 
-def _size_problems(config: PeerConfig) -> list[str]:
+def _size_problems(config: PeerConfig) -> Iterator[str]:
     """What is wrong with the numbers with which a cluster is founded, and with the peer's capacity."""
     capacity, power = config.capacity_bytes, config.partition_power
-    wrong = {
-        f"--replicas {config.replicas}: between 1 and {MAX_REPLICAS}; 3 survives one failure": not 1
-        <= config.replicas
-        <= MAX_REPLICAS,
-        f"--partition-power {power}: between {MIN_PARTITION_POWER} and {MAX_PARTITION_POWER}": not (
-            MIN_PARTITION_POWER <= power <= MAX_PARTITION_POWER
-        ),
-        f"--chunk-size {config.chunk_bytes}: a multiple of 4 KiB between 64 KiB and 4 MiB": not (
-            MIN_CHUNK_BYTES <= config.chunk_bytes <= MAX_CHUNK_BYTES and config.chunk_bytes % 4096 == 0
-        ),
-        f"--capacity {capacity}: a peer needs room; give its size, as in 500GB": (
-            capacity is not None and capacity <= 0
-        ),
-        f"--capacity {capacity}: at most {MAX_WEIGHT} bytes, which is 9223 PB": (
-            (capacity or 0) > MAX_WEIGHT
-        ),
-    }
-    return [problem for problem, holds in wrong.items() if holds]
+    if not 1 <= config.replicas <= MAX_REPLICAS:
+        yield f"--replicas {config.replicas}: between 1 and {MAX_REPLICAS}; 3 survives one failure"
+    if not MIN_PARTITION_POWER <= power <= MAX_PARTITION_POWER:
+        yield f"--partition-power {power}: between {MIN_PARTITION_POWER} and {MAX_PARTITION_POWER}"
+    if not MIN_CHUNK_BYTES <= config.chunk_bytes <= MAX_CHUNK_BYTES or config.chunk_bytes % 4096:
+        yield f"--chunk-size {config.chunk_bytes}: a multiple of 4 KiB between 64 KiB and 4 MiB"
+    if capacity is not None and capacity <= 0:
+        yield f"--capacity {capacity}: a peer needs room; give its size, as in 500GB"
+    if capacity is not None and capacity > MAX_WEIGHT:
+        yield f"--capacity {capacity}: at most {MAX_WEIGHT} bytes, which is 9223 PB"
 
 
 def _limit_problems(config: PeerConfig) -> list[str]:
