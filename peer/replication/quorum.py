@@ -58,6 +58,8 @@ class Answers:
 
     refusals: list[tuple[str, Any]]
     silent: list[tuple[str, AtollError]]
+    future: asyncio.Future[bool]
+    _hedge: Cancellable | None
 
     def conflict(self) -> bytes | None:
         """The highest ballot that an owner gave as the reason for refusing the round; None if none did."""
@@ -75,6 +77,14 @@ class Answers:
         parts += [f"{member}: {getattr(error, 'brief', error)}" for member, error in self.silent]
         return "; ".join(parts[:5]) or "no answer in time"
 
+    def _finish(self, result: bool) -> None:
+        """Set the result of the round, unless it has one, and send no more hedges."""
+        if not self.future.done():
+            self.future.set_result(result)
+        if self._hedge is not None:
+            self._hedge.cancel()
+            self._hedge = None
+
 
 class Round(Answers):
     """Sends one message to owners until `need` of them have said OK, or too few are left that still can.
@@ -90,7 +100,7 @@ class Round(Answers):
     ) -> None:  # fmt: skip
         """Set up the round; `start` sends the message. `deadline_s` counts from now."""
         self.env = env
-        self.future: asyncio.Future[bool] = env.future()
+        self.future = env.future()
         self.oks: list[tuple[str, Any]] = []
         self.refusals = []
         self.silent = []
@@ -102,7 +112,7 @@ class Round(Answers):
         self._left = 0
         self._spares: list[str] = []
         self._until_s = env.now() + deadline_s
-        self._hedge: Cancellable | None = None
+        self._hedge = None
 
     def start(self, targets: Sequence[str], spares: Sequence[str] = ()) -> asyncio.Future[bool]:
         """Ask all targets, and return the future. The spares are asked after a failure or as a hedge. `need` must be at
@@ -169,14 +179,6 @@ class Round(Answers):
     def _hopeless(self) -> bool:
         """Whether the OKs and the outstanding requests together are too few. Spares not yet asked do not count."""
         return len(self.oks) + self._left < self._need
-
-    def _finish(self, result: bool) -> None:
-        """Set the result of the round, unless it has one, and send no more hedges."""
-        if not self.future.done():
-            self.future.set_result(result)
-        if self._hedge is not None:
-            self._hedge.cancel()
-            self._hedge = None
 
 
 class JointRound(Round):
@@ -363,7 +365,7 @@ class ReadRound(Answers):
     ) -> None:  # fmt: skip
         """`value` is the READ message and `ballot` the BALLOT message. The attribute `value` gets the first OK reply to
         the READ. `late(member)` is called for each member that has not answered when a hedge is sent."""
-        self.future: asyncio.Future[bool] = env.future()
+        self.future = env.future()
         self.refusals = []
         self.silent = []
         self.value: Any = None
@@ -378,7 +380,7 @@ class ReadRound(Answers):
         self._left = 0
         self._spares: list[str] = []
         self._late = late
-        self._hedge: Cancellable | None = None
+        self._hedge = None
 
     def start(self, order: Sequence[str]) -> asyncio.Future[bool]:
         """Ask the first owner for the value and the next `need` - 1 for their ballots, and return the future. `order`
@@ -457,14 +459,6 @@ class ReadRound(Answers):
         while self._spares and not self.future.done():
             self._left += 1
             self._ask(self._spares.pop(0), 0)
-
-    def _finish(self, result: bool) -> None:
-        """Set the result of the round, unless it has one, and send no more hedges."""
-        if not self.future.done():
-            self.future.set_result(result)
-        if self._hedge is not None:
-            self._hedge.cancel()
-            self._hedge = None
 
 
 def _words(reply: Any) -> str:

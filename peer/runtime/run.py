@@ -209,7 +209,7 @@ async def _run_once(
             supervisor.set_peer(
                 peer.waits_for, f"{SERVING} {address_text(config.advertised_host, config.api_port)}"
             )
-            await _any_set(stop, peer.ended)
+            await _unless(stop, peer.ended.wait())
         if peer.fatal is not None:
             raise peer.fatal
         supervisor.stopping(config.drain_s)
@@ -243,7 +243,7 @@ def _overrules(why: AtollError) -> bool:
     return isinstance(why, Overruled) or (isinstance(why, LeftOut) and why.overrules)
 
 
-async def _unless(stop: asyncio.Event, work: Coroutine[Any, Any, None]) -> bool:
+async def _unless(stop: asyncio.Event, work: Coroutine[Any, Any, object]) -> bool:
     """Run `work` and return True, or raise what it raises. If `stop` is set first, cancel `work` and return False."""
     task = asyncio.ensure_future(work)
     signalled = asyncio.ensure_future(stop.wait())
@@ -257,14 +257,3 @@ async def _unless(stop: asyncio.Event, work: Coroutine[Any, Any, None]) -> bool:
         for one in (task, signalled):
             one.cancel()
         await asyncio.gather(task, signalled, return_exceptions=True)
-
-
-async def _any_set(*events: asyncio.Event) -> None:
-    """Return when one of these events is set."""
-    tasks = [asyncio.ensure_future(event.wait()) for event in events]
-    try:
-        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)

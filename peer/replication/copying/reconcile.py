@@ -124,8 +124,7 @@ class Copies:
         """Build the digests of these partitions. On return only the last one is sure to be ready, as the others may
         have been dropped meanwhile."""
         for partition in partitions:
-            if not dataset.digests.ready(partition):
-                await self._ready(dataset, partition)
+            await dataset.digests.make_ready(partition, self._env, self._rows)
 
     # --- this peer answers
 
@@ -154,7 +153,7 @@ class Copies:
         meanwhile."""
         roots = []
         for partition in partitions:
-            await self._ready(dataset, partition)
+            await self.build(dataset, [partition])
             # Read each as soon as it is ready: under load they are never all ready at the same time.
             roots.append(dataset.digests.root(partition))
         reply((OK, roots) if self._ring.tag == tag else (STALE, self._ring.tag))
@@ -171,7 +170,7 @@ class Copies:
     async def _leaves_later(self, dataset: Dataset, partition: int, tag: int, reply: Reply) -> None:
         """Build the digest that a COPY_LEAVES message asks for, and answer it. Answer STALE if the ring has changed
         meanwhile."""
-        await self._ready(dataset, partition)
+        await self.build(dataset, [partition])
         reply((OK, dataset.digests.leaves(partition)) if self._ring.tag == tag else (STALE, self._ring.tag))
 
     def on_list(self, message: messages.CopyList, reply: Reply) -> None:
@@ -211,8 +210,7 @@ class Copies:
             pulled.bytes += 12 * len(some)
             differ = []
             for partition, root in zip(some, roots, strict=True):
-                if not dataset.digests.ready(partition):
-                    await self._ready(dataset, partition)
+                await self.build(dataset, [partition])  # it may have been dropped meanwhile
                 if dataset.digests.root(partition) != root:
                     differ.append(partition)
             await self._throttle.each(
@@ -222,11 +220,6 @@ class Copies:
                 rests=False,  # the fetches in it rest already
             )
         return pulled
-
-    async def _ready(self, dataset: Dataset, partition: int) -> None:
-        """Build the partition's digest, unless it is ready. Call this after each `await`, as the digest may be dropped
-        meanwhile."""
-        await dataset.digests.make_ready(partition, self._env, self._rows)
 
     async def _pull_partition(
         self, number: int, member: str, tag: int, partition: int, pulled: Pulled
@@ -263,7 +256,7 @@ class Copies:
             if look:
                 await self._env.sleep(LOOK_AGAIN_S)
             theirs = await self.leaves(number, member, tag, partition)
-            await self._ready(dataset, partition)
+            await self.build(dataset, [partition])
             mine = dataset.digests.leaves(partition)
             pulled.bytes += len(theirs)
             differ.intersection_update(differing_leaves(mine, theirs))

@@ -4,14 +4,13 @@ arrived late."""
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from functools import partial
 from typing import Any
 
 from peer.errors import Corrupt, Full, ReadOnly, Unavailable
 from peer.replication.ballot import NONE
 from peer.replication.copying.digests import Digests
 from peer.replication.copying.reconcile import Pulled
-from peer.replication.env import Env, RowStore
+from peer.replication.env import Awaited, Env, RowStore
 from peer.replication.keys import OBJECT, partition_in, ranges_of
 from peer.replication.messages import BUSY, CONFLICT, NO_ROOM, OK, READ_ONLY
 from peer.replication.registers.acceptor import Acceptor
@@ -21,7 +20,6 @@ FETCH_BYTES_MOST = 256 * 1024
 """The most bytes of rows in one answer. Four partitions are copied at once, and at 0.5 MB/s all four answers must
 arrive within `sync.ASK_S`."""
 SETTLE_S, SETTLE_TRIES = 1.0, 20  # how long, and in how many steps, to wait for this owner's accept
-_SKIPPED = -1
 
 
 class RegisterDataset:
@@ -99,37 +97,25 @@ class RegisterDataset:
         too.
         """
         refused: list[bytes] = []
-        waiting = len(found)
-        no_room: set[int] = set()
-        merged_all = self._env.future()
-
-        def merged(key: bytes, answer: tuple[Any, ...]) -> None:
-            """Note how the merge of one row ended. After the last row, let `apply` go on."""
-            nonlocal waiting
-            waiting -= 1
-            if answer[0] == OK:
-                pulled.rows += 1
-            elif answer[0] in NO_ROOM:
-                no_room.add(answer[0])
-            elif answer[0] != _SKIPPED:
-                refused.append(key)
-            if waiting == 0 and not merged_all.done():
-                merged_all.set_result(None)
-
+        merges: list[tuple[bytes, Awaited]] = []
         for key, ballot, value, side in found:
             pulled.bytes += len(key) + len(value) + len(side or b"") + 20
-            if ballot is None:
+            if ballot is not None and not self.lacks(key, ballot):
+                continue  # this peer has received it in another way
+            if ballot is None or not (self._plain(key) or self.void_promises):
                 refused.append(key)
-                merged(key, (_SKIPPED,))
-            elif not self.lacks(key, ballot):
-                merged(key, (_SKIPPED,))  # this peer has received it in another way
-            elif not self._plain(key) and not self.void_promises:
-                refused.append(key)
-                merged(key, (_SKIPPED,))
             else:
-                self._acceptor.merge(key, ballot, value, side, partial(merged, key), self.void_promises)
-        if found:
-            await merged_all
+                merges.append((key, merged := self._env.future()))
+                self._acceptor.merge(key, ballot, value, side, merged.set_result, self.void_promises)
+        no_room: set[int] = set()
+        for key, merged in merges:
+            status = (await merged)[0]
+            if status == OK:
+                pulled.rows += 1
+            elif status in NO_ROOM:
+                no_room.add(status)
+            else:
+                refused.append(key)
         if BUSY in no_room:
             raise Unavailable("too many writes wait for this peer's disk; it will fetch missed writes later")
         if READ_ONLY in no_room:
@@ -148,25 +134,12 @@ class RegisterDataset:
         """
         changed = [key for key, ballot, _, _ in found if ballot != chosen[key]]
         rows = [row for row in found if row[1] == chosen[row[0]]]
-        waiting = len(rows)
-        refused = False
-        all_durable = self._env.future()
-
-        def learnt(answer: Any) -> None:
-            """Note how the storing of one row ended. After the last row, let `learn` go on."""
-            nonlocal waiting, refused
-            waiting -= 1
-            refused = refused or answer[0] not in (OK, CONFLICT)
-            if waiting == 0 and not all_durable.done():
-                all_durable.set_result(None)
-
-        for key, ballot, value, side in rows:
+        ends = [self._env.future() for _ in rows]
+        for (key, ballot, value, side), end in zip(rows, ends, strict=True):
             pulled.rows += 1
             pulled.bytes += len(key) + len(value) + len(side or b"") + 20
-            self._acceptor.learn(key, ballot, value, side, learnt)
-        if rows:
-            await all_durable
-        if refused:
+            self._acceptor.learn(key, ballot, value, side, end.set_result)
+        if {(await end)[0] for end in ends} - {OK, CONFLICT}:
             raise Unavailable(
                 "this peer's disk cannot store copies of rows, as it is full, read-only or busy; it will fetch them later"
             )

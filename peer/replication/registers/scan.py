@@ -47,7 +47,7 @@ from peer.replication.messages import EPOCH_GET, GATE_REFUSED, OK, SCAN, STALE
 from peer.replication.quorum import HEDGE_S, Owners, Round, Send
 from peer.replication.registers.coordinator import Current, Registers, Ring
 from peer.replication.registers.gates import GateRefused, Gates
-from peer.replication.registers.seek import READING_S, WALK_S, Seek, View
+from peer.replication.registers.seek import READING_S, WALK_S, Seek, View, is_proven
 from peer.replication.value import (
     BALLOT_SLICE,
     KIND_SLICE,
@@ -446,33 +446,17 @@ class Scans:
     ) -> list[_Asked]:
         """Send the requests for these batches, which map (member, mode) to shards, SHARDS_A_MESSAGE in each message.
         `second` marks the second round, whose answers go to `answers` of each shard."""
-        return [
-            self._ask(member, mode, batch[at : at + SHARDS_A_MESSAGE], ask, second=second)
-            for (member, mode), batch in batches.items()
-            for at in range(0, len(batch), SHARDS_A_MESSAGE)
-        ]
-
-    def _ask(
-        self, member: str, mode: int, batch: list[_Shard], ask: _Range, *, second: bool = False
-    ) -> _Asked:
-        """Send one owner the request for a batch of shards, without waiting. `mode` is ROWS or DIGEST. `second` marks
-        the second round, whose answers go to `answers` of each shard."""
-        tag, start, end, limit, gate, walk = ask
-        message: tuple[Any, ...] = (
-            SCAN,
-            tag,
-            [shard.prefix for shard in batch],
-            start,
-            end,
-            limit,
-            gate,
-            mode,
-        )
-        if walk:  # peers of format level 1 refuse a message with this field
-            message = (*message, walk)
-        one = Round(self._env, self._send, message, 1, READING_S)
-        one.start([member])
-        return _Asked(member, mode, batch, second, one)
+        fields = (ask.start, ask.end, ask.limit, ask.gate)
+        walk = (ask.walk,) if ask.walk else ()  # peers of format level 1 refuse a message with this field
+        asked = []
+        for (member, mode), shards in batches.items():
+            for at in range(0, len(shards), SHARDS_A_MESSAGE):
+                batch = shards[at : at + SHARDS_A_MESSAGE]
+                message = (SCAN, ask.tag, [shard.prefix for shard in batch], *fields, mode, *walk)
+                one = Round(self._env, self._send, message, 1, READING_S)
+                one.start([member])
+                asked.append(_Asked(member, mode, batch, second, one))
+        return asked
 
     async def _gather(
         self,
@@ -612,13 +596,8 @@ class Scans:
     def _compare(
         shard: _Shard, bound: bytes | None, entries: list[tuple[bytes, bytes]], unsure: list[bytes]
     ) -> None:
-        """Compare the owners' rows up to `bound`. If a majority holds a key's newest value, add it to `entries`
-        (REG-2), unless it is a tombstone. Add the other row keys, and those whose newest row is damaged, to `unsure`,
-        to be read.
-
-        If a majority lacks a tombstone, the key is absent and needs no read: the tombstone was purged there, or never
-        chosen. A read would store it again.
-        """
+        """Compare the owners' rows up to `bound`. If a key's newest value `is_proven`, add it to `entries`, unless it is a
+        tombstone. Add the other row keys, and those whose newest row is damaged, to `unsure`, to be read."""
         held: dict[bytes, dict[str, bytes]] = {}
         for member, (_, _, rows) in shard.answers.items():
             for row_key, row in rows:
@@ -632,13 +611,10 @@ class Scans:
             except Corrupt:
                 unsure.append(row_key)
                 continue
-            lacking = shard.answers.keys() - copies.keys()
-            if payload is not None and shard.owners.majority(holders):
-                entries.append((row_key[PREFIX_BYTES:], payload))
-            elif payload is not None or not (
-                shard.owners.majority(holders) or shard.owners.majority(lacking)
-            ):
+            if not is_proven(shard.owners, holders, shard.answers.keys() - copies.keys(), payload is None):
                 unsure.append(row_key)
+            elif payload is not None:
+                entries.append((row_key[PREFIX_BYTES:], payload))
 
     async def _read_registers(
         self, row_keys: list[bytes], gate: int, entries: list[tuple[bytes, bytes]]

@@ -18,7 +18,7 @@ SEEK-4  An object is listed from a row that is intact and has the ballot of its 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -368,12 +368,16 @@ def _compare(
 
 
 def _newest(key: bytes, group: Group) -> bytes:
-    """The newest entry of a key on which owners differ, if a majority holds it (REG-2); a tombstone also if a majority lacks
-    the key, as it was purged there or never chosen. Otherwise an UNCLEAR one without a ballot."""
+    """The newest entry of a key on which owners differ, if it `is_proven`. Otherwise an UNCLEAR one without a ballot."""
     copies = {member: one.entries[key] for member, one in group.answers.items() if key in one.entries}
-    best, majority = max(copies.values()), group.owners.majority
-    if majority([member for member, entry in copies.items() if entry == best]) or (
-        best[KIND_AT] == GONE and majority(group.answers.keys() - copies.keys())
-    ):
+    best = max(copies.values())
+    holders = [member for member, entry in copies.items() if entry == best]
+    if is_proven(group.owners, holders, group.answers.keys() - copies.keys(), best[KIND_AT] == GONE):
         return best
     return NO_BALLOT + bytes((UNCLEAR,)) + best[SHARD_IN_ENTRY]
+
+
+def is_proven(owners: Owners, holders: Collection[str], lacking: Collection[str], is_tombstone: bool) -> bool:
+    """Whether a listing may believe the newest value of a key on which owners differ: if a majority holds it (REG-2). A
+    tombstone also if a majority lacks the key: it was purged there or never chosen, and a read would store it again."""
+    return owners.majority(holders) or (is_tombstone and owners.majority(lacking))
