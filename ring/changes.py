@@ -84,11 +84,6 @@ def replaced(base: Epoch, old_id: str, member: Member) -> Epoch:
     return admitted(base, [Arrival(member, old_id)])
 
 
-def returned(base: Epoch, old_id: str, member: Member) -> Epoch:
-    """`admitted` for one peer that lost its database, and comes back under a new id."""
-    return admitted(base, [Arrival(member, old_id, same=True)])
-
-
 def drained(base: Epoch, member_id: str, *more: str, leave: bool = False) -> Epoch:
     """Take all partitions from members, which serve them until they have moved. Their state becomes DRAINING, or with
     `leave` LEAVING, which marks them for a later `removed`. Refused if one is no member, or if fewer active members
@@ -156,19 +151,6 @@ def repeated(
         return None  # SEAT-4
     crowded = zones_of(members) < min(replicas, zones_of(joint.members), zones_of(without))
     return None if crowded and not arrivals and _active(without) >= base.replicas else (members, replicas)
-
-
-def redone_with(base: Epoch, joint: Epoch, old_id: str, member: Member, *, same: bool) -> Epoch:
-    """`redone` with `member` in the place of `old_id`. Return `base` if `old_id` is not a member of `joint`, or if
-    `member` is in `base` already."""
-    if joint.member(old_id) is None or base.member(member.id) is not None:
-        return base
-    return redone(base, joint, arrivals=[Arrival(member, old_id, same)])
-
-
-def redone_without(base: Epoch, joint: Epoch, member_id: str) -> Epoch:
-    """`redone` without one member."""
-    return redone(base, joint, [member_id])
 
 
 def revised(base: Epoch, member_id: str, *, capacity: int | None = None, zone: str | None = None) -> Epoch:

@@ -64,8 +64,6 @@ INLINE_MAX = 24 * 1024
 LISTED_BY = "`atoll repair damaged` lists all damaged objects, and how to mend them"
 DAMAGED = f"the object is damaged: some of its bytes are lost on all peers; {LISTED_BY}"
 _NOT_SEALED = Sealed()
-COPIED_MOST = 32 * 1024
-"""The longest lifecycle rules, in characters of JSON, that are also copied into the bucket's rights."""
 
 
 @dataclass(frozen=True, slots=True)

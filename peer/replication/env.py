@@ -60,6 +60,12 @@ class Cluster(Ring, Protocol):
         """Send a message to a member, or to this peer itself. `done` is called once, with the reply or an AtollError;
         for this peer itself perhaps before this returns, and without a deadline. Never raises."""
 
+    def was_late(self, member: str) -> None:
+        """Note that a hedge was sent because this member had not answered. For a while others are asked first."""
+
+    async def catch_up(self, tag: int) -> None:
+        """Fetch and install the epoch `tag` or a newer one. Returns also if no member has sent one."""
+
 
 class Work(Protocol):
     """Runs a computation on `size` bytes, a long one in a thread. The computation has ended when the call ends, even if the
@@ -87,7 +93,7 @@ class Network(Protocol):
 
 
 class RowStore(Protocol):
-    """The ordered key-value store of one peer. `peer.storage.rows.Rows` describes each method."""
+    """The ordered key-value store of one peer. ROW-1 to ROW-9 of `peer.storage.rows` hold for it."""
 
     @property
     def format(self) -> int:
@@ -95,11 +101,13 @@ class RowStore(Protocol):
 
     @property
     def sequence(self) -> int:
-        """The number of the newest durable transaction; 0 in a new store. It survives a restart (ROW-6)."""
+        """The number of the newest durable transaction whose `done` callbacks have been called, or are about to be; 0 in a
+        new store. Several batches may share a transaction. It survives a restart (ROW-6)."""
 
     @property
     def roomy(self) -> bool:
-        """Whether the disk has room for the peer to hold more data. `commit` does not enforce it."""
+        """Whether the disk has room for the peer to hold more data. `commit` does not enforce it, because only callers
+        know which writes make the peer hold more."""
 
     @property
     def read_only(self) -> bool:
@@ -121,7 +129,7 @@ class RowStore(Protocol):
         """The committed value of a row; None if there is none. Raises Corrupt or Unavailable."""
 
     def scan(self, table: str, start: Any, end: Any, limit: int) -> list[tuple[Any, bytes]]:
-        """At most `limit` rows (key, value) with start <= key < end, in key order. Raises Corrupt or Unavailable."""
+        """At most `limit` rows (key, value) with start <= key < end, in key order, from one snapshot. Raises as `get`."""
 
     def heads(
         self, table: str, start: Any, end: Any, limit: int, head_bytes: int
@@ -137,9 +145,13 @@ class RowStore(Protocol):
     def commit(
         self, writes: Sequence[Write], done: Callable[[AtollError | None], None], least_format: int = 0
     ) -> None:
-        """Queue an atomic batch, which also raises the database's format to at least `least_format`. `done` is called
-        later: with None once the batch is durable, or with Full, ReadOnly or Unavailable. A store that is closed or has
-        failed for good raises instead."""
+        """Queue an atomic batch, which also raises the database's format to at least `least_format`; from any thread. If it
+        writes a key several times, the last write counts.
+
+        `done` is called on the loop, never from within this call: with None once the batch is durable, or with Full,
+        ReadOnly or Unavailable, and then nothing has changed. A store that is closed or has failed for good raises
+        instead. Batches that wait during such a failure get no call of `done`.
+        """
 
 
 async def durable(env: Env, commit: Callable[[Callable[[AtollError | None], None]], None]) -> None:

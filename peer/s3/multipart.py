@@ -333,7 +333,7 @@ async def complete(call: S3Call) -> web.StreamResponse:
         wanted,
         conditions=call.permit.guard(write_conditions(call.headers)),
         least_bytes=LEAST_PART,
-        upload_seal=_seal(call),
+        seal=_seal(call),
     )
     answer = xml_answer(
         "CompleteMultipartUploadResult",

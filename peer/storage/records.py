@@ -122,12 +122,6 @@ def pack_header(name: bytes, length: int, at: Extent | None = None) -> bytes:
     return head + blake3(head).digest(8)
 
 
-def unpack_header(data: bytes | memoryview) -> tuple[bytes, int] | None:
-    """Return (name, payload length), or None if these 64 bytes are not an intact header of format 1."""
-    header = any_header(data)
-    return header[1:] if header is not None and header[0] == FORMAT else None
-
-
 def any_header(data: bytes | memoryview) -> tuple[int, bytes, int] | None:
     """Return (format, hash, payload length), or None if these 64 bytes are not an intact header of a known format."""
     head = bytes(data[: _HEADER.size])

@@ -119,7 +119,6 @@ class SegmentsStats:
     pinned: int
     preallocated_bytes: int
     free_bytes: int
-    below_floor: bool
     room_bytes: int
     """How many bytes of records the disk holds when it reaches its floor."""
 
@@ -546,7 +545,6 @@ class Segments:
             pinned=self._pinned,
             preallocated_bytes=preallocated,
             free_bytes=self._free_bytes,
-            below_floor=self._free_bytes < self.limits.floor,
             room_bytes=max(0, live + dying + preallocated + self._free_bytes - self.limits.floor),
         )
 

@@ -58,7 +58,7 @@ class _Batch:
 
 
 class SqliteRows:
-    """The `Rows` of a real peer. One instance owns the database."""
+    """The `RowStore` of a real peer. One instance owns the database."""
 
     def __init__(
         self,

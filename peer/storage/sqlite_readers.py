@@ -42,7 +42,7 @@ def code_of(error: sqlite3.Error) -> int:
 
 
 class Readers:
-    """The reading half of `Rows`. Raises Corrupt for damaged rows, Unavailable when no connection can read now."""
+    """The reading half of `SqliteRows`. Raises Corrupt for damaged rows, Unavailable when no connection can read now."""
 
     def __init__(
         self, path: Path, options: SqliteOptions, damaged: Callable[[str], object], cache: PageCache,

@@ -18,6 +18,7 @@ from peer.replication.messages import FRAGMENTS, LOCATE
 from ring.placement import place
 from ring.seats import reseated
 from tests.support.repairing import Repairing, simulate
+from tests.support.replication_digests import slices
 from tools.lab.sim.cluster import SimPeer
 from tools.lab.sim.founding import PARTITION_POWER
 from tools.lab.sim.object_store import Store
@@ -357,7 +358,7 @@ def test_a_digest_stays_right_whatever_races_with_a_deletion() -> None:
         digests, partition = cluster.healing(peer).fragment_dataset.digests, chunk_partition(key)
 
         def built() -> bytes:
-            list(digests.build(partition))
+            list(slices(digests, partition))
             return digests.leaves(partition)
 
         def anew() -> bytes:

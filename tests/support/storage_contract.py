@@ -27,7 +27,7 @@ class RowsBench(Protocol):
 
     @property
     def rows(self) -> Any:
-        """The open `peer.storage.rows.Rows`."""
+        """The open `RowStore`."""
 
     def settle(self) -> None:
         """Run the event loop until every commit so far has called back."""

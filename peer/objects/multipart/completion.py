@@ -70,11 +70,9 @@ class RequestedPart(NamedTuple):
     sums: dict[str, str] | None = None
 
 
-PartsSeal = Callable[[Sequence[Part]], Sealed]
-"""Called with an object's parts before its head is committed. Returns its ETag and checksums. If it raises, nothing is
-committed."""
 UploadSeal = Callable[[UploadRecord, Sequence[Part]], Sealed]
-"""As `PartsSeal`, for checksums that depend on how the upload was begun."""
+"""Called with the upload's record and its parts before the head is committed. Returns the object's ETag and checksums. If
+it raises, nothing is committed."""
 
 
 class _Seen(NamedTuple):
@@ -104,8 +102,7 @@ class Completion:
 
     def __init__(
         self, writes: Writes, uploads: Uploads, bucket: str, key: bytes, upload: bytes, conditions: Conditions | None,
-        least_bytes: int, seal: PartsSeal | None, own: dict[str, str] | None = None,
-        upload_seal: UploadSeal | None = None,
+        least_bytes: int, seal: UploadSeal | None, own: dict[str, str] | None = None,
     ) -> None:  # fmt: skip
         self._writes = writes
         self._uploads = uploads
@@ -116,7 +113,7 @@ class Completion:
         self._upload = upload
         self._conditions = conditions
         self._least_bytes = least_bytes
-        self._seal: UploadSeal = upload_seal or (lambda _, parts: Sealed() if seal is None else seal(parts))
+        self._seal = seal
         self._own = own
         self._record: UploadRecord
         self._claiming: asyncio.Task[None]
@@ -291,7 +288,7 @@ class Completion:
         raise."""
         writes, chunk_bytes = self._writes, self._uploads.chunk_bytes
         parts = [Part.of(number, record) for number, record in chosen]
-        sealed = self._seal(self._record, parts)
+        sealed = Sealed() if self._seal is None else self._seal(self._record, parts)
         sized = any(record.kind in (PIECES, PIECE_MANIFESTS) for _, record in chosen)
         sized = sized or any(record.size % chunk_bytes for _, record in chosen[:-1]) or known.key_number != 0
         size = sum(part.size for part in parts)

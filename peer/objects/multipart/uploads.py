@@ -28,7 +28,6 @@ from peer.objects.layout import too_large
 from peer.objects.levels import need
 from peer.objects.multipart.completion import (
     Completion,
-    PartsSeal,
     RequestedPart,
     UploadSeal,
     cancel,
@@ -391,21 +390,19 @@ class Multipart:
 
     async def complete(
         self, bucket: str, key: bytes, upload: str, wanted: Sequence[RequestedPart] | None, *,
-        conditions: Conditions | None = None, least_bytes: int = 0, seal: PartsSeal | None = None,
-        own: dict[str, str] | None = None, upload_seal: UploadSeal | None = None,
+        conditions: Conditions | None = None, least_bytes: int = 0, seal: UploadSeal | None = None,
+        own: dict[str, str] | None = None,
     ) -> Head:  # fmt: skip
         """Make the object of these parts, or of all if `wanted` is None. Return its head. If a completion is repeated,
         through any peer, it returns that head while `made_by` still finds the version. `least_bytes`: the least size of
-        every part except the last. `seal`: called with the parts, returns an ETag and checksums; or `upload_seal`,
-        with the upload's record, too. `own`: replaces the user's metadata that the upload was begun with.
+        every part except the last. `seal` returns the ETag and checksums.
+        `own`: replaces the user's metadata that the upload was begun with.
 
         Raises Invalid (InvalidPart, InvalidPartOrder, EntityTooSmall, EntityTooLarge), NotFound (NoSuchUpload),
         Conflict, and as `Objects.put`; the upload and its parts stay then. After UnknownOutcome the object may exist,
         and the upload refuses parts and an abort for up to `completion.STALE_S`."""
         place = upload_in(upload)
-        one = Completion(
-            self._writes, self._uploads, bucket, key, place, conditions, least_bytes, seal, own, upload_seal
-        )
+        one = Completion(self._writes, self._uploads, bucket, key, place, conditions, least_bytes, seal, own)
         head = await one.run(wanted)
         with contextlib.suppress(AtollError):  # the object is there: upkeep removes what is left
             await self._at(bucket, key, place, self._end)

@@ -8,7 +8,6 @@ from functools import partial
 from ring.changes import Arrival, aborted, admitted, redone, removed
 from ring.epoch import Epoch
 from ring.eviction import waits_for
-from ring.members import Member
 
 Change = Callable[[Epoch], Epoch]
 Decide = Callable[[Change], Awaitable[Epoch]]
@@ -54,11 +53,6 @@ async def admit_all(decide: Decide, base: Epoch, arrivals: Sequence[Arrival], co
     if any(one.instead and waits_for(base, one.instead) for one in arrivals):
         await _redo(decide, base, partial(redone, joint=base, arrivals=arrivals, copy_bytes=copy_bytes))
     return await decide(lambda ring: admitted(ring, arrivals, copy_bytes))
-
-
-async def take_place(decide: Decide, base: Epoch, old_id: str, member: Member, *, same: bool) -> Epoch:
-    """`admit_all` for one member in the place of `old_id`."""
-    return await admit_all(decide, base, [Arrival(member, old_id, same)])
 
 
 async def _redo(decide: Decide, joint: Epoch, anew: Change) -> Epoch:

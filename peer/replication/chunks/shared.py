@@ -32,12 +32,6 @@ class ChunkRing(Cluster, Protocol):
     def degraded(self) -> frozenset[str]:
         """Members that report a slow or read-only disk, or a blocked event loop."""
 
-    def was_late(self, member: str) -> None:
-        """Note that a hedge was sent because this member had not answered. For a while others are asked first."""
-
-    async def catch_up(self, tag: int) -> None:
-        """Try to install the epoch `tag`, unless the one in force is as new."""
-
     def serve(self, kind: type[Any], handler: Callable[[Any, Reply], None]) -> None:
         """Set the handler for messages of this kind."""
 

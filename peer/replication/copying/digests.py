@@ -17,7 +17,7 @@ from __future__ import annotations
 import sys
 import zlib
 from array import array
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
 from blake3 import blake3
@@ -172,20 +172,9 @@ class Digests:
         if known is not None:
             self.rows -= known.rows
 
-    def build(self, partition: int) -> Iterator[None]:
-        """Build a digest in slices of SLICE_ROWS rows. This generator yields after each slice, and ends early if the
-        digest is dropped. The caller lets other tasks run between two slices.
-
-        Several callers may build the same digest at the same time; each then builds the next slice. Does nothing if the
-        digest is ready.
-        """
-        self._begin(partition)
-        while (known := self._known.get(partition)) is not None and known.cursor is not None:
-            self._slice(partition, known)
-            yield
-
     async def make_ready(self, partition: int, env: Env, rows: RowStore) -> None:
-        """As `build`, but the loop does not wait for the disk, and a digest that is dropped meanwhile is begun anew."""
+        """Build a digest in slices of SLICE_ROWS rows, unless it is ready. One that is dropped meanwhile is begun anew.
+        Several callers may build the same digest at the same time; each then builds the next slice."""
 
         def advance(cursor: bytes) -> None:
             if (known := self._begin(partition)).cursor == cursor:  # else these rows were not fetched

@@ -27,7 +27,7 @@ from typing import Any, NamedTuple, Protocol
 
 from peer.errors import Abstained, AtollError, Full, ReadOnly, Unavailable, UnknownOutcome
 from peer.replication.ballot import NONE, BallotClock
-from peer.replication.env import Env
+from peer.replication.env import Cluster, Env
 from peer.replication.messages import (
     ABSTAIN,
     ACCEPT,
@@ -56,7 +56,6 @@ from peer.replication.quorum import (
 from peer.replication.registers.acceptor import FULL_FOR_S, needs_room
 from peer.replication.registers.gates import GateRefused
 from peer.replication.value import NEVER_WRITTEN, names_operation, newest_operation, payload_of, wrap
-from ring.epoch import Epoch
 
 BUDGET_S = 4.5
 """A change or read ends within this time, so that a client gets its answer within 5 s."""
@@ -124,16 +123,8 @@ Judge = Callable[[Current], Assign | type[Keep] | AtollError]
 side effects, because it may run several times."""
 
 
-class Ring(Protocol):
-    """What a coordinator needs to know of the ring and its members (`Replica`)."""
-
-    @property
-    def tag(self) -> int:
-        """Generation and number of the epoch in force in one integer (`tag_of`); -1 before this peer has joined."""
-
-    @property
-    def epoch(self) -> Epoch:
-        """The epoch in force. Raises Unavailable before this peer has joined."""
+class Ring(Cluster, Protocol):
+    """What a coordinator needs to know of the ring, besides `Cluster` (`Replica`)."""
 
     @property
     def is_member(self) -> bool:
@@ -141,15 +132,6 @@ class Ring(Protocol):
 
     def owners_of_row(self, row_key: bytes) -> Owners:
         """The owners of a row in the epoch in force. Raises Unavailable before this peer has joined."""
-
-    def prefer(self, owners: Iterable[str]) -> list[str]:
-        """The owners in the order to ask them."""
-
-    def was_late(self, member: str) -> None:
-        """Note that this member had not answered when a hedge fired."""
-
-    async def catch_up(self, tag: int) -> None:
-        """Fetch and install the epoch `tag` or a newer one. Returns also if no member has sent one."""
 
     async def lift_fence(self) -> None:
         """Try to have the next epoch decided, because owners are fenced and refuse rows until then. A failure raises no

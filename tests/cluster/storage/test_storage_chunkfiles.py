@@ -20,7 +20,7 @@ from peer.base.buffers import HEADER_BYTES, Buffer
 from peer.errors import Corrupt, Full, NotFound, StartupError, Unavailable
 from peer.storage import segmentdir
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
-from peer.storage.records import Extent, pack_header, record_bytes, unpack_header
+from peer.storage.records import FORMAT, Extent, any_header, pack_header, record_bytes
 from peer.storage.segments import Limits
 from peer.storage.syscalls import data_end, fallocate, punch_hole
 from tests.support.storage_tools import settle, small_tmpfs, unexpected
@@ -68,10 +68,10 @@ def store(files: ChunkFiles, size: int, buffer: Buffer | None = None) -> tuple[b
 def test_a_header_round_trips_and_a_flipped_bit_is_detected(name: bytes, length: int, bit: int) -> None:
     """A header decodes to what was encoded, and one with a flipped bit is not accepted."""
     header = bytearray(pack_header(name, length))
-    assert len(header) == HEADER_BYTES and unpack_header(header) == (name, length)
+    assert len(header) == HEADER_BYTES and any_header(header) == (FORMAT, name, length)
     header[bit // 8] ^= 1 << bit % 8
     damaged_reserved = 48 <= bit // 8 < 56  # zero, not covered by what is read; the checksum ignores it
-    assert damaged_reserved or unpack_header(header) is None
+    assert damaged_reserved or any_header(header) is None
 
 
 @given(st.integers(0, (1 << 32) - 1), st.integers(0, 1 << 40), st.integers(0, 1 << 22))

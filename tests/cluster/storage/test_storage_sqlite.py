@@ -1,4 +1,4 @@
-"""SQLite behind `Rows`: group commits, the size of the log, pressure, full disks and fatal errors."""
+"""SQLite behind `RowStore`: group commits, the size of the log, pressure, full disks and fatal errors."""
 
 from __future__ import annotations
 

@@ -246,7 +246,7 @@ async def _dies(rows: Any) -> None:
     """Do nothing, as a peer that has died."""
 
 
-def _refuse(_: object) -> Any:
+def _refuse(*_: object) -> Any:
     raise Invalid("another checksum", code="BadDigest")
 
 

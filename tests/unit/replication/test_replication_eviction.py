@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from peer.replication.agreement.removal import remove_dead, take_place
+from peer.replication.agreement.removal import admit_all, remove_dead
 from peer.replication.healing.eviction import AGAIN_S, LOOK_S
 from peer.replication.messages import EPOCH_ACCEPT, MERGED, OK, Info
 from ring.changes import Arrival, admitted, drained, joined, with_replicas
@@ -198,10 +198,10 @@ def test_a_replacement_is_aborted_if_the_new_peer_dies_before_it_has_merged() ->
         healed = Healed(world)
         healed.dies(c)
         ghost = member(9)
-        await take_place(a.replica.change_ring, a.replica.epoch, c.id, ghost, same=False)
+        await admit_all(a.replica.change_ring, a.replica.epoch, [Arrival(ghost, c.id)])
         healed.dead.add(ghost.id)
         await until(lambda: healed.members(a, b) == [{a.id, b.id, c.id}] * 2, AFTER_S + 40)
-        await take_place(a.replica.change_ring, a.replica.epoch, c.id, d.member, same=False)
+        await admit_all(a.replica.change_ring, a.replica.epoch, [Arrival(d.member, c.id)])
         await d.start(a.replica.epoch)
         healed.heal(d)
         await until(lambda: healed.members(a, b, d) == [{a.id, b.id, d.id}] * 3, AFTER_S)

@@ -17,6 +17,7 @@ from peer.replication.messages import ACCEPT, COPY_LEAVES, COPY_LIST, NO_GATE, O
 from peer.replication.registers.coordinator import Assign, Current
 from peer.replication.value import encode_row, encode_side, wrap
 from tests.support.effort import examples
+from tests.support.replication_digests import slices
 from tests.support.replication_world import KEY, POWER, SPACE, Peer, World, ballot_at, rot, simulate
 from tests.support.waiting import until
 
@@ -91,7 +92,7 @@ def test_a_digest_built_during_commits_matches_the_final_rows(
     def tell(key: bytes) -> None:
         digests.fold(key, *untold.pop(key))
 
-    building = digests.build(0)
+    building = slices(digests, 0)
     for number, version, event in events:
         key = b"%06d" % number
         if event == "scan":
@@ -107,7 +108,7 @@ def test_a_digest_built_during_commits_matches_the_final_rows(
         tell(key)
     for _ in building:
         pass
-    for _ in digests.build(0):
+    for _ in slices(digests, 0):
         pass
     expected = [0] * LEAVES
     for key, row in rows.items():
@@ -195,7 +196,7 @@ def test_a_write_during_a_digest_rebuild_is_seen_by_the_next_exchange() -> None:
         for peer in (a, b, c):
             await peer.replica.copies.build(dataset_of(peer), [PARTITION])
         dataset_of(a).digests.drop(PARTITION)
-        rebuild = dataset_of(a).digests.build(PARTITION)
+        rebuild = slices(dataset_of(a).digests, PARTITION)
         next(rebuild)
         assert not dataset_of(a).digests.ready(PARTITION)
         with world.lost(sender=a, to=c):

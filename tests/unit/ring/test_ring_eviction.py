@@ -20,8 +20,6 @@ from ring.changes import (
     joined,
     joint_of,
     redone,
-    redone_with,
-    redone_without,
     removed,
     with_replicas,
 )
@@ -255,7 +253,7 @@ def test_a_join_is_aborted_if_the_joiner_dies() -> None:
     now = to_remove(joint, dead_for(AFTER_S, new), AFTER_S)
     assert now is not None and now.member == new.id
     back = aborted(joint)
-    assert back.members == base.members and redone_without(back, joint, new.id) is back
+    assert back.members == base.members and redone(back, joint, [new.id]) is back
 
 
 def test_a_join_is_made_again_without_a_member_that_died_during_it() -> None:
@@ -267,7 +265,7 @@ def test_a_join_is_made_again_without_a_member_that_died_during_it() -> None:
     dead = three[1]
     now = to_remove(joint, dead_for(AFTER_S, dead), AFTER_S)
     assert now is not None and now.member == dead.id
-    anew = redone_without(aborted(joint), joint, dead.id)
+    anew = redone(aborted(joint), joint, [dead.id])
     assert {one.id for one in anew.members} == {three[0].id, three[2].id, new.id}
     # Without the join it would not be removed, as too few members would be left.
     assert to_remove(aborted(joint), dead_for(AFTER_S, dead), AFTER_S) is None
@@ -281,9 +279,9 @@ def test_a_replacement_during_a_join_needs_a_free_name() -> None:
     joint = joint_of(base, joined(base, new))
     back, dead = aborted(joint), three[1]
     with pytest.raises(ChangeRefused, match="has a peer named"):
-        redone_with(back, joint, dead.id, replace(member(8), name=new.name), same=False)
+        redone(back, joint, arrivals=[Arrival(replace(member(8), name=new.name), dead.id)])
     for one in (replace(member(8), name=dead.name), new):
-        anew = redone_with(back, joint, dead.id, one, same=False)
+        anew = redone(back, joint, arrivals=[Arrival(one, dead.id)])
         assert set(anew.members) == {three[0], three[2], new, one}
 
 
@@ -296,7 +294,7 @@ def test_a_change_of_replicas_is_made_anew_without_a_dead_member() -> None:
     assert waits_for(joint, dead.id)
     now = to_remove(joint, dead_for(AFTER_S, dead), AFTER_S)
     assert now is not None
-    anew = redone_without(aborted(joint), joint, dead.id)
+    anew = redone(aborted(joint), joint, [dead.id])
     assert anew.replicas == 3 and anew.member(dead.id) is None
 
 
@@ -308,7 +306,7 @@ def test_raising_the_replicas_is_aborted_if_a_death_leaves_too_few_members() -> 
     joint = joint_of(base, with_replicas(base, 4))
     now = to_remove(joint, dead_for(AFTER_S, four[2]), AFTER_S)
     assert now is not None
-    anew = redone_without(aborted(joint), joint, four[2].id)
+    anew = redone(aborted(joint), joint, [four[2].id])
     assert anew.replicas == 3 and {one.id for one in anew.members} == {four[at].id for at in (0, 1, 3)}
 
 
@@ -320,7 +318,7 @@ def test_a_drain_is_given_up_if_another_member_dies_during_it() -> None:
     joint = joint_of(base, drained(base, four[0].id, leave=True))
     now = to_remove(joint, dead_for(AFTER_S, four[1]), AFTER_S)
     assert now is not None
-    anew = redone_without(aborted(joint), joint, four[1].id)
+    anew = redone(aborted(joint), joint, [four[1].id])
     assert {(one.id, one.state) for one in anew.members} == {(four[at].id, ACTIVE) for at in (0, 2, 3)}
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from peer.replication.messages import FAILED, OK, Join, decode
 from peer.runtime.join import JOIN_LEVEL, admit, request
-from ring.changes import Arrival, aborted, completed, drained, joined, returned
+from ring.changes import Arrival, aborted, admitted, completed, drained, joined
 from ring.epoch import Epoch
 from tests.support.replication_world import Peer, World, member, ring_of, simulate
 
@@ -111,11 +111,12 @@ def test_a_member_that_was_leaving_leaves_under_its_new_id() -> None:
     base = ring_of(*(replace(member(n), weight=10**12 * n) for n in range(1, 5)))
     former = member(4).id
     leaving = completed(replace(drained(base, former, leave=True), kind="joint", previous=base.table))
-    wanted = returned(leaving, former, member(9))
+    back = [Arrival(member(9), former, same=True)]
+    wanted = admitted(leaving, back)
     new = wanted.member(member(9).id)
     assert new is not None and (new.state, new.weight, new.zone) == ("leaving", 4 * 10**12, "zone-4")
     assert new.id not in wanted.table.member_ids and wanted.member(former) is None
-    assert returned(wanted, former, member(9)) is wanted
+    assert admitted(wanted, back) is wanted
     joint = replace(wanted, kind="joint", previous=base.table, previous_members=base.members)
     assert aborted(joint).member(former) is not None
 
