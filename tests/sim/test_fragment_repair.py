@@ -19,9 +19,9 @@ from ring.placement import place
 from ring.seats import reseated
 from tests.support.repairing import Repairing, simulate
 from tests.support.replication_digests import slices
-from tools.lab.sim.cluster import SimPeer
-from tools.lab.sim.founding import PARTITION_POWER
-from tools.lab.sim.object_store import Store
+from tools.lab.sim.cluster.first_ring import PARTITION_POWER
+from tools.lab.sim.cluster.peers import SimPeer
+from tools.lab.sim.objects.store import Store
 
 
 def hinted(cluster: Repairing) -> list[tuple[str, bytes]]:
