@@ -16,7 +16,7 @@ from peer.replication.replica import Replica
 from peer.reports import records
 from peer.reports.report import Report
 from peer.status import answers, coding, machines, opinions, room, standing
-from peer.status.health import Partitions, count, moves, verdict
+from peer.status.health import Partitions, moves, verdict
 from peer.status.infos import Infos
 from peer.status.losses import all_answer, losses
 from peer.status.members import Snapshot, flags_of, in_order
@@ -195,26 +195,17 @@ class ClusterView:
     def waits_for(self) -> list[str]:
         """A list with the first reason why this peer does not take part in the ring; [] if it does. Its disk is left
         out, because the verdict reports the disks of all peers."""
-        reasons = []
         if self._replica.epochs.current is None:
-            reasons.append("not joined yet")
-        elif not self._replica.is_member:
-            reasons.append("not in the ring any more")
-        elif not self._replica.identity.confirmed:
-            reasons.append("waiting for the other peers to confirm this peer's identity")
-        elif self._replica.epochs.fenced:
-            reasons.append("waiting for the next epoch")
-        return reasons
+            return ["not joined yet"]
+        if not self._replica.is_member:
+            return ["not in the ring any more"]
+        if not self._replica.identity.confirmed:
+            return ["waiting for the other peers to confirm this peer's identity"]
+        return ["waiting for the next epoch"] if self._replica.epochs.fenced else []
 
     def verdict(self, snapshot: Snapshot | None = None) -> records.Health:
         """The cluster's health, from `snapshot` or else a new one. Raises Unavailable before this peer has a ring."""
-        snapshot = snapshot or self.snapshot()
-        spread = self._partitions.spread(snapshot.epoch) if snapshot.by_machine else None
-        counts, tolerates = self._count(snapshot)
-        lost = counts["unavailable"]
-        if coded := self._partitions.coded(snapshot):
-            counts, _ = count(snapshot, self._partitions.grouped(snapshot.epoch), coded=coded)
-        return verdict(snapshot, counts, tolerates, self.waits_for(), spread, coded, lost)
+        return verdict(snapshot or self.snapshot(), self._partitions, self.waits_for())
 
     def safe_without(self, name: str) -> bool:
         """Whether every partition keeps its majority, and k fragments, if the member or machine `name` is stopped, too.
@@ -230,7 +221,7 @@ class ClusterView:
 
     def _can_spare(self, gone: tuple[str, ...], *, recoding: bool) -> bool:
         snapshot = self.snapshot()
-        partitions, coded = self._count(snapshot, gone)[0], self._partitions.coded(snapshot)
+        partitions, coded = self._partitions.count(snapshot, gone)[0], self._partitions.coded(snapshot)
         return partitions["unavailable"] == 0 and (
             coded is None or coded.safe_without(gone, recoding=recoding)
         )
@@ -243,9 +234,6 @@ class ClusterView:
         if wanted.seats is not None:
             return coding.afterwards(wanted, wanted.seats, snapshot.dead, snapshot.by_machine or grouped)
         return machines.afterwards(wanted, snapshot.dead) if snapshot.by_machine or grouped else ""
-
-    def _count(self, snapshot: Snapshot, gone: tuple[str, ...] = ()) -> tuple[records.Partitions, int]:
-        return count(snapshot, self._partitions.grouped(snapshot.epoch), gone)
 
     # --- views
 

@@ -83,52 +83,45 @@ class Partitions:
             self._seatmap = SeatMap(snapshot.epoch, self._owners_of)
         return Coded(snapshot, self._seatmap)
 
-
-def count(
-    snapshot: Snapshot,
-    partitions: Iterable[tuple[Owners, int]],
-    gone: Collection[str] = (),
-    coded: Coded | None = None,
-) -> tuple[records.Partitions, int]:
-    """Count the partitions, and how many more peers may fail while each keeps a majority of owners that lack nothing.
-    `partitions` is the result of `Partitions.grouped`. Members in `gone` count as dead. With `coded`, the holders
-    count for the partitions, too, but not for the peers that may fail."""
-    non_voting = snapshot.non_voting.union(gone)
-    lacking = snapshot.lacking.union(gone)
-    full = degraded = unavailable = 0
-    tolerates = len(snapshot.epoch.members)
-    for owners, so_many in partitions:
-        spare = votes = min((len(ids) - 1) // 2 for ids in owners.sets)
-        whole = lacking.isdisjoint(owners.everyone)
-        if not whole:
-            spare = min(sum(o not in lacking for o in ids) - len(ids) // 2 - 1 for ids in owners.sets)
-            votes = min(sum(o not in non_voting for o in ids) - len(ids) // 2 - 1 for ids in owners.sets)
-        whole = whole and not owners.joint
-        tolerates = min(tolerates, spare)
-        short, unreadable = (
-            coded.seatmap.hit(owners, snapshot.short.union(gone), non_voting) if coded else (0, 0)
+    def count(
+        self, snapshot: Snapshot, gone: Collection[str] = (), coded: Coded | None = None
+    ) -> tuple[records.Partitions, int]:
+        """Count the partitions, and how many more peers may fail while each keeps a majority of owners that lack
+        nothing. Members in `gone` count as dead. With `coded`, the holders count for the partitions, too, but not for
+        the peers that may fail."""
+        non_voting = snapshot.non_voting.union(gone)
+        lacking = snapshot.lacking.union(gone)
+        full = degraded = unavailable = 0
+        tolerates = len(snapshot.epoch.members)
+        for owners, so_many in self.grouped(snapshot.epoch):
+            spare = votes = min((len(ids) - 1) // 2 for ids in owners.sets)
+            whole = lacking.isdisjoint(owners.everyone)
+            if not whole:
+                spare = min(sum(o not in lacking for o in ids) - len(ids) // 2 - 1 for ids in owners.sets)
+                votes = min(sum(o not in non_voting for o in ids) - len(ids) // 2 - 1 for ids in owners.sets)
+            whole = whole and not owners.joint
+            tolerates = min(tolerates, spare)
+            short, unreadable = (
+                coded.seatmap.hit(owners, snapshot.short.union(gone), non_voting) if coded else (0, 0)
+            )
+            out = unreadable if votes >= 0 else so_many
+            intact = so_many - short if whole and (coded is None or coded.known) else 0
+            full, degraded, unavailable = full + intact, degraded + so_many - intact - out, unavailable + out
+        total = 1 << snapshot.epoch.partition_power
+        return {"total": total, "full": full, "degraded": degraded, "unavailable": unavailable}, max(
+            0, tolerates
         )
-        out = unreadable if votes >= 0 else so_many
-        intact = so_many - short if whole and (coded is None or coded.known) else 0
-        full, degraded, unavailable = full + intact, degraded + so_many - intact - out, unavailable + out
-    total = 1 << snapshot.epoch.partition_power
-    return {"total": total, "full": full, "degraded": degraded, "unavailable": unavailable}, max(0, tolerates)
 
 
-def verdict(
-    snapshot: Snapshot,
-    counts: records.Partitions,
-    tolerates: int,
-    not_ready: Iterable[str],
-    spread: Spread | None = None,
-    coded: Coded | None = None,
-    without_majority: int | None = None,
-) -> Health:
-    """The cluster's health: "unavailable" if a partition has no majority, else "degraded" if there is a reason, else
-    "healthy". `not_ready` has the reasons why this peer does not take part in the ring. `spread` is given
-    if the cluster is shown by machine. With `coded`, a partition also needs k living holders; `without_majority` then
-    tells how many of the unavailable ones lack owners."""
-    lost = counts["unavailable"] if without_majority is None else without_majority
+def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]) -> Health:
+    """The cluster's health: "unavailable" if a partition has no majority, or with a code fewer than k living holders;
+    else "degraded" if there is a reason, else "healthy". `not_ready` has the reasons why this peer does not take part
+    in the ring."""
+    spread = partitions.spread(snapshot.epoch) if snapshot.by_machine else None
+    counts, tolerates = partitions.count(snapshot)
+    lost = counts["unavailable"]
+    if coded := partitions.coded(snapshot):
+        counts, _ = partitions.count(snapshot, coded=coded)
     majority = not counts["unavailable"]
     reasons = _reasons(snapshot, coded, lost, majority)
     reasons += [{"code": "not_ready", "message": f"this peer is not ready: {why}"} for why in not_ready]
@@ -150,17 +143,7 @@ def verdict(
             warnings += coded.exposed(tolerates)
     if all(one["code"] != "no_failures_tolerated" for one in warnings):
         warnings += intolerant(word, tolerates)
-    if (joining := machines.joining(snapshot)) and machines.absent(snapshot) <= snapshot.epoch.joining:
-        wait = f"Wait until {with_verb(joining, 'has', 'have')} joined. Stop nothing meanwhile."
-        for one in (*reasons, *warnings):
-            if one["code"] in OF_GROWTH:
-                one["remedy"] = wait
-    absent = machines.absent(snapshot)
-    admitted = snapshot.epoch.joining if snapshot.epoch.kind == "joint" else frozenset()
-    if absent and absent <= admitted and all(snapshot.state(one) == "unknown" for one in absent):
-        for one in reasons:
-            if one["code"] in ("peer_down", "no_quorum"):
-                one["remedy"] = f"Wait for {snapshot.named(absent)} to join. If this lasts, start it again."
+    _wait_for_joining(snapshot, reasons, warnings)
     told: Health = {
         "verdict": word,
         "reasons": reasons,
@@ -173,6 +156,20 @@ def verdict(
         zones = None if spread is None else max(0, coded.margin(spread.margin(snapshot.lacking)).machines)
         told["coding"] = coded.to_map(told["tolerates"], zones)
     return told
+
+
+def _wait_for_joining(snapshot: Snapshot, reasons: list[Reason], warnings: list[Reason]) -> None:
+    """Replace the remedies that peers which are joining make needless."""
+    absent, epoch = machines.absent(snapshot), snapshot.epoch
+    if not absent <= epoch.joining:
+        return
+    unheard = absent and epoch.kind == "joint" and all(snapshot.state(one) == "unknown" for one in absent)
+    joining = machines.joining(snapshot)
+    for one in (*reasons, *warnings):
+        if joining and one["code"] in OF_GROWTH:
+            one["remedy"] = f"Wait until {with_verb(joining, 'has', 'have')} joined. Stop nothing meanwhile."
+        elif unheard and one["code"] in ("peer_down", "no_quorum"):
+            one["remedy"] = f"Wait for {snapshot.named(absent)} to join. If this lasts, start it again."
 
 
 def _reasons(snapshot: Snapshot, coded: Coded | None, lost: int, majority: bool) -> list[Reason]:
