@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import ctypes
 import os
 import re
@@ -20,10 +21,10 @@ import uvloop
 from tests.support.cluster_world import ClusterWorld
 from tests.support.effort import few
 from tests.support.s3_comparison import Account
-from tools.lab.bench.blocking import Act, LargeClient, LargeLoad
+from tools.lab.bench.blocking import run_on_threads
 from tools.lab.bench.bodies import Bodies
 from tools.lab.bench.load import Load
-from tools.lab.bench.sources import Put, S3Heads
+from tools.lab.bench.sources import Get, Put, S3Heads, Source
 from tools.lab.bench.stats import Round
 from tools.lab.bench.target import Peer, Target
 from tools.lab.bench.wire import Endpoint
@@ -93,14 +94,13 @@ class Servers:
         """Runs the S3 workloads of `atoll bench` on these servers, which need not be Atoll's."""
         ends = [Endpoint.of(one.url) for one in self.accounts]
         peers = [Peer(str(pid), end, pid, end) for pid, end in zip(self.pids, cycle(ends))]
-        heads = S3Heads(BUCKET, self.accounts[0].access, self.accounts[0].secret)
-        return Runner(_Local(peers, ends, heads, 4 << 20, ""), Bodies(BUCKET), plan, lambda _: None)
+        return Runner(_Local(peers, ends, self._heads, 4 << 20, ""), Bodies(BUCKET), plan, lambda _: None)
 
     def put(self) -> float:
         """Store one new object by each client. Returns MB per CPU-second."""
         names = [str(next(self._serial)) for _ in range(LARGE_CLIENTS)]
         self.names += names
-        return self._run(lambda client, name: client.put(name, LARGE), [[name] for name in names])
+        return self._run([Put(self._heads, Bodies(BUCKET), [name], LARGE) for name in names], 1)
 
     def get(self, each: int = 4, *, verify: bool = False) -> float:
         """Read the first objects, `each` by every client. Returns MB per CPU-second."""
@@ -109,15 +109,16 @@ class Servers:
             [first[(one + turn * LARGE_CLIENTS) % len(first)] for turn in range(each)]
             for one in range(LARGE_CLIENTS)
         ]
-        return self._run(lambda client, name: client.get(name, LARGE, verify=verify), names)
+        return self._run([Get(self._heads, Bodies(BUCKET), own, LARGE, verify=verify) for own in names], each)
 
-    def _run(self, act: Act, names: list[list[str]]) -> float:
-        heads, bodies = S3Heads(BUCKET, self.accounts[0].access, self.accounts[0].secret), Bodies(BUCKET)
-        ends = [Endpoint.of(self.accounts[one % len(self.accounts)].url) for one in range(len(names))]
-        load = LargeLoad([LargeClient(end, heads, bodies, 120.0) for end in ends])
+    @property
+    def _heads(self) -> S3Heads:
+        return S3Heads(BUCKET, self.accounts[0].access, self.accounts[0].secret)
+
+    def _run(self, sources: list[Source], each: int) -> float:
+        spread = [[Endpoint.of(one.url)] for one, _ in zip(cycle(self.accounts), sources)]
         before_s = self.cpu_s()
-        done = load.run(act, names, LARGE)
-        load.stop()
+        done = asyncio.run(run_on_threads(sources, spread, each, 120.0))
         time.sleep(LINGER_S)
         assert not done.errors, done.errors
         return done.moved_bytes / 1e6 / (self.cpu_s() - before_s)

@@ -27,8 +27,9 @@ from tests.support.cluster_world import ClusterWorld
 from tests.support.earlier import BEFORE_RELEASE, earlier_code
 from tests.support.waiting import wait_until
 from tools.dev.layout import peer_environment
-from tools.lab.bench.blocking import LargeClient
+from tools.lab.bench.blocking import run_on_threads
 from tools.lab.bench.bodies import Bodies
+from tools.lab.bench.sources import Get, Put
 from tools.lab.bench.target import find_target
 
 BIG = os.urandom(10_000_000)
@@ -259,19 +260,17 @@ def test_a_profile_fetches_the_authority_only_with_the_right_fingerprint(
 def test_the_bench_stores_and_verifies_objects_over_tls(secured: ClusterWorld) -> None:
     """Goal: the bench stores and verifies objects over TLS."""
 
-    async def story() -> tuple[int, LargeClient]:
+    async def story() -> None:
         urls = [secured.api_url(0)]
         target = await find_target(urls, *secured.credentials, "bench-tls", pinned=False, tls=secured.trust())
         await target.make_bucket()
-        large = LargeClient(target.peers[1].endpoint, target.heads, Bodies("seed", target.chunk_bytes), 60.0)
-        return len(target.peers), large
+        assert len(target.peers) == 3
+        big = (target.heads, Bodies("seed", target.chunk_bytes), ["big"], 9_000_000)
+        for source in (Put(*big), Get(*big, verify=True), Get(*big, verify=False)):
+            done = await run_on_threads([source], [[target.peers[1].endpoint]], 1, 60.0)
+            assert (done.moved_bytes, done.errors) == (9_000_000, {})
 
-    peers, large = asyncio.run(story())
-    try:
-        assert peers == 3
-        assert large.put("big", 9_000_000) == "" == large.get("big", 9_000_000, verify=True)
-    finally:
-        large.close()
+    asyncio.run(story())
 
 
 # --- some with and some without

@@ -31,14 +31,28 @@ from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_clu
 from tests.support.s3_calls import call_of
 from tools.cli.root import run as atoll
 from tools.lab.bench import beside
-from tools.lab.bench.blocking import LargeClient, LargeLoad
+from tools.lab.bench.blocking import run_on_threads
 from tools.lab.bench.bodies import STAMP, Bodies
 from tools.lab.bench.figures import FIGURES, judge
 from tools.lab.bench.floor import Floor, bare_server, group_commit, http_server, segment_append
-from tools.lab.bench.load import MORE, Load
+from tools.lab.bench.load import Load
 from tools.lab.bench.report import Report, number
 from tools.lab.bench.run import Access, Options, _clean_up, _disk_notes, run
-from tools.lab.bench.sources import Delete, Get, Head, Heads, List, Put, S3Folders, S3Heads, S3List, S3Range
+from tools.lab.bench.sources import (
+    MORE,
+    Delete,
+    Get,
+    Head,
+    Heads,
+    List,
+    Put,
+    S3Folders,
+    S3Heads,
+    S3List,
+    S3Parts,
+    S3Range,
+    Source,
+)
 from tools.lab.bench.stats import Result, Round, percentile, summarise
 from tools.lab.bench.target import BenchError, Target, _pid, cpu_of_pid, find_target, reads_of_pid
 from tools.lab.bench.wire import Connection, Endpoint, ask
@@ -306,7 +320,7 @@ def test_verify_checks_the_order_and_number_of_keys_in_an_s3_listing() -> None:
     """Goal: with --verify, the keys of a listing over S3 must ascend, also between pages, and be as many as were stored.
     A wrong listing does not affect the next one."""
     runner = Runner(AsyncMock(), Bodies("seed"), Plan(keys=3, verify=True), lambda _: None)
-    (source,) = runner._sources(BY_NAME["s3-list"], 1, S3Heads("bench", ACCESS_KEY, SECRET_KEY))
+    source = runner._source(BY_NAME["s3-list"], S3Heads("bench", ACCESS_KEY, SECRET_KEY), 0, 1)
     first = b"<Key>a</Key><Key>b</Key><NextContinuationToken>x</NextContinuationToken>"
     for last, wrong in (
         (b"<Key>b</Key>", "keys out of order"),
@@ -494,18 +508,34 @@ def test_large_bodies_are_stored_and_read_back_and_wrong_bytes_are_errors(cluste
     """Goal: large bodies are stored and read back whole, and wrong or missing bytes are counted as errors."""
     aim, bodies, size = target(cluster), Bodies("seed", 64 << 10), (1 << 20) + 777
     asyncio.run(aim.make_bucket())
-    load = LargeLoad([LargeClient(end, aim.heads, bodies, 10) for end in aim.under_load[:2]])
-    puts = load.run(lambda client, name: client.put(name, size), [["a"], ["b"]], size)
+
+    def run_each(each: int, *sources: Source) -> Round:
+        return asyncio.run(run_on_threads(sources, aim.spread(len(sources)), each, 10))
+
+    def get(*names: str, verify: bool = True) -> Get:
+        return Get(aim.heads, bodies, names, size, verify=verify)
+
+    puts = run_each(5, *(Put(aim.heads, bodies, [name], size) for name in "ab"))
     assert puts.ops == 2 and puts.moved_bytes == 2 * size and not puts.errors
     assert bodies.matches("a", size, cluster.buckets["bench"]["a"].data)
-    gets = load.run(
-        lambda client, name: client.get(name, size, verify=True), [["a", "b"], ["b", "missing"]], size
-    )
+    gets = run_each(2, get("a", "b", verify=False), get("b", "missing"))
     assert gets.ops == 3 and gets.errors == {"status 404": 1}
     cluster.peers[0].plan("flip", "cut-body")
-    bad = load.run(lambda client, name: client.get(name, size, verify=True), [["a", "a"], []], size)
+    bad = run_each(2, get("a"))
     assert bad.errors["wrong bytes"] == 1 and sum(bad.errors.values()) == 2
-    load.stop()
+    cluster.peers[0].plan("cut-body")
+    cut = run_each(2, get("a", verify=False))
+    assert (cut.ops, cut.errors.total()) == (1, 1)
+
+
+def test_a_multipart_upload_begins_anew_after_a_request_without_an_answer() -> None:
+    source = S3Parts(S3Heads("bench", ACCESS_KEY, SECRET_KEY), Bodies("seed", 100), iter("ab"), 200, 2)
+
+    def asked() -> str:
+        return bytes((source.next(Endpoint("127.0.0.1", 1)) or [b""])[0]).split()[1].decode()
+
+    assert asked() == "/bench/a?uploads=" and source.judge(200, 0, b"<UploadId>u<") == MORE
+    assert [asked(), asked()] == ["/bench/a?partNumber=1&uploadId=u", "/bench/b?uploads="]
 
 
 @contextmanager
@@ -718,9 +748,10 @@ def test_a_deadline_below_a_second_also_ends_requests_with_large_bodies() -> Non
     """Goal: a deadline of a fraction of a second also bounds requests with large bodies."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         endpoint = Endpoint("127.0.0.1", silent.getsockname()[1])
-        client = LargeClient(endpoint, Heads("b", "a", "s"), Bodies("seed"), 0.2)
-        with pytest.raises(BlockingIOError):
-            client.get("x", 1)
+        source = Get(heads(), Bodies("seed"), ["x"], 1, verify=False)
+        assert asyncio.run(run_on_threads([source], [[endpoint]], 1, 0.2)).errors == {
+            "connection: deadline": 1
+        }
 
 
 def test_the_s3_port_is_found_for_an_endpoint_under_another_name(cluster: FakeCluster) -> None:
@@ -735,12 +766,8 @@ def test_the_s3_port_is_found_for_an_endpoint_under_another_name(cluster: FakeCl
     ("status", "length"), [("2x0", "0"), ("200", "many"), ("200", "-1"), ("200", "9" * 5000)], ids=range(4)
 )
 def test_a_malformed_status_or_length_is_an_error_of_the_connection(status: str, length: str) -> None:
-    """Goal: both clients take a malformed head for a broken connection, which a load counts as one error."""
+    """Goal: a malformed head is a broken connection, which a load counts as one error."""
     head = f"HTTP/1.1 {status} OK\r\nContent-Length: {length}\r\n\r\n".encode()
-    client = LargeClient(Endpoint("127.0.0.1", 0), heads(), Bodies("seed"), 10)
-    client._socket = Mock(**{"recv.return_value": head})
-    with pytest.raises(ConnectionError):
-        client._head(client._socket)
     answered, lost = Mock(), Mock()
     connection = Connection(answered, lost)
     connection.request([b""])

@@ -19,10 +19,10 @@ from pathlib import Path
 
 from tools.lab.bench.bodies import Bodies
 from tools.lab.bench.figures import APPEND, GROUP_COMMIT, HTTP_GET, HTTP_PUT
-from tools.lab.bench.load import Load
-from tools.lab.bench.sources import Get, Heads, Put
+from tools.lab.bench.sources import Heads
 from tools.lab.bench.target import BenchError, Peer, Target
 from tools.lab.bench.wire import Endpoint
+from tools.lab.bench.workloads import BY_NAME, Plan, Runner
 
 GROUP = 64
 ROW_BYTES = 4096
@@ -130,38 +130,15 @@ async def bare_server() -> AsyncIterator[Target]:
 async def http_server(clients: int, seconds: float, deadline_s: float) -> list[Floor]:
     """Measure put and get of 4 KiB against a bare aiohttp server, each for `seconds`. A request may take `deadline_s`.
     Raises BenchError."""
-    async with bare_server() as target:
-        return await _measure_http(target, clients, seconds, deadline_s)
-
-
-async def _measure_http(target: Target, clients: int, seconds: float, deadline_s: float) -> list[Floor]:
-    """Measure put, then get, each after a quarter of `seconds` to warm up. Failed requests are left out of the rates.
-    Raises BenchError if none succeeded, or if the server's CPU time is unknown."""
-    heads, bodies = target.heads, Bodies("floor")
     floors = []
-    for name in ("put", "get"):
-        for measured in (False, True):
-            sources: list[Put | Get] = [
-                Put(heads, bodies, (f"{i}/{n}" for n in range(10**9)), ROW_BYTES)
-                if name == "put"
-                else Get(heads, bodies, ["x"], ROW_BYTES, verify=False)
-                for i in range(clients)
-            ]
-            before = await target.cpu_s()
-            one = await Load(deadline_s).run(
-                sources, target.spread(clients), seconds if measured else seconds / 4
-            )
-            after = await target.cpu_s()
-        if not one.ops or before is None or after is None:
-            raise BenchError(f"the bare HTTP server did not answer: {dict(one.errors)}")
-        floors.append(
-            Floor(
-                HTTP_PUT if name == "put" else HTTP_GET,
-                "ops",
-                one.ops / one.elapsed_s,
-                one.ops / (after - before),
-            )
-        )
+    async with bare_server() as target:
+        plan = Plan(clients, rounds=1, seconds=seconds, warm_up_s=seconds / 4, deadline_s=deadline_s)
+        runner = Runner(target, Bodies("floor"), plan, lambda _: None)
+        for name, workload in ((HTTP_PUT, "put-4k"), (HTTP_GET, "get-4k")):
+            (one,) = await runner.run(BY_NAME[workload])
+            if not one.cpu_s:
+                raise BenchError("the bare HTTP server does not report its CPU time")
+            floors.append(Floor(name, "ops", one.ops / one.elapsed_s, one.ops / one.cpu_s))
     return floors
 
 

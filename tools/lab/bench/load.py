@@ -12,39 +12,15 @@ import gc
 import math
 import time
 from collections.abc import Coroutine, Sequence
-from typing import Protocol
 
+from tools.lab.bench.sources import MORE, Source
 from tools.lab.bench.stats import Round
-from tools.lab.bench.wire import Connection, Endpoint, Part, connect
+from tools.lab.bench.wire import Connection, Endpoint, connect
 
 REDIAL_S = 0.2
 AFTER_ERROR_S = 0.01
 SWEEP_S = 0.5
 DIAL_S = 5.0
-MORE = "more"
-"""What `Source.judge` returns if the operation goes on with another request. All of them share one deadline."""
-
-
-class Source(Protocol):
-    """The requests of one client, and the check of their answers. Each client has its own.
-
-    keep: whether `judge` needs the bodies. head_only: whether the requests are HEAD.
-    """
-
-    keep: bool
-    head_only: bool
-
-    def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
-        """The parts of the next request, or None if there are no more."""
-
-    def judge(self, status: int, length: int, body: bytes) -> str:
-        """Return "" if the answer to the last request is right, otherwise what is wrong, in a word or two. A listing
-        also advances to its next page here. `length`: the answer's Content-Length. `body` is b"" unless this source
-        sets `keep`."""
-
-    def weigh(self, length: int) -> tuple[int, int]:
-        """(bytes moved, keys listed or deleted) for the request that `judge` has just accepted. `length`: the answer's
-        Content-Length."""
 
 
 class Client:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-import shutil
 import sqlite3
 import ssl
 import sys
 import tempfile
-from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import asynccontextmanager, contextmanager, nullcontext
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, nullcontext
 from dataclasses import asdict, dataclass
+from functools import partial
 from pathlib import Path
 
 from tools.lab.bench import beside
@@ -61,7 +61,9 @@ async def run(options: Options, access: Access | None, progress: Progress) -> Re
     Raises BenchError, or tools.dev.layout.DevError if the temporary cluster cannot start.
     """
     writes = options.floor or options.start
-    with _directory(options.scratch) if writes else nullcontext(options.scratch) as directory:
+    temporary = partial(tempfile.TemporaryDirectory, prefix="atoll-bench-", ignore_cleanup_errors=True)
+    with temporary(dir=options.scratch) if writes else nullcontext(options.scratch) as name:
+        directory = Path(name).absolute()
         floors = await _floor(options, directory, progress) if options.floor else []
         if options.start:
             async with own_cluster(directory, options.start, progress, tls=options.tls) as own:
@@ -159,16 +161,6 @@ async def own_cluster(
     finally:
         progress("stopping the cluster")
         await cluster.stop()
-
-
-@contextmanager
-def _directory(scratch: Path) -> Iterator[Path]:
-    """A new directory in `scratch`, deleted at the end with everything in it."""
-    path = Path(tempfile.mkdtemp(prefix="atoll-bench-", dir=scratch)).absolute()
-    try:
-        yield path
-    finally:
-        shutil.rmtree(path, ignore_errors=True)
 
 
 async def _floor(options: Options, directory: Path, progress: Progress) -> list[floor_of_machine.Floor]:

@@ -1,26 +1,31 @@
 """The requests that clients send: put, get, range, head, delete, list. Each is assembled from prepared bytes.
 
-Each class is a `load.Source` for one client. Keys consist of letters, digits, dashes and slashes, so they need no escaping.
+Each class is a `Source` for one client. Keys consist of letters, digits, dashes and slashes, so they need no escaping.
 """
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import hmac
 import json
 import random
 import re
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
-from itertools import cycle, pairwise
+from itertools import chain, cycle, islice, pairwise
 from urllib.parse import quote
 
 from tools.lab.bench.bodies import Bodies
-from tools.lab.bench.load import MORE
 from tools.lab.bench.wire import Endpoint, Part
 
+MORE = "more"
+"""What `Source.judge` returns if the operation goes on with another request. All of them share one deadline."""
+UPLOAD = re.compile(rb"<UploadId>([^<]+)<")
+ETAG = re.compile(rb"\r\netag: *([^\r]*)", re.IGNORECASE)
 NEXT = re.compile(rb'"next"\s*:\s*("(?:[^"\\]|\\.)*"|null)\s*\}\s*$')
 REPEATED_S = 300.0
 KEY = re.compile(rb"<Key>([^<]*)<")
@@ -59,13 +64,6 @@ class Heads:
                 f"Authorization: Bearer {self.access_key}:{self.secret_key}\r\n{body}\r\n"
             ).encode()
         return found
-
-    def whole(self, method: str, path: str, endpoint: Endpoint, body: bytes = b"") -> list[Part]:
-        """A complete request for any path of the HTTP API, for use outside the measurement. Only PUT and POST may have
-        a `body`, a short one."""
-        length = len(body) if method in ("PUT", "POST") else None
-        head = f"{method} {path}".encode() + self.after_key(endpoint, length)
-        return [head + body]
 
 
 class S3Heads(Heads):
@@ -125,26 +123,49 @@ def _signing_key(secret_key: str, day: str) -> bytes:
     return key
 
 
-class _Source:
-    """What all sources have in common. By default, bodies are dropped, status 200 is right and no units are counted."""
+class Source(ABC):
+    """The requests of one client, and the check of their answers. Each client has its own."""
 
     keep = False
+    """Whether `judge` needs the bodies."""
     head_only = False
+    """Whether the requests are HEAD."""
     want: tuple[int, ...] = (200,)
+    head = b""
+    """Of the last answer. Only `run_on_threads` sets it."""
 
     def __init__(self, heads: Heads) -> None:
         self.heads = heads
 
+    @abstractmethod
+    def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        """The parts of the next request, or None if there are no more."""
+
     def judge(self, status: int, length: int, body: bytes) -> str:
-        """Return "" if the answer's status is one of `want`, else "status N". Length and body are not checked."""
+        """Return "" if the answer to the last request is right, otherwise what is wrong, in a word or two. A listing
+        also advances to its next page here. `length`: the answer's Content-Length. `body` is b"" unless `keep`."""
         return "" if status in self.want else f"status {status}"
 
     def weigh(self, length: int) -> tuple[int, int]:
-        """(bytes moved, keys counted) of the last request: the answer's `length`, and 0."""
+        """(bytes moved, keys listed or deleted) for the request that `judge` has just accepted."""
         return length, 0
 
 
-class Put(_Source):
+class S3Source(Source):
+    """A source that needs the S3 port."""
+
+    heads: S3Heads
+
+    def signed(
+        self, method: str, path: str, query: str, endpoint: Endpoint, body: Sequence[Part] | None = None, more: str = ""
+    ) -> list[Part]:  # fmt: skip
+        """A whole request for `path` below the bucket; see `S3Heads.signed`."""
+        length = None if body is None else sum(map(len, body))
+        head = self.heads.signed(method, f"/{self.heads.bucket}{path}", query, endpoint, length, more)
+        return [head, *(body or ())]
+
+
+class Put(Source):
     """Stores bodies of one size under the given names, until there are no more names."""
 
     def __init__(self, heads: Heads, bodies: Bodies, names: Iterable[str], size: int) -> None:
@@ -162,17 +183,62 @@ class Put(_Source):
         head = self.heads.of_object("PUT", name, endpoint, self._size)
         if self._size <= self._bodies.piece:
             return [head + self._bodies.small(name, self._size)]
-        parts: list[Part] = [head]
-        for stamp, rest in self._bodies.pieces(name, self._size):
-            parts += (stamp, rest)
-        return parts
+        return [head, *chain.from_iterable(self._bodies.pieces(name, self._size))]
 
     def weigh(self, length: int) -> tuple[int, int]:
         """(bytes moved, keys counted) of the last request: the size of the body sent, and 0."""
         return self._size, 0
 
 
-class Get(_Source):
+class S3Parts(S3Source):
+    """Stores objects by multipart uploads, each one operation. `size` must divide into `parts` of whole pieces."""
+
+    keep = True
+
+    def __init__(self, heads: Heads, bodies: Bodies, names: Iterator[str], size: int, parts: int) -> None:
+        super().__init__(heads)
+        self._bodies = bodies
+        self._names = names
+        self._size = size
+        self._parts = parts
+        self._name = self._upload = self._listed = ""
+        self._step = self._following = 0  # 0 begins the upload; then come its parts, and its completion
+
+    def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        """The next request of this upload, or after any failure the first of another."""
+        self._step, self._following = self._following, 0
+        if not self._step:
+            self._name, self._listed = next(self._names), ""
+            return self.signed("POST", f"/{self._name}", "uploads=", endpoint, [])
+        if self._step > self._parts:
+            listed = f"<CompleteMultipartUpload>{self._listed}</CompleteMultipartUpload>"
+            return self.signed("POST", f"/{self._name}", self._upload, endpoint, [listed.encode()])
+        body: list[Part] = [half for piece in self._bodies.pieces(self._name, self._size) for half in piece]
+        each = len(body) // self._parts
+        part = body[(self._step - 1) * each : self._step * each]
+        return self.signed("PUT", f"/{self._name}", f"partNumber={self._step}&{self._upload}", endpoint, part)
+
+    def judge(self, status: int, length: int, body: bytes) -> str:
+        if status != 200 or b"<Error>" in body:
+            return f"status {status}" if status != 200 else "error in the answer"
+        if self._step > self._parts:
+            return ""
+        if self._step and (etag := ETAG.search(self.head)):
+            self._listed += (
+                f"<Part><PartNumber>{self._step}</PartNumber><ETag>{etag[1].decode()}</ETag></Part>"
+            )
+        elif begun := UPLOAD.search(body):
+            self._upload = f"uploadId={quote(begun[1], safe='')}"
+        else:
+            return "no ETag" if self._step else "no upload"
+        self._following = self._step + 1
+        return MORE
+
+    def weigh(self, length: int) -> tuple[int, int]:
+        return self._size, 0
+
+
+class Get(Source):
     """Reads the given objects again and again. `verify`: compare every byte."""
 
     method = "GET"
@@ -219,18 +285,17 @@ class Head(Get):
         return 0, 0
 
 
-class S3Range(_Source):
+class S3Range(S3Source):
     """Reads ranges at random, unaligned offsets of one object through the S3 port. `verify`: compare every byte."""
 
     want = (206,)
 
     def __init__(
-        self, heads: S3Heads, bodies: Bodies, name: str, size: int, length: int, *, verify: bool
+        self, heads: Heads, bodies: Bodies, name: str, size: int, length: int, *, verify: bool
     ) -> None:
         """`size`: the bytes of the object. `length`: those of each range."""
         super().__init__(heads)
         self.keep = verify
-        self._signed = heads.signed
         self._bodies = bodies
         self._name = name
         self._size = size
@@ -241,7 +306,7 @@ class S3Range(_Source):
         """The request for another range; never None."""
         self._start = random.randint(0, self._size - self._length)
         asked = f"Range: bytes={self._start}-{self._start + self._length - 1}\r\n"
-        return [self._signed("GET", f"/{self.heads.bucket}/{self._name}", "", endpoint, more=asked)]
+        return self.signed("GET", f"/{self._name}", "", endpoint, more=asked)
 
     def judge(self, status: int, length: int, body: bytes) -> str:
         """What is wrong with the answer's status, length or (only with `verify`) bytes; "" if nothing is."""
@@ -254,7 +319,7 @@ class S3Range(_Source):
         )
 
 
-class Delete(_Source):
+class Delete(Source):
     """Deletes the given keys. They come from a listing, so they are escaped here. A key that is gone already is no
     error."""
 
@@ -277,7 +342,36 @@ class Delete(_Source):
         return 0, 1
 
 
-class List(_Source):
+class S3Delete(S3Source):
+    """Deletes the given keys, `batch` with each request."""
+
+    keep = True
+
+    def __init__(self, heads: Heads, keys: Iterable[str], batch: int) -> None:
+        super().__init__(heads)
+        self._keys = iter(keys)
+        self._batch = batch
+        self._asked = 0
+
+    def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        objects = [f"<Object><Key>{key}</Key></Object>" for key in islice(self._keys, self._batch)]
+        self._asked, body = len(objects), f"<Delete>{''.join(objects)}</Delete>".encode()
+        md5 = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
+        return (
+            self.signed("POST", "", "delete=", endpoint, [body], f"Content-MD5: {md5}\r\n")
+            if objects
+            else None
+        )
+
+    def judge(self, status: int, length: int, body: bytes) -> str:
+        all_gone = body.count(b"<Deleted>") == self._asked
+        return super().judge(status, length, body) or ("" if all_gone else "wrong number of keys")
+
+    def weigh(self, length: int) -> tuple[int, int]:
+        return 0, 0
+
+
+class List(Source):
     """Lists keys page by page, and starts again after the last page. Units are keys.
 
     With `verify`, every page is parsed and its keys must ascend. Without it only the last page is; the others count as
@@ -341,7 +435,7 @@ class List(_Source):
         return length, self._keys
 
 
-class S3List(_Source):
+class S3List(S3Source):
     """Lists keys page by page through the S3 port, and starts again after the last page. Units are keys.
 
     With `verify`, the keys must ascend, and a complete listing must have `total` keys.
@@ -350,11 +444,10 @@ class S3List(_Source):
     keep = True
 
     def __init__(
-        self, heads: S3Heads, prefix: str, limit: int, total: int = 0, *, verify: bool = False
+        self, heads: Heads, prefix: str, limit: int, total: int = 0, *, verify: bool = False
     ) -> None:
         """`limit`: the keys to ask for in each page. `total`: how many keys begin with `prefix`; only for `verify`."""
         super().__init__(heads)
-        self._signed = heads.signed
         self._query = f"list-type=2&max-keys={limit}&prefix={quote(prefix, safe='')}"
         self._total = total
         self._verify = verify
@@ -365,7 +458,7 @@ class S3List(_Source):
 
     def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
         """The request for the next page; never None. Only `judge` advances the listing."""
-        return [self._signed("GET", f"/{self.heads.bucket}", self._token + self._query, endpoint)]
+        return self.signed("GET", "", self._token + self._query, endpoint)
 
     def judge(self, status: int, length: int, body: bytes) -> str:
         """Return what is wrong with a page; "" if nothing is. An empty page is wrong. The keys' order and total are
@@ -380,9 +473,9 @@ class S3List(_Source):
 
     def _check(self, keys: list[bytes]) -> str:
         """Count the keys of a page. Returns "", or what is wrong with their order or, on the last page, their number."""
-        chain, walked = [self._last, *keys], self._walked + len(keys)
-        self._last, self._walked = (chain[-1], walked) if self._token else (b"", 0)
-        if not all(a < b for a, b in pairwise(chain)):
+        seen, walked = [self._last, *keys], self._walked + len(keys)
+        self._last, self._walked = (seen[-1], walked) if self._token else (b"", 0)
+        if not all(a < b for a, b in pairwise(seen)):
             return "keys out of order"
         return "" if self._token or walked == self._total else "wrong number of keys"
 
@@ -391,19 +484,18 @@ class S3List(_Source):
         return length, self._keys
 
 
-class S3Folders(_Source):
+class S3Folders(S3Source):
     """Lists folders through the S3 port, one after the other and again and again. A listing is one operation, however
     many pages it takes, and its keys and folders are always compared."""
 
     keep = True
 
     def __init__(
-        self, heads: S3Heads, folders: Mapping[str, Sequence[str]], *, flat: bool = False, most: int = 1000
+        self, heads: Heads, folders: Mapping[str, Sequence[str]], *, flat: bool = False, most: int = 1000
     ) -> None:
         """`folders`: the entries that each prefix must have. `flat`: list without a delimiter. `most`: ask
         for no more entries."""
         super().__init__(heads)
-        self._signed = heads.signed
         self._query = f"{'' if flat else 'delimiter=%2F&'}list-type=2&max-keys={most}"
         self._most = most
         self._folders = cycle(folders.items())
@@ -416,7 +508,7 @@ class S3Folders(_Source):
         if not self._token:
             (self._prefix, self._wanted), self._entries = next(self._folders), []
         query = f"{self._token}{self._query}&prefix={quote(self._prefix, safe='')}"
-        return [self._signed("GET", f"/{self.heads.bucket}", query, endpoint)]
+        return self.signed("GET", "", query, endpoint)
 
     def judge(self, status: int, length: int, body: bytes) -> str:
         """Return what is wrong with the listing, MORE if it has another page, else ""."""

@@ -52,12 +52,12 @@ class Target:
     chunk_bytes: int
     version: str
 
-    async def request(self, method: str, path: str, body: bytes = b"", at: int = 0) -> tuple[int, Any]:
+    async def request(self, method: str, path: str, at: int = 0) -> tuple[int, Any]:
         """Send one request outside the measurement, to endpoint number `at` of `under_load`, modulo their count.
         Returns the status and the JSON body, None if the body is not JSON. Raises BenchError only if no valid HTTP
         answer comes within ASK_S."""
         endpoint = self.under_load[at % len(self.under_load)]
-        return await _json(self.heads, endpoint, method, path, body)
+        return await _json(self.heads, endpoint, method, path)
 
     async def make_bucket(self) -> None:
         """Create the bench's bucket. Raises BenchError."""
@@ -237,13 +237,12 @@ async def _first_answer(heads: Heads, endpoints: Sequence[Endpoint]) -> dict[str
     raise NobodyAnswersError("no peer answers: " + "; ".join(failures))
 
 
-async def _json(
-    heads: Heads, endpoint: Endpoint, method: str, path: str, body: bytes = b""
-) -> tuple[int, Any]:
+async def _json(heads: Heads, endpoint: Endpoint, method: str, path: str) -> tuple[int, Any]:
     """Send one request. Returns the status and the JSON body, None if the body is not JSON. Raises BenchError if no
     valid HTTP answer comes within ASK_S."""
+    head = f"{method} {path}".encode() + heads.after_key(endpoint, 0 if method == "PUT" else None)
     try:
-        status, answer = await ask(endpoint, heads.whole(method, path, endpoint, body), ASK_S)
+        status, answer = await ask(endpoint, [head], ASK_S)
     except OSError as error:
         raise BenchError(f"{endpoint.header}: {str(error) or 'no answer in time'}") from None
     try:

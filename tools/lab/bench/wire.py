@@ -45,15 +45,6 @@ class Endpoint:
         return f"{host}:{self.port}"
 
 
-def length_in(field: bytes) -> int | None:
-    """The number in the value of a Content-Length header; None if it is malformed or negative."""
-    try:
-        length = int(field)
-    except ValueError:
-        return None
-    return length if length >= 0 else None
-
-
 class Connection(asyncio.Protocol):
     """One HTTP connection. It calls `answered(status, length, body)` for each complete answer, and `lost(reason)` once
     if the connection ends, except by `close` without a reason.
@@ -62,7 +53,7 @@ class Connection(asyncio.Protocol):
     """
 
     __slots__ = ("_answered", "_body", "_chunks", "_head_only", "_keep", "_left", "_length", "_lost", "_pending",
-                 "_status", "_transport", "busy", "closing")  # fmt: skip
+                 "_status", "_transport", "busy", "closing", "head")  # fmt: skip
 
     def __init__(self, answered: Callable[[int, int, bytes], None], lost: Callable[[str], None]) -> None:
         self._answered = answered
@@ -78,6 +69,7 @@ class Connection(asyncio.Protocol):
         self._chunks: _Chunks | None = None
         self.busy = False
         self.closing = False
+        self.head = b""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Keep the transport, so that requests can be sent."""
@@ -96,7 +88,7 @@ class Connection(asyncio.Protocol):
         assert not self.busy
         self.busy, self._keep, self._head_only = True, keep, head_only
         if self._transport is None:
-            return  # the connection was just lost; `lost` is called for it
+            return  # the caller has the socket, or the connection was just lost and `lost` is called for it
         if len(parts) == 1:
             self._transport.write(parts[0])
         else:
@@ -138,6 +130,17 @@ class Connection(asyncio.Protocol):
             return
         self._take_head(data, end)
 
+    @property
+    def to_drop(self) -> int:
+        """The bytes still to come of a body that is not kept. A caller that reads the socket itself may discard them, and
+        tell `dropped`."""
+        return 0 if self._keep else self._left
+
+    def dropped(self, count: int) -> None:
+        self._left -= count
+        if not self._left:
+            self._finish()
+
     def _take_head(self, data: bytes, end: int) -> None:
         """Read the head of an answer, and what has come of its body. `end`: where the head ends in `data`. Calls
         `answered` if the answer is complete.
@@ -148,7 +151,8 @@ class Connection(asyncio.Protocol):
         if not self.busy:
             self.close("an answer to no request")
             return
-        head = data[:end].lower()
+        self.head = data[:end]
+        head = self.head.lower()
         status = head[9:12]
         if not head.startswith(b"http/1.") or not status.isdigit():
             self.close("not HTTP")
@@ -159,8 +163,11 @@ class Connection(asyncio.Protocol):
             self._no_length(head, data[end + 4 :])
             return
         stop = head.find(b"\r\n", at + 17)
-        length = length_in(head[at + 17 : stop if stop >= 0 else end])
-        if length is None:
+        try:
+            length = int(head[at + 17 : stop if stop >= 0 else end])
+        except ValueError:
+            length = -1
+        if length < 0:
             self.close("an answer with a malformed length")
             return
         self._length = length
@@ -256,9 +263,7 @@ async def connect(
     return connection
 
 
-async def ask(
-    endpoint: Endpoint, parts: Sequence[Part], deadline_s: float, *, head_only: bool = False
-) -> tuple[int, bytes]:
+async def ask(endpoint: Endpoint, parts: Sequence[Part], deadline_s: float) -> tuple[int, bytes]:
     """Send one request on a new connection. Returns the status and the body. Raises OSError, which includes
     TimeoutError after `deadline_s`."""
     outcome: asyncio.Future[tuple[int, bytes]] = asyncio.get_running_loop().create_future()
@@ -276,7 +281,7 @@ async def ask(
     async with asyncio.timeout(deadline_s):
         connection = await connect(endpoint, answered, lost, deadline_s)
         try:
-            connection.request(parts, keep=True, head_only=head_only)
+            connection.request(parts, keep=True)
             return await outcome
         finally:
             connection.close()

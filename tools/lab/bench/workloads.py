@@ -6,17 +6,28 @@ and reads are taken before and after each round, while no request is in progress
 
 from __future__ import annotations
 
-import asyncio
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain, count, islice
 
-from tools.lab.bench.blocking import Act, LargeClient, LargeLoad
+from tools.lab.bench.blocking import run_on_threads
 from tools.lab.bench.bodies import Bodies
-from tools.lab.bench.load import Load, Source
-from tools.lab.bench.sources import Get, Head, Heads, List, Put, S3Folders, S3Heads, S3List, S3Range
+from tools.lab.bench.load import Load
+from tools.lab.bench.sources import (
+    Get,
+    Head,
+    Heads,
+    List,
+    Put,
+    S3Delete,
+    S3Folders,
+    S3List,
+    S3Parts,
+    S3Range,
+    Source,
+)
 from tools.lab.bench.stats import Round
 from tools.lab.bench.target import BenchError, Target
 
@@ -148,7 +159,14 @@ class Runner:
         """Prepare and run a workload, and return its measured rounds. Raises BenchError if it cannot be prepared, no
         request succeeded, an S3 workload finds no S3 port, or a cold one cannot drop the page cache."""
         await self._prepare(workload)
-        rounds = await (self._run_large(workload) if workload.large else self._run_small(workload))
+        self._progress(f"{workload.name}: warming up")
+        first = await self._round(workload, self.plan.warm_up_s)
+        # So many large objects for each client make a round last about as long as planned.
+        each = round(self.plan.seconds * first.ops / self.clients_of(workload) / max(first.elapsed_s, 1e-9))
+        rounds = []
+        for number in range(self.plan.rounds):
+            self._progress(f"{workload.name}: round {number + 1} of {self.plan.rounds}")
+            rounds.append(await self._round(workload, self.plan.seconds, max(each, 1)))
         if not any(one.ops for one in rounds):
             errors = sorted({error for one in rounds for error in one.errors})
             raise BenchError(
@@ -161,141 +179,68 @@ class Runner:
         if needed. With large objects, each client transfers one, however long that takes; a cold round reads all stored
         objects. Raises as `run`, but not for a round without a successful request."""
         await self._prepare(workload)
-        if workload.large:
-            return await self._large_round(workload, self.clients_of(workload), 1)
         return await self._round(workload, self.plan.seconds)
 
     def clients_of(self, workload: Workload) -> int:
         """The workload's own number of clients if it has one, else the plan's."""
         return workload.clients if workload.clients is not None else self.plan.clients
 
-    # --- small bodies and lists: many clients on this loop
+    async def _round(self, workload: Workload, seconds: float, each: int = 1) -> Round:
+        """Run one round for `seconds`, but for these kinds:
 
-    async def _run_small(self, workload: Workload) -> list[Round]:
-        """Warm up, then measure the workload in all rounds of the plan."""
-        self._progress(f"{workload.name}: warming up")
-        await self._round(workload, self.plan.warm_up_s)
-        rounds = []
-        for number in range(self.plan.rounds):
-            self._progress(f"{workload.name}: round {number + 1} of {self.plan.rounds}")
-            rounds.append(await self._round(workload, self.plan.seconds))
-        return rounds
-
-    async def _round(self, workload: Workload, seconds: float) -> Round:
-        """Run one round for `seconds`. A round of deletions is one request, whose keys are stored before it."""
-        clients, target = self.clients_of(workload), self._target(workload)
+        - Of large objects every client transfers `each`, so all end at about the same time.
+        - A cold round drops the peers' files from the page cache, then reads each stored object once.
+        - A round of deletions is one request, whose keys are stored before it.
+        """
         if workload.kind == "delete":
             names = list(islice(self._fresh(workload.name), BATCH))
             await self._store(names, TINY)
             return await self._delete(names)
-        sources = self._sources(workload, clients, target.heads)
-        load = Load(self.plan.deadline_s)
-        return await self.target.measure(partial(load.run, sources, target.spread(clients), seconds))
+        clients, target = self.clients_of(workload), self.target.s3 if workload.s3 else self.target
+        sources = [self._source(workload, target.heads, number, clients) for number in range(clients)]
+        spread, deadline_s = target.spread(clients), self.plan.deadline_s
+        if workload.kind == "cold":
+            forget_files(peer.pid for peer in self.target.peers)
+            each = workload.objects // clients
+        if workload.large:
+            return await self.target.measure(partial(run_on_threads, sources, spread, each, deadline_s))
+        return await self.target.measure(partial(Load(deadline_s).run, sources, spread, seconds))
 
-    def _target(self, workload: Workload) -> Target:
-        """The S3 target for an S3 workload, else that of the HTTP API. Raises BenchError if the workload needs an S3
-        port and no peer under load reports one."""
-        return self.target.s3 if workload.s3 else self.target
-
-    def _sources(self, workload: Workload, clients: int, heads: Heads) -> list[Source]:
-        """The requests of each client for this workload."""
-        bodies, size = self.bodies, workload.size
-        if workload.kind == "put":
-            return [Put(heads, bodies, self._fresh(workload.name), size) for _ in range(clients)]
-        if isinstance(heads, S3Heads) and workload.kind in self._listings:
-            flat, most = workload.kind in ("probe", "deleted"), 1 if workload.kind == "probe" else LIST_PAGE
-            return [
-                S3Folders(heads, self._listings[workload.kind], flat=flat, most=most) for _ in range(clients)
-            ]
-        if isinstance(heads, S3Heads) and workload.kind == "range":
-            return [
-                S3Range(heads, bodies, RANGED, LARGE, size, verify=self.plan.verify) for _ in range(clients)
-            ]
-        if isinstance(heads, S3Heads) and workload.kind == "list":
-            return [
-                S3List(heads, "list/", LIST_PAGE, self.plan.keys, verify=self.plan.verify)
-                for _ in range(clients)
-            ]
-        if workload.kind == "list":
-            return [
-                List(heads, "list/", LIST_PAGE, self.plan.keys, verify=self.plan.verify)
-                for _ in range(clients)
-            ]
+    def _source(self, workload: Workload, heads: Heads, client: int, clients: int) -> Source:
+        """The requests of one of the workload's clients."""
+        bodies, kind, size, verify = self.bodies, workload.kind, workload.size, self.plan.verify
+        if kind == "put":
+            return Put(heads, bodies, self._fresh(workload.name), size)
+        if kind == "parts":
+            return S3Parts(heads, bodies, self._fresh(workload.name), size, PARTS)
+        if kind in self._listings:
+            most = 1 if kind == "probe" else LIST_PAGE
+            return S3Folders(heads, self._listings[kind], flat=kind in ("probe", "deleted"), most=most)
+        if kind == "range":
+            return S3Range(heads, bodies, RANGED, LARGE, size, verify=verify)
+        if kind == "list":
+            return (S3List if workload.s3 else List)(heads, "list/", LIST_PAGE, self.plan.keys, verify=verify)
         names = self._prepared[size]
         # Each client starts at another object, so they do not all read the same one at once.
-        turned = [
-            names[i * len(names) // clients :] + names[: i * len(names) // clients] for i in range(clients)
-        ]
-        if workload.kind == "head":
-            return [Head(heads, bodies, mine, size) for mine in turned]
-        return [Get(heads, bodies, mine, size, verify=self.plan.verify) for mine in turned]
+        first = client * len(names) // clients
+        mine = names[first:] + names[:first]
+        return (
+            Head(heads, bodies, mine, size)
+            if kind == "head"
+            else Get(heads, bodies, mine, size, verify=verify)
+        )
 
     def _fresh(self, name: str) -> Iterator[str]:
         """An endless series of unused object names below `name/`, for one client."""
         mine = next(self._serial)
         return (f"{name}/{mine}/{number}" for number in count())
 
-    # --- large bodies: a few clients on threads
-
-    async def _run_large(self, workload: Workload) -> list[Round]:
-        """Warm up, then measure a workload of large bodies in all rounds of the plan. The speed of the warm-up sets the
-        objects per client and round, at least one, so that a round lasts about `plan.seconds`. A cold round reads each
-        stored object once. Objects to read must have been prepared."""
-        clients = self.clients_of(workload)
-        self._progress(f"{workload.name}: warming up")
-        first = await self._large_round(workload, clients, 1)
-        each = 1
-        if workload.kind != "cold" and first.latencies_s:
-            each = max(1, round(self.plan.seconds * first.ops / clients / max(first.elapsed_s, 1e-9)))
-        rounds = []
-        for number in range(self.plan.rounds):
-            self._progress(f"{workload.name}: round {number + 1} of {self.plan.rounds}")
-            rounds.append(await self._large_round(workload, clients, each))
-        return rounds
-
-    async def _large_round(self, workload: Workload, clients: int, each: int) -> Round:
-        """Run one round in which every client transfers `each` objects, so all end at about the same time. A cold round
-        ignores `each`: it drops the peers' files from the page cache, then divides the stored objects among the
-        clients."""
-        size, verify, target = workload.size, self.plan.verify, self._target(workload)
-        if workload.kind in ("put", "parts"):
-            names = [list(islice(self._fresh(workload.name), each)) for _ in range(clients)]
-            if workload.kind == "parts":
-                return await self._threads(
-                    lambda client, name: client.put_in_parts(name, size, PARTS), names, size, target
-                )
-            return await self._threads(lambda client, name: client.put(name, size), names, size, target)
-        stored = self._prepared[size]
-        if workload.kind == "cold":
-            forget_files(peer.pid for peer in self.target.peers)
-            each = len(stored) // clients
-        names = [[stored[(i + clients * turn) % len(stored)] for turn in range(each)] for i in range(clients)]
-        return await self._threads(
-            lambda client, name: client.get(name, size, verify=verify), names, size, target
-        )
-
-    async def _threads(self, act: Act, names: Sequence[Sequence[str]], size: int, target: Target) -> Round:
-        """Call `act(client, name)` for all `names`, and return the measured round. Each list of names gets one client
-        on its own thread. Each success counts as `size` bytes moved."""
-        bodies, deadline_s = self.bodies, self.plan.deadline_s
-        ends = [spread[0] for spread in target.spread(max(len(names), 2))]
-        load = LargeLoad([LargeClient(ends[i], target.heads, bodies, deadline_s) for i in range(len(names))])
-
-        async def run() -> Round:
-            work = asyncio.create_task(asyncio.to_thread(load.run, act, names, size))
-            try:
-                return await asyncio.shield(work)
-            finally:
-                load.stop()
-                await asyncio.wait([work])
-
-        return await self.target.measure(run)
-
     async def _delete(self, names: Sequence[str]) -> Round:
         """Delete the objects through the S3 port, BATCH with each request."""
-        batches = {names[at]: names[at : at + BATCH] for at in range(0, len(names), BATCH)}
-        return await self._threads(
-            lambda client, first: client.delete(batches[first]), [list(batches)], 0, self.target.s3
+        s3 = self.target.s3
+        sources = [S3Delete(s3.heads, names, BATCH)]
+        return await s3.measure(
+            partial(run_on_threads, sources, s3.spread(1), len(names), self.plan.deadline_s)
         )
 
     # --- preparing objects to read
@@ -333,19 +278,18 @@ class Runner:
 
     async def _store(self, names: list[str], size: int) -> None:
         """Store objects under all names. Raises BenchError if one could not be stored."""
+        shared, clients = iter(names), LARGE_CLIENTS if size > MIB else max(self.plan.clients, 32)
+        sources = [Put(self.target.heads, self.bodies, shared, size) for _ in range(clients)]
+        spread, deadline_s = self.target.spread(clients), self.plan.deadline_s
         if size > MIB:
-            lists = [names[i::LARGE_CLIENTS] for i in range(LARGE_CLIENTS)]
-            one = await self._threads(lambda client, name: client.put(name, size), lists, size, self.target)
+            one = await run_on_threads(sources, spread, len(names), deadline_s)
         else:
-            shared = iter(names)
-            clients = max(self.plan.clients, 32)
-            sources = [Put(self.target.heads, self.bodies, shared, size) for _ in range(clients)]
-            one = await Load(self.plan.deadline_s).run(sources, self.target.spread(clients), None)
+            one = await Load(deadline_s).run(sources, spread, None)
         if one.ops < len(names):
             raise BenchError(f"only {one.ops} of {len(names)} objects could be stored: {dict(one.errors)}")
 
 
-def forget_files(pids: Iterator[int | None] | Sequence[int | None]) -> int:
+def forget_files(pids: Iterable[int | None]) -> int:
     """Make the kernel drop these processes' open files and segments (`_open_files`) from the page cache. Returns the
     number of files.
 
