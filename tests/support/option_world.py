@@ -99,7 +99,7 @@ HANDED_TO: dict[str, dict[str, Any]] = {
     "doctor": {"owner_of": 1, "need_key": None}
     | {f"peer.runtime.examine.{name}": () for name in ("machine", "directory_and_ports", "other_peers")},
     "dev": {"tools.dev.run.run": None},
-    "dev corrupt": {"tools.dev.layout.load": SimpleNamespace(place=lambda name: PLACE), "tools.dev.rot.flip_bits": 1},
+    "dev corrupt": {"load": SimpleNamespace(place=lambda name: PLACE), "flip_bits": 1},
     "demo": {"_layout": None, "Guide": Stopped},
     "top": {"tui.source.Live": None, "tui.source.Recorded": None, "_run": Stopped},
     "status": {"tools.cli.cluster.watch.Changes": SimpleNamespace(apply=lambda *_: [], tick=lambda _: [])},

@@ -26,11 +26,6 @@ def signal_owner(locked: Path, pid_file: Path, number: signal.Signals) -> int | 
     return pid if pid is not None and signal_if(pid, number, lambda: _holds(pid, locked)) else None
 
 
-def signal_child(pid: int, number: signal.Signals) -> None:
-    """Send a signal to a child of this process, unless it has ended."""
-    signal_if(pid, number, lambda: _parent(pid) == os.getpid())
-
-
 def _pid_in(file: Path) -> int | None:
     """The process id in a file; None if there is none."""
     try:
@@ -62,12 +57,3 @@ def _is_locked(process: str, handle: int, wanted: os.stat_result) -> bool:
         return " FLOCK " in Path(f"{process}/fdinfo/{handle}").read_text()
     except OSError:  # closed meanwhile
         return False
-
-
-def _parent(pid: int) -> int | None:
-    """The id of a process's parent; None if the process is gone."""
-    try:
-        # The process's name stands before the last bracket and may contain anything.
-        return int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
-    except (OSError, IndexError, ValueError):
-        return None

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import subprocess
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -21,7 +22,6 @@ import aiohttp
 
 from peer.client.trust import Trust
 from tools.clikit.exits import UNAVAILABLE
-from tools.clikit.owner import signal_child
 from tools.dev.layout import (
     DevError,
     Layout,
@@ -66,7 +66,7 @@ class Peer:
     detail: str = ""
     only_full: bool = False
     """Whether it is unready only because its disk is full."""
-    process: asyncio.subprocess.Process | None = None
+    process: subprocess.Popen[bytes] | None = None
     pid: int | None = None
     joins: int = 0
     """How often it has ended because it was not admitted in time."""
@@ -113,6 +113,7 @@ class DevCluster:
         command: returns the command line of a peer.
         founder: additional environment variables of the peer that founds the cluster.
         settings: additional environment variables of all peers.
+        daemons: the peers that `launch` starts outlive this process.
     """
 
     def __init__(
@@ -123,12 +124,14 @@ class DevCluster:
         *,
         founder: Mapping[str, str] | None = None,
         settings: Mapping[str, str] | None = None,
+        daemons: bool = False,
     ) -> None:
         """List the peers of `layout` in the state "stopped". Starts no process."""
         self.layout = layout
         self._founder = dict(founder or {})
         self._settings = dict(settings or {})
         self._command = command
+        self._daemons = daemons
         self.peers = [Peer(place) for place in layout.places]
         self._on_change = on_change
         self._session: aiohttp.ClientSession | None = None
@@ -161,16 +164,15 @@ class DevCluster:
         """Start the first peer, then all others at once. In a new cluster, wait in between until the first one has
         founded it and answers; raises DevError if it ends instead."""
         first, *others = self.peers
-        if not first.place.initialised:
-            await self._spawn(first)
-            while not await self._answers(first) or not (first.place.directory / "cluster.key").exists():
-                self._reap(first)
-                if first.state == "dead":
-                    raise DevError(f"{first.place.name} could not start: {first.detail}")
-                await asyncio.sleep(STARTING_POLL_S)
-        else:
-            await self._spawn(first)
-        await asyncio.gather(*(self._spawn(peer) for peer in others))
+        founds = not first.place.initialised
+        self._spawn(first)
+        while founds and not (
+            await self._answers(first) and (first.place.directory / "cluster.key").exists()
+        ):
+            self._check_starts(first)
+            await asyncio.sleep(STARTING_POLL_S)
+        for peer in others:
+            self._spawn(peer)
 
     async def _all_ready(self, progress: Callable[[], None] = lambda: None) -> None:
         """Update the peers' states until each is ready, dead, or unready only for a full disk. Has no deadline. Calls
@@ -219,30 +221,29 @@ class DevCluster:
     async def revive(self, peer: Peer, deadline_s: float) -> None:
         """Start a dead peer, and wait until each peer is ready, dead, or unready only for a full disk. Raises DevError
         if this one dies, or after `deadline_s` seconds."""
-        await self._spawn(peer)
+        self._spawn(peer)
         try:
             async with asyncio.timeout(deadline_s):
                 await self._all_ready()
         except TimeoutError:
             raise DevError(f"{peer.place.name} is not ready after {deadline_s:g} s: {peer.detail}") from None
-        if peer.state == "dead":
-            raise DevError(f"{peer.place.name} could not start: {peer.detail}")
+        self._check_starts(peer)
 
     async def launch(self, peer: Peer) -> None:
         """Start a peer that is not running. Returns as soon as its process holds the lock on its directory, before it
         is ready. Raises DevError if it ends or takes longer than LAUNCH_S; a slow process is left running."""
-        await self._spawn(peer)
+        self._spawn(peer)
         try:
             async with asyncio.timeout(LAUNCH_S):
                 while live_pid(peer.place) is None:
-                    self._reap(peer)
-                    if peer.state == "dead":
-                        raise DevError(f"{peer.place.name} could not start: {peer.detail}")
+                    self._check_starts(peer)
                     await asyncio.sleep(STARTING_POLL_S)
         except TimeoutError:
             raise DevError(
                 f"{peer.place.name} did not start within {LAUNCH_S:g} s: see {peer.place.log}"
             ) from None
+        if self._daemons and peer.process is not None:
+            peer.process.returncode = 0  # nobody waits for it here
 
     async def add(self) -> Peer:
         """Start one more peer, save the larger layout, and return the peer before it is ready. It joins the ring by
@@ -306,9 +307,11 @@ class DevCluster:
 
     # --- one peer
 
-    async def _spawn(self, peer: Peer) -> None:
+    def _spawn(self, peer: Peer) -> None:
         """Start the peer, or adopt the process that already runs in its directory. A peer that is started here is
-        killed if this process dies (`tools.dev.launch`)."""
+        killed if this process dies (`tools.dev.launch`), unless it is a daemon."""
+        if peer.process is not None:
+            peer.process.poll()  # it may have ended since the last look, and would stay a zombie
         adopted = live_pid(peer.place)
         if adopted is not None:
             peer.pid = adopted
@@ -316,13 +319,12 @@ class DevCluster:
             return
         founds = peer is self.peers[0] and not peer.place.initialised
         peer.place.directory.mkdir(mode=0o700, exist_ok=True)
-        launch = [sys.executable, "-I", "-S", str(LAUNCHER), str(os.getpid())]
+        launch = [] if self._daemons else [sys.executable, "-I", "-S", str(LAUNCHER), str(os.getpid())]
         with open_log(peer.place) as log:
             # In its own session the peer does not receive Ctrl-C: this process stops it, with a deadline.
-            peer.process = await asyncio.create_subprocess_exec(
-                *launch,
-                *self._command(peer.place, self.layout),
-                stdin=asyncio.subprocess.DEVNULL,
+            peer.process = subprocess.Popen(
+                [*launch, *self._command(peer.place, self.layout)],
+                stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
                 env=peer_environment(self.layout.data) | self._settings | (self._founder if founds else {}),
@@ -337,7 +339,7 @@ class DevCluster:
         if self._not_admitted(peer):
             peer.joins += 1
             self._set(peer, "waiting", "the ring has not admitted it yet; it asks again")
-            await self._spawn(peer)
+            self._spawn(peer)
         self._reap(peer)
         if peer.pid is None:
             adopted = live_pid(peer.place)
@@ -363,9 +365,14 @@ class DevCluster:
 
     def _not_admitted(self, peer: Peer) -> bool:
         """Whether a new peer has ended because no seed admitted it in time, and may try again: a member runs."""
-        gave_up = peer.process is not None and peer.process.returncode == UNAVAILABLE
+        gave_up = peer.process is not None and peer.process.poll() == UNAVAILABLE
         again = gave_up and not peer.place.initialised and peer.joins + 1 < JOINS_MOST
         return again and any(one.running and one.place.initialised for one in self.peers)
+
+    def _check_starts(self, peer: Peer) -> None:
+        self._reap(peer)
+        if peer.state == "dead":
+            raise DevError(f"{peer.place.name} could not start: {peer.detail}")
 
     def _reap(self, peer: Peer) -> None:
         """If the process has ended, forget it, and set the peer's state to dead, with how it ended as the detail."""
@@ -384,7 +391,7 @@ class DevCluster:
     def _is_alive(peer: Peer) -> bool:
         """Whether the process that this object knows for the peer is still running."""
         if peer.process is not None:
-            return peer.process.returncode is None
+            return peer.process.poll() is None
         return peer.pid is not None and live_pid(peer.place) == peer.pid
 
     async def _wait_until_ended(self, peers: list[Peer], deadline_s: float) -> None:
@@ -392,7 +399,7 @@ class DevCluster:
         loop = asyncio.get_running_loop()
         end = loop.time() + deadline_s
         while any(self._is_alive(peer) for peer in peers) and loop.time() < end:  # noqa: ASYNC110
-            await asyncio.sleep(STARTING_POLL_S)  # an adopted process has no event to wait for
+            await asyncio.sleep(STARTING_POLL_S)
 
     async def _answers(self, peer: Peer) -> bool:
         """Whether the peer answers `/health` with 200."""
@@ -455,9 +462,9 @@ def exit_words(code: int) -> str:
 
 
 def _signal(peer: Peer, number: signal.Signals) -> None:
-    """Send a signal to the peer's process, if it runs. A child is identified by its parent, because it may not have
-    locked its directory yet. An adopted process is identified by that lock."""
+    """Send a signal to the peer's process, if it runs. An adopted process is identified by the lock on its directory,
+    which a child may not have yet."""
     if peer.process is not None:
-        signal_child(peer.process.pid, number)
+        peer.process.send_signal(number)
     else:
         signal_peer(peer.place, number)

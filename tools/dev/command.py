@@ -3,19 +3,29 @@ purpose."""
 
 from __future__ import annotations
 
+import random
 import signal
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from functools import wraps
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from tools.clikit.common_options import Folder
 from tools.clikit.rules import Case, excludes
-
-if TYPE_CHECKING:
-    from tools.dev.layout import Layout, Place
+from tools.dev.layout import (
+    DevError,
+    Layout,
+    Place,
+    dev_socket,
+    is_frozen,
+    is_running,
+    live_pid,
+    load,
+    signal_peer,
+)
+from tools.dev.rot import flip_bits
 
 DATA = Path("atoll-data")
 
@@ -32,7 +42,7 @@ def _names(context: click.Context, param: click.Parameter, incomplete: str) -> l
     """Complete the name of a peer: those of the cluster that the subcommand applies to."""
     try:
         places = _layout(context, context.params.get("data")).places
-    except click.ClickException:
+    except DevError:
         return []
     return [place.name for place in places if place.name.startswith(incomplete)]
 
@@ -43,6 +53,29 @@ data_option = click.option(
     default=None,
     help="Directory of the cluster.  [default: ./atoll-data; for a subcommand the running one]",
 )
+
+
+def _of_cluster(command: Callable[..., None]) -> Callable[..., None]:
+    """Give a subcommand the option --data, and call it with that cluster's layout."""
+
+    @data_option
+    @wraps(command)
+    def call(data: Path | None, **options: Any) -> None:
+        command(_layout(click.get_current_context(), data), **options)
+
+    return call
+
+
+def _of_peer(command: Callable[..., None]) -> Callable[..., None]:
+    """As `_of_cluster`; the place of the argument PEER, a name or number, follows the layout."""
+
+    @click.argument("peer", shell_complete=_names)
+    @_of_cluster
+    @wraps(command)
+    def call(layout: Layout, peer: str, **options: Any) -> None:
+        command(layout, layout.place(peer), **options)
+
+    return call
 
 
 _SUBCOMMAND = Case("a subcommand", lambda given: click.get_current_context().invoked_subcommand)
@@ -84,108 +117,74 @@ def dev(
     if context.invoked_subcommand is None:
         from tools.dev.run import run
 
-        with _as_command_errors():
-            run((data or DATA).absolute(), peers, port, replicas, tls, plain=plain)
+        run((data or DATA).absolute(), peers, port, replicas, tls, plain=plain)
 
 
 @dev.command()
-@click.argument("peer", shell_complete=_names)
-@data_option
-@click.pass_context
-def start(context: click.Context, peer: str, data: Path | None) -> None:
+@_of_peer
+def start(layout: Layout, place: Place) -> None:
     """Bring a peer back: start a dead one, resume a frozen one, end `cut` and `fill`.
 
     A dead peer is started only while `atoll dev` runs, which shows it and stops it with the others.
     """
-    from tools.dev.layout import dev_socket, is_frozen, live_pid, signal_peer
+    from tools.dev.run import start_one
 
-    layout, place = _find(context, data, peer)
     pid = live_pid(place)
-    listens = dev_socket(layout.data) is not None
-    if pid is not None and listens:
+    if pid is not None and dev_socket(layout.data) is not None:
         return _ask(layout, "start", place.name)
     if pid is not None and is_frozen(pid) and signal_peer(place, signal.SIGCONT) is not None:
         click.echo(f"{place.name} resumed, pid {pid}")
         return
     _must_run(layout)
     if pid is not None:
-        raise click.ClickException(f"{place.name} is running already, pid {pid}")
-    from tools.dev.run import start_one
-    from tools.dev.server import ask
-
-    with _as_command_errors():
-        if listens:
-            # `atoll dev` remembers `cut` and `fill`, and would apply them again to a peer that is started here.
-            ask(layout, "start", place.name)
-            pid = live_pid(place)
-        else:
-            pid = start_one(layout, place)
-    if pid is None:
-        raise click.ClickException(f"{place.name} ended right after its start: see {place.log}")
-    click.echo(f"{place.name} started, pid {pid}, {place.api_url}")
+        raise DevError(f"{place.name} is running already, pid {pid}")
+    click.echo(f"{place.name} started, pid {start_one(layout, place)}, {place.api_url}")
 
 
 @dev.command()
-@data_option
-@click.pass_context
-def add(context: click.Context, data: Path | None) -> None:
+@_of_cluster
+def add(layout: Layout) -> None:
     """Start one more peer. It joins the ring and takes over its share of the data. `atoll dev` must be running."""
     from tools.dev.run import add_one
 
-    layout = _layout(context, data)
     _must_run(layout)
-    with _as_command_errors():
-        place, pid = add_one(layout)
+    place, pid = add_one(layout)
     click.echo(f"{place.name} started, pid {pid}, {place.api_url}; `atoll status` shows its progress")
 
 
 @dev.command()
-@data_option
-@click.pass_context
-def link(context: click.Context, data: Path | None) -> None:
+@_of_cluster
+def link(layout: Layout) -> None:
     """Print an address that signs the operator "admin" in. It works once, within 15 minutes."""
     from tools.dev.firstlink import make_link
 
-    layout = _layout(context, data)
-    with _as_command_errors():
-        click.echo(make_link(layout).url)
+    click.echo(make_link(layout).url)
 
 
 @dev.command()
-@click.argument("peer", shell_complete=_names)
-@data_option
-@click.pass_context
-def freeze(context: click.Context, peer: str, data: Path | None) -> None:
+@_of_peer
+def freeze(layout: Layout, place: Place) -> None:
     """Freeze a peer with SIGSTOP: it keeps its connections but does not answer. `atoll dev start` resumes it."""
-    from tools.dev.layout import is_frozen, live_pid
     from tools.dev.view import atoll_command, start_command
 
-    layout, place = _find(context, data, peer)
     pid = live_pid(place)
     if pid is not None and is_frozen(pid):
-        raise click.ClickException(f"{place.name} is frozen already, pid {pid}")
+        raise DevError(f"{place.name} is frozen already, pid {pid}")
     pid = _signal(layout, place, signal.SIGSTOP)
     click.echo(f"{place.name} frozen, pid {pid}; resume it: {start_command(atoll_command(), layout, place)}")
 
 
 @dev.command()
-@click.argument("peer", shell_complete=_names)
 @click.option(
     "--bits", type=click.IntRange(1, 10_000), default=40, show_default=True, help="How many to flip."
 )
-@data_option
-@click.pass_context
-def corrupt(context: click.Context, peer: str, bits: int, data: Path | None) -> None:
+@_of_peer
+def corrupt(layout: Layout, place: Place, bits: int) -> None:
     """Flip bits in the stored chunks of a peer, like a failing disk. A read or the peer's scrub finds them, and heals
     them if another peer has an intact replica."""
-    import random
-
-    from tools.dev.rot import flip_bits
-
-    _, place = _find(context, data, peer)
     flipped = flip_bits(place.directory / "segments", bits, random.Random())
     if not flipped:
-        raise click.ClickException(
+        raise DevError(
             f"{place.name} holds no chunks to damage: objects above 24 KiB are stored as chunks, smaller ones as rows"
         )
     words = "1 bit" if flipped == 1 else f"{flipped} bits"
@@ -195,14 +194,11 @@ def corrupt(context: click.Context, peer: str, bits: int, data: Path | None) -> 
 
 
 @dev.command()
-@click.argument("peer", shell_complete=_names)
-@data_option
-@click.pass_context
-def kill(context: click.Context, peer: str, data: Path | None) -> None:
+@_of_peer
+def kill(layout: Layout, place: Place) -> None:
     """Kill a peer with SIGKILL, like a crash."""
     from tools.dev.view import atoll_command, start_command
 
-    layout, place = _find(context, data, peer)
     pid = _signal(layout, place, signal.SIGKILL)
     click.echo(
         f"{place.name} killed, pid {pid}; bring it back: {start_command(atoll_command(), layout, place)}"
@@ -210,99 +206,66 @@ def kill(context: click.Context, peer: str, data: Path | None) -> None:
 
 
 @dev.command()
-@click.argument("peer", shell_complete=_names)
-@data_option
-@click.pass_context
-def cut(context: click.Context, peer: str, data: Path | None) -> None:
+@_of_peer
+def cut(layout: Layout, place: Place) -> None:
     """Cut a peer off: it runs, but no packet reaches it or leaves it. `atoll dev start` connects it again."""
-    layout, place = _find(context, data, peer)
     _ask(layout, "cut", place.name)
 
 
 @dev.command()
-@click.argument("peer", shell_complete=_names)
-@data_option
-@click.pass_context
-def fill(context: click.Context, peer: str, data: Path | None) -> None:
+@_of_peer
+def fill(layout: Layout, place: Place) -> None:
     """Make a peer's disk look full to the peer, so that it stores nothing more. `atoll dev start` ends that."""
-    layout, place = _find(context, data, peer)
     _ask(layout, "fill", place.name)
 
 
 @dev.command()
-@data_option
-@click.pass_context
-def reset(context: click.Context, data: Path | None) -> None:
+@_of_cluster
+def reset(layout: Layout) -> None:
     """Bring back all peers that are dead, frozen, cut off or full. Flipped bits are not undone."""
-    _ask(_layout(context, data), "reset")
+    _ask(layout, "reset")
 
 
 def _ask(layout: Layout, verb: str, peer: str = "") -> None:
     """Ask the running `atoll dev` to carry out `verb` (see `DevServer.do`) on `peer`, and print its answer. Raises
-    ClickException if none is running, or if it refuses or does not answer."""
+    DevError if none is running, or if it refuses or does not answer."""
     from tools.dev.server import ask
 
     _must_run(layout)
-    with _as_command_errors():
-        click.echo(ask(layout, verb, peer))
-
-
-@contextmanager
-def _as_command_errors() -> Iterator[None]:
-    """Turn a DevError into an error of the command."""
-    from tools.dev.layout import DevError
-
-    try:
-        yield
-    except DevError as error:
-        raise click.ClickException(str(error)) from None
+    click.echo(ask(layout, verb, peer))
 
 
 def _layout(context: click.Context, data: Path | None) -> Layout:
     """The cluster that a subcommand applies to. `--data` may stand before or after the subcommand.
 
     Without `--data` it is the cluster in ./atoll-data, or, if that is not running, the running one that the profile
-    `dev` names. Raises ClickException if no cluster was founded there, or its layout cannot be read.
+    `dev` names. Raises DevError if no cluster was founded there, or its layout cannot be read.
     """
-    from tools.dev.layout import DevError, is_running, load
     from tools.dev.profile import running_elsewhere
 
     given: Path | None = data or (context.parent.params.get("data") if context.parent is not None else None)
     directory = (given or DATA).absolute()
     if given is None and not is_running(directory):
         directory = running_elsewhere() or directory
-    with _as_command_errors():
-        layout = load(directory)
-        if layout is None:
-            raise DevError(f"no dev cluster was founded in {directory}: name its directory with --data")
-        return layout
-
-
-def _find(context: click.Context, data: Path | None, peer: str) -> tuple[Layout, Place]:
-    """The cluster and the peer that a subcommand applies to. `peer`: its name or number. Raises ClickException if
-    either does not exist."""
-    layout = _layout(context, data)
-    with _as_command_errors():
-        return layout, layout.place(peer)
+    layout = load(directory)
+    if layout is None:
+        raise DevError(f"no dev cluster was founded in {directory}: name its directory with --data")
+    return layout
 
 
 def _signal(layout: Layout, place: Place, number: signal.Signals) -> int:
     """Send a signal to a peer and return its pid. Ends the command with an error if the peer is not running."""
-    from tools.dev.layout import signal_peer
-
     pid = signal_peer(place, number)
     if pid is None:
-        raise click.ClickException(f"{place.name} is not running in {layout.data}")
+        raise DevError(f"{place.name} is not running in {layout.data}")
     return pid
 
 
 def _must_run(layout: Layout) -> None:
     """End the command with an error unless an `atoll dev` runs this cluster: it shows the peers and stops them at the
     end."""
-    from tools.dev.layout import is_running
-
     if not is_running(layout.data):
-        raise click.ClickException(
+        raise DevError(
             f"no dev cluster is running in {layout.data}: "
             f"`atoll dev --data {layout.data}` starts it with all its peers"
         )

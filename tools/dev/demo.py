@@ -13,6 +13,7 @@ import tempfile
 import textwrap
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -22,8 +23,8 @@ from peer.client import AsyncClient, AtollError, ClusterInfo, NotFound
 from tools.clikit.exits import sentence
 from tools.clikit.output import seconds_text, size_text, write
 from tools.dev.cluster import DevCluster, Peer
-from tools.dev.layout import DevError, Layout, check_ports
-from tools.dev.run import signals
+from tools.dev.layout import DevError, Layout, check_ports, free_port
+from tools.dev.run import signals, unless
 
 PEERS = 3
 FILE_BYTES = 8 << 20
@@ -32,8 +33,6 @@ READING_S = 2.0
 START_S, CHANGE_S = 120.0, 120.0
 """How long the peers may take to start, and how long to notice a death or to heal."""
 LOOK_S = 0.2
-FIRST_PORTS = range(7700, 17000, 100)
-"""Candidates for the first port, if none is given."""
 
 
 @click.command()
@@ -49,8 +48,6 @@ def demo(fast: bool, quiet: bool, port: int | None) -> None:
     folder = Path(tempfile.mkdtemp(prefix="atoll-demo-"))
     try:
         whole = asyncio.run(_run(_layout(folder, port), Guide(quiet, pause_s)))
-    except DevError as error:
-        raise click.ClickException(str(error)) from None
     except AtollError as error:
         raise click.ClickException(f"the tour ended early: {sentence(error)}") from None
     finally:
@@ -60,17 +57,10 @@ def demo(fast: bool, quiet: bool, port: int | None) -> None:
 
 
 def _layout(folder: Path, port: int | None) -> Layout:
-    """A layout in `folder` with free ports. Raises DevError if the given port or all candidates are in use."""
-    problem = DevError("no free ports; name some with --port")
-    for first in FIRST_PORTS if port is None else (port,):
-        layout = Layout(folder, PEERS, first, 3)
-        try:
-            check_ports(layout.places)
-        except DevError as error:
-            problem = error
-        else:
-            return layout
-    raise problem
+    """A layout in `folder` with free ports. Raises DevError if there are none."""
+    layout = Layout(folder, PEERS, port or free_port(PEERS), 3)
+    check_ports(layout.places)
+    return layout
 
 
 async def _run(layout: Layout, guide: Guide) -> bool:
@@ -79,17 +69,9 @@ async def _run(layout: Layout, guide: Guide) -> bool:
     ended = asyncio.Event()
     with signals(ended.set):
         cluster = DevCluster(layout)
-        tour = asyncio.ensure_future(_Tour(cluster, guide).run())
-        end = asyncio.ensure_future(ended.wait())
         try:
-            await asyncio.wait([tour, end], return_when=asyncio.FIRST_COMPLETED)
-            if tour.done():
-                tour.result()
-            return tour.done()
+            return await unless(ended, _Tour(cluster, guide).run())
         finally:
-            for task in (tour, end):
-                task.cancel()
-            await asyncio.gather(tour, end, return_exceptions=True)
             await cluster.kill_all()
 
 
@@ -190,26 +172,18 @@ class _Tour:
         )
         await bob.put("bob-files", "new.txt", b"written while a peer was dead")
         guide.show("bob stores another file: two of three copies are a majority")
-        await self._until(
-            operator, lambda info: _state(info, name) != "alive", f"{name} still seems to be alive"
+        await until(
+            partial(_fulfils, operator, lambda info: _state(info, name) != "alive"),
+            f"{name} still seems to be alive",
         )
         guide.show(f"the others have noticed that {name} is gone")
         await guide.explain(f"{name} starts again, and fetches automatically what it has missed.")
         began_s = time.monotonic()
         await self._cluster.revive(victim, START_S)
-        await self._until(operator, _is_whole, "the cluster has not healed")
+        await until(partial(_fulfils, operator, _is_whole), "the cluster has not healed")
         guide.show(
             f"every object has its three copies again, after {seconds_text(time.monotonic() - began_s)}"
         )
-
-    async def _until(self, client: AsyncClient, holds: Callable[[ClusterInfo], bool], problem: str) -> None:
-        """Wait until `holds` is true of the cluster's state. Raises DevError with `problem` after CHANGE_S."""
-        try:
-            async with asyncio.timeout(CHANGE_S):
-                while not await _fulfils(client.cluster, holds):  # noqa: ASYNC110  # it happens in other processes
-                    await asyncio.sleep(LOOK_S)
-        except TimeoutError:
-            raise DevError(f"{problem} after {CHANGE_S:.0f} s") from None
 
     def _client(self, keys: Sequence[str]) -> AsyncClient:
         """A client with `keys` (access key, secret) that uses any of the peers."""
@@ -226,10 +200,20 @@ class _Tour:
         return key.access_key, key.secret_key or ""
 
 
-async def _fulfils(ask: Callable[[], Awaitable[ClusterInfo]], holds: Callable[[ClusterInfo], bool]) -> bool:
-    """Whether `holds` is true of the result of `ask()`. False if that raises an AtollError."""
+async def until(holds: Callable[[], Awaitable[bool]], problem: str) -> None:
+    """Wait for a condition. Raises DevError with `problem` after CHANGE_S."""
     try:
-        return holds(await ask())
+        async with asyncio.timeout(CHANGE_S):
+            while not await holds():  # noqa: ASYNC110  # it happens in other processes
+                await asyncio.sleep(LOOK_S)
+    except TimeoutError:
+        raise DevError(f"{problem} after {CHANGE_S:.0f} s") from None
+
+
+async def _fulfils(client: AsyncClient, holds: Callable[[ClusterInfo], bool]) -> bool:
+    """Whether `holds` is true of the cluster's state. False after an AtollError."""
+    try:
+        return holds(await client.cluster())
     except AtollError:  # may fail while peers stop and start
         return False
 

@@ -19,6 +19,8 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
+import click
+
 from peer.base.rootkey import ROOT_OFF
 from peer.base.textfile import read_text
 from peer.errors import Invalid
@@ -39,7 +41,7 @@ LOG_KEEP_BYTES = 1 << 20
 PASSED_ON = frozenset({"ATOLL_ROOT_ACCESS_KEY", "ATOLL_ROOT_SECRET_KEY_FILE", "ATOLL_LOG_LEVEL"})
 
 
-class DevError(Exception):
+class DevError(click.ClickException):
     """A dev cluster cannot start or do what was asked. The message says what to do."""
 
 

@@ -10,17 +10,16 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-import signal
 import sys
 import tempfile
-from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import click
 
 from peer.client import AsyncClient
 from tools.dev.cluster import DevCluster
-from tools.dev.layout import DevError, Layout, Place, check_ports, peer_command
+from tools.dev.demo import until
+from tools.dev.layout import Layout, Place, check_ports, peer_command
 from tui.app import TopApp
 from tui.source import Live
 
@@ -30,7 +29,6 @@ OBJECTS, OBJECT_BYTES = 24, 4 << 20
 WORK_S = 45.0
 """The load lasts this long, so that the sparklines are filled."""
 DEADLINE_S = 120.0
-LOOK_EVERY_S = 0.3
 FONTS = '"Fira Code", "DejaVu Sans Mono", Menlo, Consolas, monospace'
 
 
@@ -39,19 +37,9 @@ def command(place: Place, layout: Layout) -> list[str]:
     return [*peer_command(place, layout), "--zone", f"rack-{place.name[-1]}", "--capacity", "500GB"]
 
 
-async def until(holds: Callable[[], Awaitable[bool]], what: str) -> None:
-    """Wait for a condition. Raises DevError after `DEADLINE_S`; `what` names the condition."""
-    try:
-        async with asyncio.timeout(DEADLINE_S):
-            while not await holds():  # noqa: ASYNC110 (what is asked is another process)
-                await asyncio.sleep(LOOK_EVERY_S)
-    except TimeoutError:
-        raise DevError(f"{what} did not happen within {DEADLINE_S:g} s") from None
-
-
 async def store_and_kill(layout: Layout, cluster: DevCluster) -> None:
     """Store half of the objects, kill a peer, store the other half. Then read all of them repeatedly until gossip has
-    noticed the death and the load has lasted for `WORK_S`. Raises DevError if the reading goes on for `DEADLINE_S`."""
+    noticed the death and the load has lasted for `WORK_S`. Raises DevError if that does not happen."""
     access, secret = layout.credentials()
     first, third = layout.places[0], layout.places[2]
     began = asyncio.get_running_loop().time()
@@ -59,9 +47,7 @@ async def store_and_kill(layout: Layout, cluster: DevCluster) -> None:
         await client.create_bucket("photos")
         for number in range(OBJECTS):
             if number == OBJECTS // 2:
-                pid = cluster.peers[VICTIM].pid
-                assert pid is not None
-                os.kill(pid, signal.SIGKILL)
+                await cluster.kill(cluster.peers[VICTIM])
             await client.put("photos", f"{number:04}.jpg", os.urandom(OBJECT_BYTES))
     async with AsyncClient(third.api_url, access_key=access, secret_key=secret, pin=True) as client:
 
@@ -73,7 +59,7 @@ async def store_and_kill(layout: Layout, cluster: DevCluster) -> None:
             worked_s = asyncio.get_running_loop().time() - began
             return worked_s > WORK_S and any(node.state == "dead" for node in (await client.cluster()).nodes)
 
-        await until(noticed, "the death notice")
+        await until(noticed, "no peer is believed dead")
 
 
 async def screenshot(layout: Layout, cluster: DevCluster) -> str:
@@ -91,7 +77,7 @@ async def screenshot(layout: Layout, cluster: DevCluster) -> str:
                 dead = [peer for peer in seen.peers if peer.node["state"] == "dead"] if seen else []
                 return len(dead) == 1 and app.state.ring is not None
 
-            await until(settled, "the view of the dead peer")
+            await until(settled, "the view shows no dead peer")
             app.redraw()
             await pilot.pause()
             return app.export_screenshot(title="atoll top")
@@ -124,10 +110,7 @@ async def take(data: Path, port: int) -> str:
 def main(file: Path, port: int) -> None:
     """Found a cluster, kill a peer, and save what `atoll top` shows as FILE, an SVG."""
     with tempfile.TemporaryDirectory(prefix="atoll-picture-") as directory:
-        try:
-            svg = standalone(asyncio.run(take(Path(directory), port)))
-        except DevError as error:
-            raise click.ClickException(str(error)) from None
+        svg = standalone(asyncio.run(take(Path(directory), port)))
     file.write_text(svg, "utf-8")
     click.echo(f"{file}: {len(svg.encode()) / 1000:.0f} kB", file=sys.stderr)
 

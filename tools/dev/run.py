@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-import subprocess
 import sys
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from datetime import UTC, datetime
@@ -26,17 +24,13 @@ from tools.dev.layout import (
     check_ports,
     dev_socket,
     give_up_lock,
-    last_words,
     live_pid,
     load,
-    open_log,
     peer_command,
-    peer_environment,
-    room_for_one,
     settle,
     take_lock,
 )
-from tools.dev.profile import dev_profile, for_founder, root_keys
+from tools.dev.profile import Keys, dev_profile, for_founder, root_keys
 from tools.dev.server import ask, serving
 from tools.dev.settings import notices, peer_settings
 from tools.dev.view import PlainView, panel_lines
@@ -87,13 +81,10 @@ async def _plain(layout: Layout) -> None:
     ended = asyncio.Event()
 
     async def serve() -> None:
-        """Set up the profile and the socket, start the peers, print how to reach them, and watch them until cancelled."""
-        with dev_profile(layout, keys, view.say) as confirm:
-            async with serving(cluster):
-                await _start(cluster, confirm, view.say)
-                view.ready(cluster.peers, await _link(layout))
-                async with _beside(_say_mails(layout, view), "mails"):
-                    await cluster.watch()
+        """Start the peers, print how to reach them, and watch them until cancelled."""
+        async with _started(cluster, keys, view.say):
+            view.ready(cluster.peers, await _link(layout))
+            await _watch(cluster, _say_mails(layout, view))
 
     with signals(ended.set):
         await _until(ended, serve(), cluster)
@@ -144,14 +135,11 @@ async def _live(layout: Layout) -> None:
     app = TopApp(source, title="atoll dev", unicode=can_unicode(), panel=panel_lines(layout, []))
 
     async def serve() -> None:
-        """Set up the profile and the socket, and start the peers. Then watch them and renew the link until cancelled."""
+        """Start the peers. Then watch them and renew the link until cancelled."""
         nonlocal forming
-        with dev_profile(layout, keys, app.say) as confirm:
-            async with serving(cluster):
-                await _start(cluster, confirm, app.say)
-                forming = False
-                async with _beside(keep_link(), "sign-in link"):
-                    await cluster.watch()
+        async with _started(cluster, keys, app.say):
+            forming = False
+            await _watch(cluster, keep_link())
 
     with signals(ended.set):
         screen = asyncio.create_task(_show(app, ended), name="screen")
@@ -163,23 +151,27 @@ async def _live(layout: Layout) -> None:
             await source.close()
 
 
-async def _start(cluster: DevCluster, confirm: Callable[[], None], say: Callable[[str], None]) -> None:
-    """Start the peers, and `confirm` the profile. Wait until a new cluster has formed. Raises as `DevCluster.start`."""
-    new = not cluster.layout.places[0].initialised
-    for notice in notices():
-        say(notice)
-    await cluster.start(START_DEADLINE_S)
-    confirm()
-    if new:
-        await cluster.formed(FORMED_S)
-
-
 @asynccontextmanager
-async def _beside(work: Coroutine[None, None, None], name: str) -> AsyncIterator[None]:
-    """Run `work` as a task during the block."""
-    task = asyncio.create_task(work, name=name)
+async def _started(cluster: DevCluster, keys: Keys | None, say: Callable[[str], None]) -> AsyncIterator[None]:
+    """Keep the profile and the socket during the block. Before it, start the peers and wait until a new cluster has
+    formed. Raises as `DevCluster.start`."""
+    new = not cluster.layout.places[0].initialised
+    with dev_profile(cluster.layout, keys, say) as confirm:
+        async with serving(cluster):
+            for notice in notices():
+                say(notice)
+            await cluster.start(START_DEADLINE_S)
+            confirm()
+            if new:
+                await cluster.formed(FORMED_S)
+            yield
+
+
+async def _watch(cluster: DevCluster, beside: Coroutine[None, None, None]) -> None:
+    """Watch the peers, and run `beside`, until cancelled."""
+    task = asyncio.create_task(beside, name=beside.__qualname__)
     try:
-        yield
+        await cluster.watch()
     finally:
         task.cancel()
         await asyncio.wait([task])
@@ -243,34 +235,28 @@ async def _until(
 
     `ended` is cleared before the peers are stopped: if a second signal sets it again, they are killed at once.
     """
-    work = asyncio.ensure_future(serving)
-    end = asyncio.ensure_future(ended.wait())
     try:
-        await asyncio.wait([work, end], return_when=asyncio.FIRST_COMPLETED)
-        if work.done():
-            work.result()
+        await unless(ended, serving)
     finally:
-        for task in (work, end):
-            task.cancel()
-        await asyncio.gather(work, end, return_exceptions=True)
         if before_stop is not None:
             await before_stop()
         click.echo("stopping every peer; the data stays in " + str(cluster.layout.data), err=True)
         ended.clear()
-        await _stop(cluster, ended)
+        await unless(ended, cluster.stop())  # if cancelled, it kills what is left
 
 
-async def _stop(cluster: DevCluster, again: asyncio.Event) -> None:
-    """Stop every peer. If `again` is set meanwhile, kill those that are left."""
-    stopping = asyncio.ensure_future(cluster.stop())
-    hurry = asyncio.ensure_future(again.wait())
-    await asyncio.wait([stopping, hurry], return_when=asyncio.FIRST_COMPLETED)
-    hurry.cancel()
-    if not stopping.done():
-        stopping.cancel()  # its finally kills what is left
-    await asyncio.gather(stopping, hurry, return_exceptions=True)
-    if not stopping.cancelled() and (error := stopping.exception()) is not None:
-        raise error
+async def unless(ended: asyncio.Event, work: Awaitable[None]) -> bool:
+    """Run `work`, but cancel it if `ended` is set first. Returns whether it got to its end."""
+    task, end = asyncio.ensure_future(work), asyncio.ensure_future(ended.wait())
+    try:
+        await asyncio.wait([task, end], return_when=asyncio.FIRST_COMPLETED)
+        if task.done():
+            task.result()
+        return task.done()
+    finally:
+        task.cancel()
+        end.cancel()
+        await asyncio.gather(task, end, return_exceptions=True)
 
 
 @contextmanager
@@ -286,51 +272,31 @@ def signals(end: Callable[[], None]) -> Iterator[None]:
             loop.remove_signal_handler(number)
 
 
-def start_one(layout: Layout, place: Place, deadline_s: float = 30.0) -> int:
-    """Start one peer for an `atoll dev` that runs in another process. Returns its pid once the pid file is written.
+def start_one(layout: Layout, place: Place) -> int:
+    """Start one peer for an `atoll dev` that runs in another process, and return its pid. Raises DevError.
 
-    The peer is a daemon: the running `atoll dev` finds it by its pid file, and so does the next one.
-
-    Raises:
-        DevError: the peer ended, or wrote no pid file within the deadline; then it is killed.
+    That process starts it, because it has the peers' settings and remembers `cut` and `fill`. One of an early version has no
+    socket; then the peer is started here as a daemon, and found by its pid file.
     """
-    with open_log(place) as log:
-        process = subprocess.Popen(
-            peer_command(place, layout),
-            stdin=subprocess.DEVNULL,
-            stdout=log,
-            stderr=log,
-            env=peer_environment(layout.data),
-            start_new_session=True,
-        )
-    end = time.monotonic() + deadline_s
-    while time.monotonic() < end:
-        if process.poll() is not None:
-            said = "\n  ".join(["", *last_words(place)])
-            raise DevError(f"{place.name} could not start (exit code {process.returncode}):{said}")
-        pid = live_pid(place)
-        if pid is not None:
-            process.returncode = 0  # not waited for here: the running `atoll dev` has adopted it
-            return pid
-        time.sleep(0.05)
-    process.kill()
-    process.wait()
-    raise DevError(f"{place.name} did not start within {deadline_s:g} s: see {place.log}")
+    if dev_socket(layout.data) is not None:
+        ask(layout, "start", place.name)
+    else:
+        asyncio.run(DevCluster(layout, command=peer_command, daemons=True).launch(Peer(place)))
+    return _pid_of(place)
 
 
 def add_one(layout: Layout) -> tuple[Place, int]:
-    """Add one peer for an `atoll dev` that runs in another process. Returns its place and pid. The peer joins the ring
-    by itself. It is started by that process if it has a socket, and so gets the settings of the other peers.
-
-    Raises:
-        DevError: `room_for_one` refuses, or the peer did not start; then the layout is unchanged.
-    """
+    """As `start_one`, for one more peer, which joins the ring by itself. Returns its place and pid. If it does not start,
+    the layout is unchanged."""
     if dev_socket(layout.data) is not None:
         name = ask(layout, "add").partition(" ")[0]
         place = (load(layout.data) or layout).place(name)
-        if (pid := live_pid(place)) is None:
-            raise DevError(f"{place.name} ended right after its start: see {place.log}")
-        return place, pid
-    with room_for_one(layout) as grown:
-        place = grown.places[-1]
-        return place, start_one(grown, place)
+    else:
+        place = asyncio.run(DevCluster(layout, command=peer_command, daemons=True).add()).place
+    return place, _pid_of(place)
+
+
+def _pid_of(place: Place) -> int:
+    if (pid := live_pid(place)) is None:
+        raise DevError(f"{place.name} ended right after its start: see {place.log}")
+    return pid

@@ -148,7 +148,6 @@ def run_and_print(options: Options) -> None:
 
     from peer.errors import Invalid, NoPeerAnswers
     from tools.clikit import session
-    from tools.dev.layout import DevError
     from tools.lab.bench.run import Access, progress_to_stderr, run
     from tools.lab.bench.target import BenchError, NobodyAnswersError
 
@@ -183,7 +182,7 @@ def run_and_print(options: Options) -> None:
         raise KeyboardInterrupt from None
     except NobodyAnswersError as error:
         raise NoPeerAnswers(str(error)) from None
-    except (BenchError, DevError) as error:
+    except BenchError as error:
         raise click.ClickException(str(error)) from None
     finally:
         click.echo(err=True)

@@ -14,7 +14,6 @@ from tools.clikit.common_options import current, lists
 from tools.clikit.output import Column, clean, emit_one, print_table, seconds_text, size_text, write
 from tools.clikit.rules import needs, overrides
 from tools.clikit.session import note
-from tools.dev.layout import DevError
 from tools.lab.chaos.faults import FAULTS
 from tools.lab.chaos.figures import OBJECTS, Line, measure
 from tools.lab.chaos.run import ChaosResult, Plan, Run
@@ -132,12 +131,9 @@ def chaos(
     )  # fmt: skip
     with tempfile.TemporaryDirectory(prefix="atoll-chaos-", dir=scratch) as name:
         directory = Path(name).absolute()
-        try:
-            if figures:
-                return _show_figures(*measure(directory, objects, port, _say))
-            outcome = Run(plan, directory, _say).run()
-        except DevError as error:
-            raise click.ClickException(str(error)) from None
+        if figures:
+            return _show_figures(*measure(directory, objects, port, _say))
+        outcome = Run(plan, directory, _say).run()
     _show(outcome)
     return 0 if outcome.ok else FAILED
 

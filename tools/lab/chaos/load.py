@@ -223,7 +223,8 @@ class Load(Background):
             raise
         part = slice(*span) if span else slice(None)
         bodies = self._bodies(key, {key.versions[version]} if version else key.may)
-        if found not in (body and body[part] for body in bodies):
+        allowed: list[object] = [body and body[part] for body in bodies]
+        if found not in allowed:
             held = "nothing" if found is None else f"{len(found)} other bytes"
             self.wrong.append(f"{what} holds {held}" + (f" from {span[0]} on" if span else ""))
 
