@@ -143,8 +143,7 @@ def _columns(rows: Iterable[Sequence[int]]) -> list[int]:
 
 def _sum(counts: Iterable[dict[str, int]]) -> dict[str, int]:
     """Add up counts that have the same name."""
-    found: dict[str, int] = {}
+    found = Counter[str]()
     for one in counts:
-        for name, count in one.items():
-            found[name] = found.get(name, 0) + count
-    return found
+        found.update(one)
+    return dict(found)

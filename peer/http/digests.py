@@ -25,11 +25,7 @@ class Digest:
         hash."""
         self.header = header
         self._hash = hashlib.md5(usedforsecurity=False) if header == MD5 else hashlib.sha256()
-        self._wanted = b""
-        try:
-            self._wanted = base64.b64decode(encoded, validate=True)
-        except ValueError:
-            pass
+        self._wanted = from_base64(encoded)
         size = self._hash.digest_size
         if len(self._wanted) != size:
             raise Invalid(
@@ -52,6 +48,14 @@ class Digest:
             raise Invalid(
                 f"the body does not have the hash in {self.header}; send it again", code="BadDigest"
             )
+
+
+def from_base64(text: str, altchars: bytes | None = None) -> bytes:
+    """The bytes that a client has sent in base64; b"" if the text is malformed."""
+    try:
+        return base64.b64decode(text, altchars, validate=True)
+    except ValueError:
+        return b""
 
 
 def md5_in(headers: Mapping[str, str]) -> Digest | None:

@@ -24,7 +24,7 @@ from peer.access.rules import (
 from peer.bucketsettings.table import ACL
 from peer.s3.answers import xml_answer
 from peer.s3.context import S3Call
-from peer.s3.errors import S3Error
+from peer.s3.errors import S3Error, bad_argument
 from peer.s3.versions import version_header, version_of
 from peer.s3.xml import Node, Xml, element, malformed
 
@@ -49,7 +49,7 @@ def canned(call: S3Call) -> str:
         return ""
     acl = SAME.get(given, given)
     if acl not in CANNED:
-        raise S3Error("InvalidArgument", ArgumentName=HEADER, ArgumentValue=given[:80])
+        raise bad_argument(HEADER, given[:80])
     if given != OWNER_ALONE and call.permit.rights.get(OWNERSHIP) == ENFORCED:
         raise S3Error("AccessControlListNotSupported")
     return _allowed(call, acl)
@@ -99,9 +99,7 @@ def _grant(grant: Node) -> tuple[str | None, str | None]:
         raise S3Error("UnresolvableGrantByEmailAddress")
     identity = grantee.get("ID")
     if identity is not None and not _CANONICAL.fullmatch(identity):
-        raise S3Error(
-            "InvalidArgument", "Invalid id", ArgumentName="CanonicalUser/ID", ArgumentValue=identity[:80]
-        )
+        raise bad_argument("CanonicalUser/ID", identity[:80], "Invalid id")
     return identity or grantee.get("URI"), grant.get("Permission")
 
 

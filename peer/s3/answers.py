@@ -10,8 +10,9 @@ from urllib.parse import quote
 from aiohttp import web
 
 from peer.base.times import iso_millisecond
+from peer.http.digests import from_base64
 from peer.s3.context import S3Call
-from peer.s3.errors import S3Error
+from peer.s3.errors import bad_argument
 from peer.s3.xml import XML_TYPE, Xml, document, element, escaped
 
 NO_CONTENT = 204
@@ -49,11 +50,8 @@ class NameEncoder:
         """Take the encoding from the query's `encoding-type`. Raises S3Error for any but `url`."""
         self.encoding = call.query.get("encoding-type") or None
         if self.encoding not in (None, "url"):
-            raise S3Error(
-                "InvalidArgument",
-                "Invalid Encoding Method specified in Request",
-                ArgumentName="encoding-type",
-                ArgumentValue=self.encoding[:80],
+            raise bad_argument(
+                "encoding-type", self.encoding[:80], "Invalid Encoding Method specified in Request"
             )
 
     def __call__(self, name: bytes | str) -> str:
@@ -77,15 +75,7 @@ def token_of(position: bytes) -> str:
 
 def position_of(token: str) -> bytes:
     """Return the position in a token from `token_of`. Raises S3Error if the token is empty or not base64."""
-    try:
-        position = base64.b64decode(token, altchars=b"-_", validate=True)
-    except ValueError:
-        position = b""
+    position = from_base64(token, altchars=b"-_")
     if not position:
-        raise S3Error(
-            "InvalidArgument",
-            "The continuation token provided is incorrect",
-            ArgumentName="continuation-token",
-            ArgumentValue=token[:80],
-        )
+        raise bad_argument("continuation-token", token[:80], "The continuation token provided is incorrect")
     return position

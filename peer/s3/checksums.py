@@ -14,6 +14,7 @@ from typing import NamedTuple, Protocol
 
 from awscrt import checksums as crc
 
+from peer.http.digests import from_base64
 from peer.s3.errors import S3Error
 
 HEADER_PREFIX = "x-amz-checksum-"
@@ -122,10 +123,7 @@ class Algorithm(NamedTuple):
         """Return a client's checksum in canonical base64; nothing is compared. Raises as `check_form`, and S3Error
         (BadDigest) unless it is the base64 of `size` bytes."""
         self.check_form(value)
-        try:
-            digest = base64.b64decode(value, validate=True)
-        except ValueError:
-            digest = b""
+        digest = from_base64(value)
         if len(digest) != self.size:
             raise S3Error("BadDigest", f"Value for {self.header} is invalid.")
         return base64.b64encode(digest).decode()

@@ -16,7 +16,7 @@ from peer.http import context
 from peer.http.urls import parse_query
 from peer.notifications.targets import Targets
 from peer.s3.checksums import HEADER_PREFIX
-from peer.s3.errors import S3Error
+from peer.s3.errors import S3Error, bad_argument
 from peer.s3.payload import S3Body
 from peer.s3.senders import known_sender
 from peer.s3.signature import Headers, Signed, authenticate
@@ -142,10 +142,7 @@ class S3Call(context.Call[S3Context]):
         if not value and default is not None:
             return default
         if not (value.isascii() and value.isdigit() and len(value) <= 18 and least <= int(value) <= most):
-            raise S3Error(
-                "InvalidArgument",
-                f"Argument {name} must be an integer between {least} and {most}",
-                ArgumentName=name,
-                ArgumentValue=value[:80],
+            raise bad_argument(
+                name, value[:80], f"Argument {name} must be an integer between {least} and {most}"
             )
         return int(value)

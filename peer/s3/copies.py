@@ -23,7 +23,7 @@ from peer.s3.acls import canned
 from peer.s3.answers import time_of, xml_answer
 from peer.s3.checksums import Algorithm, Hasher, algorithm, encoded
 from peer.s3.context import S3Call
-from peer.s3.errors import S3Error
+from peer.s3.errors import S3Error, bad_argument
 from peer.s3.headers import described, read_conditions, sum_elements, sums_of, write_conditions
 from peer.s3.lifecycle import expiration
 from peer.s3.locks import lock_in
@@ -65,11 +65,10 @@ def source_of(call: S3Call) -> Source:
     except Invalid:
         named = Source("", b"", None)
     if not named.bucket or not named.key:
-        raise S3Error(
-            "InvalidArgument",
+        raise bad_argument(
+            SOURCE,
+            call.headers[SOURCE][:80],
             "Copy Source must mention the source bucket and key: sourcebucket/sourcekey",
-            ArgumentName=SOURCE,
-            ArgumentValue=call.headers[SOURCE][:80],
         )
     return named
 
@@ -188,7 +187,5 @@ def _replaces(call: S3Call, what: str) -> bool:
     name = f"x-amz-{what}-directive"
     directive = call.headers.get(name) or "COPY"
     if directive not in ("COPY", "REPLACE"):
-        raise S3Error(
-            "InvalidArgument", f"Unknown {what} directive.", ArgumentName=name, ArgumentValue=directive[:80]
-        )
+        raise bad_argument(name, directive[:80], f"Unknown {what} directive.")
     return directive == "REPLACE"

@@ -103,7 +103,6 @@ CODES: dict[str, tuple[int, str]] = {
     "MetadataTooLarge": (400, "Your metadata headers exceed the maximum allowed metadata size"),
     "MethodNotAllowed": (405, "The specified method is not allowed against this resource."),
     "MissingContentLength": (411, "You must provide the Content-Length HTTP header."),
-    "MissingRequestBodyError": (400, "Request Body is empty"),
     "NoSuchBucket": (404, "The specified bucket does not exist"),
     "NoSuchBucketPolicy": (404, "The bucket policy does not exist"),
     "NoSuchCORSConfiguration": (404, "The CORS configuration does not exist"),
@@ -178,6 +177,11 @@ class S3Error(AtollError):
         super().__init__(message or usual, code=code, status=status)
         self.fields = fields
         self.retry = status in (500, 503)
+
+
+def bad_argument(name: str, value: str, message: str | None = None) -> S3Error:
+    """The error (InvalidArgument) for the value of a header or parameter. Callers shorten a value that may be long."""
+    return S3Error("InvalidArgument", message, ArgumentName=name, ArgumentValue=value)
 
 
 def translated(error: AtollError) -> S3Error:

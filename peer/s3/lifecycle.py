@@ -22,6 +22,15 @@ from peer.s3.xml import Node, Xml, element, malformed
 
 _MIDNIGHT = re.compile(r"(\d{4}-\d\d-\d\d)(T00:00:00(\.0+)?(Z|\+00:00)?)?")
 _UNQUOTED = string.punctuation + " "
+_SIZES = {"ObjectSizeGreaterThan": "larger_than", "ObjectSizeLessThan": "smaller_than"}
+_PERIODS = {
+    "NoncurrentVersionExpiration": (
+        "expire_old",
+        {"NoncurrentDays": "days", "NewerNoncurrentVersions": "keep"},
+    ),
+    "AbortIncompleteMultipartUpload": ("abort_uploads", {"DaysAfterInitiation": "days"}),
+}
+"""Element of a rule -> its field in JSON, and the same for the numbers in it."""
 EXPIRATION = "x-amz-expiration"
 SMALLEST_MOVED = "x-amz-transition-default-minimum-object-size"
 """A header for rules that move objects to other storage classes. It is kept and returned, because Terraform waits for
@@ -99,9 +108,7 @@ def _read(node: Node) -> tuple[dict[str, Any], str]:
             raise S3Error(
                 "NotImplemented", "There is one storage class, so no rule can move objects to another one"
             )
-    node.only(
-        "ID", "Status", "Prefix", "Filter", "Expiration", "NoncurrentVersionExpiration", "AbortIncompleteMultipartUpload"
-    )  # fmt: skip
+    node.only("ID", "Status", "Prefix", "Filter", "Expiration", *_PERIODS)
     status = node.need("Status")
     if status not in ("Enabled", "Disabled"):
         raise malformed("a rule's Status is Enabled or Disabled")
@@ -116,12 +123,10 @@ def _read(node: Node) -> tuple[dict[str, Any], str]:
         rule["filter"] = conditions
     if (expiration := node.one("Expiration")) is not None:
         _read_expiration(expiration, rule)
-    if (old := node.one("NoncurrentVersionExpiration")) is not None:
-        old.only("NoncurrentDays", "NewerNoncurrentVersions")
-        rule["expire_old"] = _numbers(old, {"NoncurrentDays": "days", "NewerNoncurrentVersions": "keep"})
-    if (uploads := node.one("AbortIncompleteMultipartUpload")) is not None:
-        uploads.only("DaysAfterInitiation")
-        rule["abort_uploads"] = _numbers(uploads, {"DaysAfterInitiation": "days"})
+    for name, (ours, numbers) in _PERIODS.items():
+        if (period := node.one(name)) is not None:
+            period.only(*numbers)
+            rule[ours] = _numbers(period, numbers)
     return rule, OUTSIDE if prefix is not None else INSIDE
 
 
@@ -131,9 +136,8 @@ def _conditions(node: Node) -> dict[str, Any]:
     if (several := node.one("And")) is not None:
         node.only("And")
         node = several
-    node.only("Prefix", "Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan")
-    sizes = {"ObjectSizeGreaterThan": "larger_than", "ObjectSizeLessThan": "smaller_than"}
-    found: dict[str, Any] = _numbers(node, sizes)
+    node.only("Prefix", "Tag", *_SIZES)
+    found: dict[str, Any] = _numbers(node, _SIZES)
     if prefix := node.get("Prefix"):
         found["prefix"] = prefix
     if tags := {tag.need("Key"): tag.need("Value") for tag in node.all("Tag")}:
@@ -186,7 +190,7 @@ def _numbers(node: Node, names: dict[str, str]) -> dict[str, int]:
 def _written(rule: dict[str, Any], form: str) -> Xml:
     """The XML of a rule. With the `form` INSIDE it has a Filter, with OUTSIDE only a Prefix."""
     conditions = rule.get("filter") or {}
-    expire, old, uploads = (rule.get(name) or {} for name in ("expire", "expire_old", "abort_uploads"))
+    expire = rule.get("expire") or {}
     date = expire.get("date")
     expiration = [
         element("Days", expire.get("days")),
@@ -199,18 +203,13 @@ def _written(rule: dict[str, Any], form: str) -> Xml:
         _filter(conditions) if form == INSIDE else element("Prefix", conditions.get("prefix", "")),
         element("Status", "Enabled" if rule["enabled"] else "Disabled"),
         element("Expiration", *expiration) if expire or rule.get("expire_markers") else None,
-        _numbers_element(
-            "NoncurrentVersionExpiration",
-            NoncurrentDays=old.get("days"),
-            NewerNoncurrentVersions=old.get("keep"),
-        ),
-        _numbers_element("AbortIncompleteMultipartUpload", DaysAfterInitiation=uploads.get("days")),
+        *(_period(name, numbers, rule.get(ours) or {}) for name, (ours, numbers) in _PERIODS.items()),
     )
 
 
-def _numbers_element(name: str, **numbers: int | None) -> Xml | None:
-    """An element with those of these numbers that are not None; None if all are."""
-    inner = [element(inner, number) for inner, number in numbers.items() if number is not None]
+def _period(name: str, numbers: dict[str, str], given: dict[str, Any]) -> Xml | None:
+    """An element of _PERIODS with those of its numbers that are given; None if none is."""
+    inner = [element(inner, given[ours]) for inner, ours in numbers.items() if given.get(ours) is not None]
     return element(name, *inner, "") if inner else None
 
 
@@ -220,9 +219,7 @@ def _filter(conditions: dict[str, Any]) -> Xml:
         element("Tag", element("Key", key), element("Value", value))
         for key, value in conditions.get("tags", {}).items()
     ]
-    for name, ours in (("ObjectSizeGreaterThan", "larger_than"), ("ObjectSizeLessThan", "smaller_than")):
-        if ours in conditions:
-            parts.append(element(name, conditions[ours]))
+    parts += [element(name, conditions[ours]) for name, ours in _SIZES.items() if ours in conditions]
     if "prefix" in conditions or not parts:
         parts.insert(0, element("Prefix", conditions.get("prefix", "")))
     return element("Filter", element("And", *parts) if len(parts) > 1 else parts[0])

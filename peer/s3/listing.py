@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import lru_cache
 
 from aiohttp import web
@@ -23,25 +24,14 @@ MOST = 2**31 - 1
 
 async def list_v1(call: S3Call) -> web.StreamResponse:
     """ListObjects."""
-    names, query = NameEncoder(call), call.query
-    marker = query.get("marker", "")
+    names, marker = NameEncoder(call), call.query.get("marker", "")
     limit = limit_of(call)
     page = await _page(call, marker.encode(), limit)
-    delimiter = query.get("delimiter")
     # Without a delimiter, S3 sends no marker: the client continues after the last key, if there is one.
-    more = names(page.next) if page.next is not None and (delimiter or not page.objects) else None
-    return xml_answer(
-        "ListBucketResult",
-        element("Name", call.bucket),
-        element("Prefix", names(query.get("prefix", ""))),
-        element("Marker", names(marker)),
-        element("NextMarker", more),
-        element("MaxKeys", limit),
-        element("Delimiter", names(delimiter) if delimiter else None),
-        element("EncodingType", names.encoding),
-        element("IsTruncated", page.next is not None),
-        *_entries(call, names, page, with_owner=True),
-    )
+    more = page.next if call.query.get("delimiter") or not page.objects else None
+    markers = element("Marker", names(marker)), element("NextMarker", None if more is None else names(more))
+    about = _about(call, names, markers, limit, truncated=page.next is not None)
+    return xml_answer("ListBucketResult", *about, *_entries(call, names, page, with_owner=True))
 
 
 async def list_v2(call: S3Call) -> web.StreamResponse:
@@ -51,21 +41,31 @@ async def list_v2(call: S3Call) -> web.StreamResponse:
     limit = limit_of(call)
     after = position_of(token) if token else (start_after or "").encode()
     page = await _page(call, after, limit)
-    delimiter = query.get("delimiter")
-    return xml_answer(
-        "ListBucketResult",
-        element("Name", call.bucket),
-        element("Prefix", names(query.get("prefix", ""))),
+    markers = (
         element("ContinuationToken", token),
         element("NextContinuationToken", None if page.next is None else token_of(page.next)),
         element("StartAfter", names(start_after) if start_after else None),
         element("KeyCount", len(page.objects) + len(page.prefixes)),
+    )
+    about = _about(call, names, markers, limit, truncated=page.next is not None)
+    entries = _entries(call, names, page, with_owner=call.flag("fetch-owner"))
+    return xml_answer("ListBucketResult", *about, *entries)
+
+
+def _about(
+    call: S3Call, names: NameEncoder, markers: Iterable[Xml], limit: int, *, truncated: bool
+) -> list[Xml]:
+    """The elements that precede the entries of a page. `markers`: those that differ between kinds of listings."""
+    delimiter = call.query.get("delimiter")
+    return [
+        element("Name", call.bucket),
+        element("Prefix", names(call.query.get("prefix", ""))),
+        *markers,
         element("MaxKeys", limit),
         element("Delimiter", names(delimiter) if delimiter else None),
         element("EncodingType", names.encoding),
-        element("IsTruncated", page.next is not None),
-        *_entries(call, names, page, with_owner=call.flag("fetch-owner")),
-    )
+        element("IsTruncated", truncated),
+    ]
 
 
 def limit_of(call: S3Call, name: str = "max-keys") -> int:
@@ -139,22 +139,15 @@ async def list_versions(call: S3Call) -> web.StreamResponse:
         limit=limit,
     )
     next_key, next_version = page.next or (None, None)
-    delimiter = query.get("delimiter")
-    return xml_answer(
-        "ListVersionsResult",
-        element("Name", call.bucket),
-        element("Prefix", names(query.get("prefix", ""))),
+    markers = (
         element("KeyMarker", names(key_marker)),
         element("VersionIdMarker", version_marker),
         element("NextKeyMarker", None if next_key is None else names(next_key)),
         element("NextVersionIdMarker", next_version or None),
-        element("MaxKeys", limit),
-        element("Delimiter", names(delimiter) if delimiter else None),
-        element("EncodingType", names.encoding),
-        element("IsTruncated", page.next is not None),
-        *(_version(call, names, one) for one in page.entries),
-        *prefixes(names, page.prefixes),
     )
+    about = _about(call, names, markers, limit, truncated=page.next is not None)
+    entries = [_version(call, names, one) for one in page.entries]
+    return xml_answer("ListVersionsResult", *about, *entries, *prefixes(names, page.prefixes))
 
 
 def _version(call: S3Call, names: NameEncoder, listed: Listed) -> Xml:

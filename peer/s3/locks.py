@@ -27,9 +27,9 @@ from peer.objects.versions.locks import (
 )
 from peer.s3.answers import time_of, xml_answer
 from peer.s3.context import S3Call
-from peer.s3.errors import S3Error
+from peer.s3.errors import S3Error, bad_argument
 from peer.s3.versions import version_of
-from peer.s3.xml import Node, Xml, element, malformed
+from peer.s3.xml import Node, element, malformed
 
 ENABLED: Final = "x-amz-bucket-object-lock-enabled"
 MODE, UNTIL, HOLD = (
@@ -97,7 +97,7 @@ def is_wanted(call: S3Call) -> bool:
     """Whether a CreateBucket request asks for object lock. Raises S3Error if its header is neither true nor false."""
     given = call.headers.get(ENABLED, "false").lower()
     if given not in ("true", "false"):
-        raise S3Error("InvalidArgument", ArgumentName=ENABLED, ArgumentValue=given[:80])
+        raise bad_argument(ENABLED, given[:80])
     return given == "true"
 
 
@@ -109,7 +109,8 @@ async def get_retention(call: S3Call) -> web.StreamResponse:
     lock = await _found(call)
     if not lock.mode:
         raise S3Error("NoSuchObjectLockConfiguration")
-    return xml_answer("Retention", *_retention(lock))
+    until = element("RetainUntilDate", time_of(lock.until_us))
+    return xml_answer("Retention", element("Mode", _NAMES[lock.mode]), until)
 
 
 async def put_retention(call: S3Call) -> web.StreamResponse:
@@ -206,18 +207,13 @@ async def _found(call: S3Call) -> Lock:
     return Lock.of(found.head.more)
 
 
-def _retention(lock: Lock) -> list[Xml]:
-    """The Mode and RetainUntilDate elements of a lock, which must have a retention."""
-    return [element("Mode", _NAMES[lock.mode]), element("RetainUntilDate", time_of(lock.until_us))]
-
-
 def _read_header(call: S3Call, name: str, read: Callable[[], T]) -> T:
     """Return the result of `read`, which parses the header `name`. Its S3Error or Invalid becomes an S3Error
     (InvalidArgument) that names the header."""
     try:
         return read()
     except (S3Error, Invalid):
-        raise S3Error("InvalidArgument", ArgumentName=name, ArgumentValue=call.headers[name][:80]) from None
+        raise bad_argument(name, call.headers[name][:80]) from None
 
 
 def _mode(text: str) -> str:

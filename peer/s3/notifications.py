@@ -15,7 +15,7 @@ from aiohttp import web
 from peer.objects.notifications import FUNCTION, QUEUE, TOPIC, Rule, id_of
 from peer.s3.answers import xml_answer
 from peer.s3.context import S3Call
-from peer.s3.errors import S3Error
+from peer.s3.errors import S3Error, bad_argument
 from peer.s3.xml import Node, Xml, element
 
 KINDS: Final = {
@@ -51,12 +51,11 @@ def _read(name: str, node: Node) -> Rule:
     arn = node.need(called).strip()
     match = _ARN.fullmatch(arn)
     if match is None or match[1] != service:
-        raise S3Error(
-            "InvalidArgument",
+        raise bad_argument(
+            called,
+            arn[:200],
             f"Unable to validate the following destination configurations: a {called} is like"
             f" arn:atoll:{service}::NAME:webhook, with the name of a target that an operator has allowed",
-            ArgumentName=called,
-            ArgumentValue=arn[:200],
         )
     prefix, suffix = _filter(node.one("Filter"))
     rule = Rule(

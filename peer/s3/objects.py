@@ -22,7 +22,7 @@ from peer.s3.acls import canned
 from peer.s3.answers import NO_CONTENT
 from peer.s3.checksums import HEADER_PREFIX, Algorithm
 from peer.s3.context import S3Call
-from peer.s3.errors import REQUEST_ID, S3Error, error_response
+from peer.s3.errors import REQUEST_ID, S3Error, bad_argument, error_response
 from peer.s3.headers import (
     METADATA,
     checksums,
@@ -194,12 +194,7 @@ def _override(call: S3Call, name: str) -> str:
     have."""
     value = call.query[name]
     if value != sendable(value):
-        raise S3Error(
-            "InvalidArgument",
-            "Header value has characters that no header may have",
-            ArgumentName=name,
-            ArgumentValue=value[:80],
-        )
+        raise bad_argument(name, value[:80], "Header value has characters that no header may have")
     return value
 
 

@@ -14,7 +14,6 @@ reports the end. If the upload's buffers are hashed instead (`hash_in_buffers`),
 from __future__ import annotations
 
 import asyncio
-import base64
 import hashlib
 import os
 import re
@@ -25,10 +24,12 @@ from typing import Any, NamedTuple, Protocol
 
 from peer.http.bodies import Body
 from peer.http.context import Call
+from peer.http.digests import from_base64
 from peer.http.headers import header_of
+from peer.objects import upload
 from peer.objects.upload import HashChunk, Sealed
 from peer.s3.checksums import HEADER_PREFIX, USUAL, Algorithm, Hasher, algorithm, encoded, named_by
-from peer.s3.errors import S3Error
+from peer.s3.errors import S3Error, bad_argument
 from peer.s3.signature import Headers, Seed, Signed, is_same_signature
 
 BATCH_BYTES = 512 * 1024
@@ -281,14 +282,8 @@ def _wrong_signature() -> S3Error:
 # --- the body
 
 
-class Source(Protocol):
+class Source(upload.Body, Protocol):
     """Where the bytes of a body come from. `done` is always called at the end."""
-
-    async def read(self, *, few: bool = False) -> bytes:
-        """Return the next bytes, b"" at the end. `few` asks for a small number, and may be ignored."""
-
-    def holds_buffer(self, yes: bool) -> None:
-        """Note whether the upload is filling a buffer from now on."""
 
     def done(self) -> None:
         """Note that the body is complete or given up."""
@@ -486,10 +481,7 @@ def _md5_of(header: str | None) -> bytes:
     """The digest in Content-MD5, b"" without one. Raises S3Error (InvalidDigest) if it is malformed."""
     if header is None:
         return b""
-    try:
-        digest = base64.b64decode(header, validate=True)
-    except ValueError:
-        digest = b""
+    digest = from_base64(header)
     if len(digest) != 16:
         raise S3Error("InvalidDigest", **{"Content-MD5": header})
     return digest
@@ -526,10 +518,7 @@ def _decoded_length(headers: Headers) -> int | None:
     if given is None:
         return None
     if not re.fullmatch(r"[0-9]{1,18}", given):
-        raise S3Error(
-            "InvalidArgument",
-            "x-amz-decoded-content-length must be a number of bytes",
-            ArgumentName="x-amz-decoded-content-length",
-            ArgumentValue=given,
+        raise bad_argument(
+            "x-amz-decoded-content-length", given, "x-amz-decoded-content-length must be a number of bytes"
         )
     return int(given)

@@ -120,12 +120,12 @@ BUCKET = _table(
     _on("GET", "policyStatus", "GetBucketPolicyStatus", "settings", policies.status),
     _on("DELETE", "encryption", "PutEncryptionConfiguration", "settings", encryption.delete),
     *(
-        _on("GET", name, f"Get{of}", "settings", handler, "id")
-        for name, (of, handler) in unset.OF_BUCKET.items()
+        _on("GET", name, f"Get{one.action}", "settings", one.get, "id")
+        for name, one in unset.OF_BUCKET.items()
     ),
     *(
-        _on("DELETE", name, f"Put{unset.OF_BUCKET[name][0]}", "settings", unset.remove, "id")
-        for name in unset.REMOVABLE
+        _on("DELETE", name, f"Put{one.action}", "settings", unset.remove, "id")
+        for name, one in unset.REMOVABLE.items()
     ),
 )
 

@@ -26,7 +26,7 @@ from multidict import CIMultiDict, CIMultiDictProxy, istr
 
 from peer.base.sigv4 import UNSIGNED, V4, signature_of, signing_key, text_to_sign
 from peer.http.context import Call
-from peer.s3.errors import S3Error
+from peer.s3.errors import S3Error, bad_argument
 
 SecretOf = Callable[[str], str | None]
 """Access key -> its secret key, None if there is no such key."""
@@ -121,12 +121,11 @@ def authenticate(call: Call[Any], secret_of: SecretOf, now: float, host_bucket: 
     signed = _SignedRequest(call.method, path, _arguments(query) if query else [], headers)
     if query and ("X-Amz-Algorithm" in (given := dict(signed.arguments)) or "Signature" in given):
         if authorization:
-            raise S3Error(
-                "InvalidArgument",
+            raise bad_argument(
+                "Authorization",
+                authorization,
                 "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, Signature query string parameter"
                 " or the Authorization header should be specified",
-                ArgumentName="Authorization",
-                ArgumentValue=authorization,
             )
         if "X-Amz-Algorithm" in given:
             return _by_url(signed, given, secret_of, now)
@@ -301,12 +300,7 @@ def _claim(authorization: str, service: str) -> _Claim:
                 "InvalidRequest",
                 f"The authorization mechanism you have provided is not supported. Please use {V4}.",
             )
-        raise S3Error(
-            "InvalidArgument",
-            "Unsupported Authorization Type",
-            ArgumentName="Authorization",
-            ArgumentValue=authorization,
-        )
+        raise bad_argument("Authorization", authorization, "Unsupported Authorization Type")
     fields = {}
     for part in rest.split(","):
         name, _, value = part.strip().partition("=")
@@ -393,12 +387,11 @@ def _payload(headers: Headers, said: str, seed: Seed | None = None) -> Payload:
         return Payload(chunked=True, trailer=said.endswith("-TRAILER"), seed=seed)
     if _SHA256.fullmatch(said):
         return Payload(said.lower(), chunked)
-    raise S3Error(
-        "InvalidArgument",
+    raise bad_argument(
+        "x-amz-content-sha256",
+        said,
         "x-amz-content-sha256 must be UNSIGNED-PAYLOAD, STREAMING-UNSIGNED-PAYLOAD-TRAILER,"
         " STREAMING-AWS4-HMAC-SHA256-PAYLOAD, STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER or a valid sha256 value.",
-        ArgumentName="x-amz-content-sha256",
-        ArgumentValue=said,
     )
 
 
@@ -479,17 +472,16 @@ def _by_old_header(
     is more than MAX_SKEW_S from `now`."""
     access_key, _, signature = authorization[4:].strip().rpartition(":")
     if not access_key or not signature:
-        raise S3Error(
-            "InvalidArgument",
+        raise bad_argument(
+            "Authorization",
+            authorization,
             "AWS authorization header is invalid.  Expected AwsAccessKeyId:signature",
-            ArgumentName="Authorization",
-            ArgumentValue=authorization,
         )
     headers = signed.headers
     plain_date = "" if _AMZ_DATE in headers else headers.get("Date", "")  # x-amz-date is signed as a header
     date, sent_s = _date_of(headers.get(_AMZ_DATE, plain_date))
     if sent_s < 0:
-        raise S3Error("AccessDenied", "AWS authentication requires a valid Date or x-amz-date header")
+        raise _no_date()
     if abs(now - sent_s) > MAX_SKEW_S:
         raise _skewed(date, now)
     _check_old(signed, access_key, signature, secret_of, plain_date, host_bucket)
@@ -641,9 +633,7 @@ def _date_of(header: str) -> tuple[str, float]:
         parsed = parsed.astimezone(UTC) if parsed.tzinfo is not None else parsed
         date = parsed.strftime("%Y%m%dT%H%M%SZ")
     except (ValueError, TypeError, OverflowError):
-        raise S3Error(
-            "AccessDenied", "AWS authentication requires a valid Date or x-amz-date header"
-        ) from None
+        raise _no_date() from None
     return date, _seconds(date)
 
 
@@ -653,14 +643,16 @@ def _seconds(date: str) -> float:
     try:
         return datetime.strptime(date, "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC).timestamp()
     except ValueError:
-        raise S3Error(
-            "AccessDenied", "AWS authentication requires a valid Date or x-amz-date header"
-        ) from None
+        raise _no_date() from None
 
 
 def _iso(seconds: float) -> str:
     """Seconds since 1970 as 2026-11-21T01:02:03Z."""
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+def _no_date() -> S3Error:
+    return S3Error("AccessDenied", "AWS authentication requires a valid Date or x-amz-date header")
 
 
 def _skewed(date: str, now: float) -> S3Error:

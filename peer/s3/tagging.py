@@ -14,7 +14,7 @@ from peer.objects.tags import NAME_CHARACTERS as KEY_CHARACTERS
 from peer.objects.tags import VALUE_CHARACTERS
 from peer.s3.answers import NO_CONTENT, xml_answer
 from peer.s3.context import S3Call
-from peer.s3.errors import S3Error
+from peer.s3.errors import S3Error, bad_argument
 from peer.s3.signature import Headers
 from peer.s3.versions import version_header, version_of
 from peer.s3.xml import Node, Xml, element
@@ -62,12 +62,11 @@ def tags_of(headers: Headers) -> dict[str, str] | None:
     try:
         pairs = parse_query(given)
     except Invalid:
-        raise S3Error(
-            "InvalidArgument",
+        raise bad_argument(
+            HEADER,
+            given[:80],
             "The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query parameters without tag name"
             " duplicates.",
-            ArgumentName=HEADER,
-            ArgumentValue=given[:80],
         ) from None
     return _checked(pairs.items(), MOST_OF_OBJECT)
 

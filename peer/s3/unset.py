@@ -6,7 +6,7 @@ created a bucket. Removing one succeeds. Setting one is answered with 501.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 
 from aiohttp import web
 
@@ -15,78 +15,49 @@ from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
 from peer.s3.xml import Xml, element
 
-Handler = Callable[[S3Call], Awaitable[web.StreamResponse]]
 
+@dataclass(frozen=True, slots=True)
+class Unset:
+    """How S3 answers the GET of a setting that is not set: with the error `error`, or else with the document `root`."""
 
-def _missing(code: str) -> Handler:
-    """Return a handler that answers with this error code."""
+    action: str
+    """The name of its action in policies, without `Get`."""
+    root: str = ""
+    content: Xml | None = None
+    error: str = ""
+    several: bool = False
+    """A bucket may have several such settings, each with an id. The document is then an empty list."""
 
-    async def handler(call: S3Call) -> web.StreamResponse:
-        """Raise S3Error with `code`, or NotFound if the bucket does not exist."""
-        await _need_bucket(call)
-        raise S3Error(code, BucketName=call.bucket)
-
-    return handler
-
-
-def _empty(name: str, *content: Xml) -> Handler:
-    """Return a handler that answers with a document in which nothing is set."""
-
-    async def handler(call: S3Call) -> web.StreamResponse:
-        """Answer with the document whose root is `name`. Raises NotFound if the bucket does not exist."""
-        await _need_bucket(call)
-        return xml_answer(name, *content)
-
-    return handler
-
-
-def _kind(result: str) -> Handler:
-    """Return a GET handler for a setting of which a bucket may have several, each with an id. It answers
-    NoSuchConfiguration if the request names an id, and otherwise an empty list whose root is named `result`."""
-
-    async def handler(call: S3Call) -> web.StreamResponse:
-        """Answer with an empty list. Raises S3Error if the request names an id, NotFound if the bucket does not
-        exist."""
-        await _need_bucket(call)
-        if "id" in call.query:
-            raise S3Error("NoSuchConfiguration", BucketName=call.bucket)
-        return xml_answer(result, element("IsTruncated", False))
-
-    return handler
-
-
-async def _need_bucket(call: S3Call) -> None:
-    """Raise NotFound unless the bucket exists."""
-    await call.objects.buckets.find(call.bucket, fresh=True)
+    async def get(self, call: S3Call) -> web.StreamResponse:
+        await call.objects.buckets.find(call.bucket, fresh=True)
+        if self.error or (self.several and "id" in call.query):
+            raise S3Error(self.error or "NoSuchConfiguration", BucketName=call.bucket)
+        content = element("IsTruncated", False) if self.several else self.content
+        return xml_answer(self.root, *([content] if content else []))
 
 
 async def remove(call: S3Call) -> web.StreamResponse:
     """Answer the DELETE of a setting in REMOVABLE with 204, and change nothing. Raises NotFound if the bucket does not
     exist."""
-    await _need_bucket(call)
+    await call.objects.buckets.find(call.bucket, fresh=True)
     return web.Response(status=NO_CONTENT)
 
 
-_PAYER = element("Payer", "BucketOwner")
-
-OF_BUCKET: dict[str, tuple[str, Handler]] = {
-    "accelerate": ("AccelerateConfiguration", _empty("AccelerateConfiguration")),
-    "analytics": ("AnalyticsConfiguration", _kind("ListBucketAnalyticsConfigurationResult")),
-    "intelligent-tiering": (
-        "IntelligentTieringConfiguration",
-        _kind("ListBucketIntelligentTieringConfigurationsOutput"),
+OF_BUCKET = {
+    "accelerate": Unset("AccelerateConfiguration", "AccelerateConfiguration"),
+    "analytics": Unset("AnalyticsConfiguration", "ListBucketAnalyticsConfigurationResult", several=True),
+    "intelligent-tiering": Unset(
+        "IntelligentTieringConfiguration", "ListBucketIntelligentTieringConfigurationsOutput", several=True
     ),
-    "inventory": ("InventoryConfiguration", _kind("ListInventoryConfigurationsResult")),
-    "logging": ("BucketLogging", _empty("BucketLoggingStatus")),
-    "metrics": ("MetricsConfiguration", _kind("ListMetricsConfigurationsResult")),
-    "replication": ("ReplicationConfiguration", _missing("ReplicationConfigurationNotFoundError")),
-    "requestPayment": ("BucketRequestPayment", _empty("RequestPaymentConfiguration", _PAYER)),
-    "website": ("BucketWebsite", _missing("NoSuchWebsiteConfiguration")),
+    "inventory": Unset("InventoryConfiguration", "ListInventoryConfigurationsResult", several=True),
+    "logging": Unset("BucketLogging", "BucketLoggingStatus"),
+    "metrics": Unset("MetricsConfiguration", "ListMetricsConfigurationsResult", several=True),
+    "replication": Unset("ReplicationConfiguration", error="ReplicationConfigurationNotFoundError"),
+    "requestPayment": Unset(
+        "BucketRequestPayment", "RequestPaymentConfiguration", element("Payer", "BucketOwner")
+    ),
+    "website": Unset("BucketWebsite", error="NoSuchWebsiteConfiguration"),
 }
-"""Query parameter of a GET of a bucket -> the name of its action in policies, without `Get`, and its handler."""
-
-REMOVABLE = (
-    *("analytics", "intelligent-tiering", "inventory", "metrics"),
-    *("replication", "website"),
-)
+"""Query parameter of a GET of a bucket -> its setting."""
+REMOVABLE = {name: one for name, one in OF_BUCKET.items() if one.several or one.error}
 """Settings of a bucket that a client may remove."""

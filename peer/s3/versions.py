@@ -8,7 +8,7 @@ from peer.bucketsettings.table import Versioning
 from peer.objects.heads import NEVER, NULL, Head, place_in
 from peer.s3.answers import xml_answer
 from peer.s3.context import S3Call
-from peer.s3.errors import S3Error
+from peer.s3.errors import S3Error, bad_argument
 from peer.s3.xml import element, malformed
 
 VERSION_ID = "x-amz-version-id"
@@ -44,12 +44,7 @@ def version_of(call: S3Call) -> str | None:
 def checked(version: str) -> str:
     """Return a version id from a client. Raises S3Error if it is malformed; the version need not exist."""
     if version != NULL and place_in(version) is None:
-        raise S3Error(
-            "InvalidArgument",
-            "Invalid version id specified",
-            ArgumentName="versionId",
-            ArgumentValue=version[:80],
-        )
+        raise bad_argument("versionId", version[:80], "Invalid version id specified")
     return version
 
 
