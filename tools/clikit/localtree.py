@@ -16,7 +16,7 @@ import secrets
 import stat
 import threading
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Self
@@ -65,52 +65,45 @@ def walk(root: Path, links: str = "follow") -> Iterator[LocalFile | Unmappable]:
     `links` is one of LINKS. A followed link is reported if its target is missing or contains the link. Temporary files
     of unfinished downloads are left out.
     """
-    yield from _Walk(links).files(root, "", (os.path.realpath(root),))
+    yield from _walk(root, "", (os.path.realpath(root),), links)
 
 
-class _Walk:
-    """One walk through a folder."""
-
-    def __init__(self, links: str) -> None:
-        """`links`: one of LINKS."""
-        self._links = links
-
-    def files(self, folder: Path, before: str, real: tuple[str, ...]) -> Iterator[LocalFile | Unmappable]:
-        """Yield what `walk` yields for one folder. `before` is its path below the root: "" or ending in `/`. `real`
-        holds the real path of this folder, and of each folder in which a link was followed to get here."""
+def _walk(folder: Path, before: str, real: tuple[str, ...], links: str) -> Iterator[LocalFile | Unmappable]:
+    """Yield what `walk` yields for one folder. `before` is its path below the root: "" or ending in `/`. `real`
+    holds the real path of this folder, and of each folder in which a link was followed to get here."""
+    try:
+        with os.scandir(folder) as found:
+            entries = sorted(found, key=_place)
+    except OSError as problem:
+        yield Unmappable(f"{folder}: {problem.strerror}", before.removesuffix("/"), is_folder=True)
+        return
+    for entry in entries:
+        path, relative = folder / entry.name, before + entry.name
         try:
-            with os.scandir(folder) as found:
-                entries = sorted(found, key=_place)
-        except OSError as problem:
-            yield Unmappable(f"{folder}: {problem.strerror}", before.removesuffix("/"), is_folder=True)
-            return
-        for entry in entries:
-            path, relative = folder / entry.name, before + entry.name
-            try:
-                if entry.is_symlink() and self._links != "follow":
-                    if self._links == "fail":
-                        yield Unmappable(f"{path}: a symbolic link, not stored", relative)
-                    continue
-                status = entry.stat()
-            except OSError as problem:
-                yield Unmappable(f"{path}: {_why_not(entry, problem)}", relative)
+            if entry.is_symlink() and links != "follow":
+                if links == "fail":
+                    yield Unmappable(f"{path}: a symbolic link, not stored", relative)
                 continue
-            if stat.S_ISREG(status.st_mode):
-                if not _PART.fullmatch(entry.name):
-                    yield LocalFile(path, relative, status.st_size, status.st_mtime_ns)
-            elif not stat.S_ISDIR(status.st_mode):
-                yield Unmappable(f"{path}: neither file nor folder, not stored", relative)
-            elif not entry.is_symlink():
-                inner = (*real[:-1], os.path.join(real[-1], entry.name))
-                yield from self.files(path, f"{before}{entry.name}/", inner)
-            elif _contains(target := os.path.realpath(path), real):
-                yield Unmappable(
-                    f"{path}: a loop: this link leads to {target}, which contains it; not stored",
-                    relative,
-                    is_folder=True,
-                )
-            else:
-                yield from self.files(path, f"{before}{entry.name}/", (*real, target))
+            status = entry.stat()
+        except OSError as problem:
+            yield Unmappable(f"{path}: {_why_not(entry, problem)}", relative)
+            continue
+        if stat.S_ISREG(status.st_mode):
+            if not _PART.fullmatch(entry.name):
+                yield LocalFile(path, relative, status.st_size, status.st_mtime_ns)
+        elif not stat.S_ISDIR(status.st_mode):
+            yield Unmappable(f"{path}: neither file nor folder, not stored", relative)
+        elif not entry.is_symlink():
+            inner = (*real[:-1], os.path.join(real[-1], entry.name))
+            yield from _walk(path, f"{before}{entry.name}/", inner, links)
+        elif _contains(target := os.path.realpath(path), real):
+            yield Unmappable(
+                f"{path}: a loop: this link leads to {target}, which contains it; not stored",
+                relative,
+                is_folder=True,
+            )
+        else:
+            yield from _walk(path, f"{before}{entry.name}/", (*real, target), links)
 
 
 def _place(entry: os.DirEntry[str]) -> bytes:
@@ -226,34 +219,32 @@ class LocalTree:
     def remove(self, parts: list[str]) -> None:
         """Remove the file or link at `parts`. Raises Unmappable if the path leads through a link or a file. Raises
         FileNotFoundError if it does not exist."""
-        folder = self._open_folder(parts[:-1], make=False)
-        try:
+        with self._above(parts) as folder:
             os.unlink(parts[-1], dir_fd=folder)
-        finally:
-            os.close(folder)
 
     def remove_empty(self, parts: list[str]) -> bool:
         """Remove the folder at `parts` if it is empty. Returns whether it was removed."""
-        try:
-            folder = self._open_folder(parts[:-1], make=False)
-        except (Unmappable, OSError):
-            return False
-        try:
+        with suppress(Unmappable, OSError), self._above(parts) as folder:
             os.rmdir(parts[-1], dir_fd=folder)
-        except OSError:
-            return False
-        finally:
-            os.close(folder)
-        return True
+            return True
+        return False
 
     def set_time(self, parts: list[str], modified: int) -> None:
         """Set the modification time of the file at `parts` (ns since 1970). Raises Unmappable if the path leads through
         a link or a file. A missing file, or a failure to store the time, is ignored; a missing folder above the file
         raises FileNotFoundError."""
+        with (
+            self._above(parts) as folder,
+            suppress(OSError, OverflowError),
+        ):  # some file systems cannot store it
+            os.utime(parts[-1], ns=(modified, modified), dir_fd=folder, follow_symlinks=False)
+
+    @contextmanager
+    def _above(self, parts: list[str]) -> Iterator[int]:
+        """The descriptor of the existing folder that has the file or folder at `parts`."""
         folder = self._open_folder(parts[:-1], make=False)
         try:
-            with suppress(OSError, OverflowError):  # some file systems cannot store it
-                os.utime(parts[-1], ns=(modified, modified), dir_fd=folder, follow_symlinks=False)
+            yield folder
         finally:
             os.close(folder)
 

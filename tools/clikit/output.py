@@ -46,7 +46,7 @@ def emit_json_array(rows: Iterable[Row]) -> None:
 
 
 class Records:
-    """Prints records of what a command does as they come, unless the form is a table, which the caller prints."""
+    """Prints records of what a command does as they come, in the form that `-o` asks for."""
 
     def __init__(self, out: Callable[[str], None] | None = None) -> None:
         """`out` writes a line; by default to stdout."""
@@ -54,9 +54,9 @@ class Records:
         self._write = out or write
         self._last: str | None = None  # of an array: held back, as the comma depends on the next one
 
-    def add(self, row: Row, name: str) -> None:
-        """Print one record in the form that `-o` asks for. `name` is its line for `-o name`. Prints nothing for a
-        table. For json, the record appears only with the next `add` or with `end`."""
+    def add(self, row: Row, name: str, line: str = "") -> None:
+        """Print one record in the form that `-o` asks for. `name` is its line for `-o name`. `line`, if any, is
+        for a table. For json, the record appears only with the next `add` or with `end`."""
         if self._form == "name":
             self._write(shown(name))
         elif self._form == "jsonl":
@@ -64,6 +64,8 @@ class Records:
         elif self._form == "json":
             self._write("[" if self._last is None else f"  {self._last},")
             self._last = json_text(row)
+        elif line:
+            self._write(line)
 
     def end(self) -> None:
         """Complete a JSON array. Call it also if part of the work has failed."""

@@ -8,6 +8,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any, Generic, TypeVar
 
 from peer.errors import AtollError, Unavailable
@@ -47,16 +48,12 @@ def run_parallel(
     pool = ThreadPoolExecutor(workers, thread_name_prefix="transfer")
     try:
         source = iter(jobs)
-        more = True
-        while more or pending:
-            while more and len(pending) < 2 * workers:
-                try:
-                    job = next(source)
-                except StopIteration:
-                    more = False
-                else:
-                    pending[pool.submit(work, job)] = job
-            done, _ = wait(pending, return_when=FIRST_COMPLETED) if pending else (set(), None)
+        while True:
+            for job in islice(source, 2 * workers - len(pending)):
+                pending[pool.submit(work, job)] = job
+            if not pending:
+                return
+            done, _ = wait(pending, return_when=FIRST_COMPLETED)
             for future in done:
                 job = pending.pop(future)
                 try:
@@ -75,13 +72,8 @@ def run_parallel(
 
 def pages(items: Iterable[J]) -> Iterator[Sequence[J]]:
     """Split the items into lists of PAGE; the last may be shorter."""
-    page: list[J] = []
-    for item in items:
-        page.append(item)
-        if len(page) == PAGE:
-            yield page
-            page = []
-    if page:
+    rest = iter(items)
+    while page := list(islice(rest, PAGE)):
         yield page
 
 

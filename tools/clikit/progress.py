@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from types import TracebackType
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Any, Self
 
 from peer.base.pace import STEADY, Pace
 from tools.clikit.output import clean, count_text, rate_text, seconds_text, size_text, write
@@ -35,9 +35,19 @@ def has_terminal() -> bool:
 class _Screen:
     """What both kinds of progress have in common: bars if stderr is a terminal, and messages above them. Thread-safe."""
 
-    def __init__(self, verb: str) -> None:
-        """`verb`: what is done to objects, in the past tense, as in "stored"."""
+    in_bytes = False
+    """Whether the bars show bytes and their speed, in place of the fields `count` and `rate`."""
+
+    def __init__(self, verb: str, **main: Any) -> None:
+        """`verb`: what is done to objects, in the past tense, as in "stored". `main`: how the main bar begins."""
         self.verb = verb
+        self._main: dict[str, Any] = {
+            "description": verb,
+            "total": None,
+            "count": "",
+            "rate": "",
+            "left": "",
+        } | main
         self._lock = threading.Lock()
         self._started = time.monotonic()
         self._next_line = self._started + SAY_EVERY_S
@@ -47,7 +57,8 @@ class _Screen:
     def __enter__(self) -> Self:
         """Create and show the bars, if the terminal can show them."""
         if has_terminal():
-            self._bars = self._make_bars()
+            self._bars = _bars(self.in_bytes)
+            self._task = self._bars.add_task(**self._main)
             self._bars.start()
         return self
 
@@ -57,10 +68,6 @@ class _Screen:
         """Remove the bars from the terminal, if there are any."""
         if self._bars is not None:
             self._bars.stop()
-
-    def _make_bars(self) -> Progress:
-        """Create the progress display, without starting it. Each subclass implements this."""
-        raise NotImplementedError
 
     @property
     def took_s(self) -> float:
@@ -120,23 +127,18 @@ class _Screen:
 class Transfers(_Screen):
     """The progress of a command that transfers data. Totals may grow while it runs."""
 
+    in_bytes = True
+
     def __init__(self, verb: str, thing: str = "object") -> None:
         """`verb`: what is done to each `thing`, in the past tense, as in "stored"."""
-        super().__init__(verb)
+        super().__init__(verb, description="total")
         self._thing = thing
-        self._total: TaskID | None = None
         self._files = 0
         self._bytes = 0
         self.moved = 0
         self.done = 0
         self.same = 0
         """Files that are the same on both sides, so they were not transferred."""
-
-    def _make_bars(self) -> Progress:
-        """Create the display with a bar for the total, and keep that bar's id in `_total`."""
-        bars = _bars()
-        self._total = bars.add_task("total", total=None, left="")
-        return bars
 
     def expect(self, files: int, size: int) -> None:
         """Add files and bytes to the totals. Negative numbers subtract work that is no longer needed."""
@@ -169,8 +171,7 @@ class Transfers(_Screen):
             # `advance` would count a negative number in the speed; `update` does not.
             if task is not None:
                 self._bars.update(task, advance=moved)
-            if self._total is not None:
-                self._bars.update(self._total, advance=moved, left=left)
+            self._bars.update(self._task, advance=moved, left=left)
         elif moved > 0 and self._line_due():
             self._tell(left)
 
@@ -194,10 +195,10 @@ class Transfers(_Screen):
     def _count(self) -> None:
         """Show how many files are done: in the bar of the total, or without bars in a line if one is due."""
         left = self._left(self._bytes - self.moved, self._files - self.done)
-        if self._bars is not None and self._total is not None:
+        if self._bars is not None:
             same = f", {self.same:,} unchanged" if self.same else ""
             text = f"total {self.done:,}/{self._files:,}{same}"
-            self._bars.update(self._total, total=self._bytes, description=text, left=left)
+            self._bars.update(self._task, total=self._bytes, description=text, left=left)
         elif self._line_due():
             self._tell(left)
 
@@ -214,7 +215,9 @@ class Transfers(_Screen):
 
 
 class Item:
-    """The progress of one file."""
+    """The progress of one file. A `with` block ends it; the file has `worked` unless the block raises or says otherwise."""
+
+    worked = True
 
     def __init__(self, transfers: Transfers, task: TaskID | None) -> None:
         """`transfers`: the command's progress. `task`: the file's own bar, None if it has none."""
@@ -227,11 +230,21 @@ class Item:
         self._moved += count
         self._transfers.advance(self._task, count)
 
+    def restart(self) -> None:
+        """Take back the bytes of an earlier attempt."""
+        self.moved(-self._moved)
+
     def end(self, *, worked: bool) -> None:
         """Remove the file's bar, and count the file as transferred if it `worked`. Otherwise subtract its bytes again."""
         if not worked and self._moved:
             self._transfers.advance(None, -self._moved)
         self._transfers.end(self._task, worked=worked)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self.end(worked=self.worked and kind is None)
 
 
 class Steps(_Screen):
@@ -239,16 +252,9 @@ class Steps(_Screen):
 
     def __init__(self, verb: str, total: int | None = None) -> None:
         """`total`: the number of objects; None: not known."""
-        super().__init__(verb)
+        super().__init__(verb, total=total, count="0")
         self._total = total
-        self._task: TaskID | None = None
         self.done = 0
-
-    def _make_bars(self) -> Progress:
-        """Create the display with its one bar, and keep that bar's id in `_task`."""
-        bars = _step_bars()
-        self._task = bars.add_task(self.verb, total=self._total, count="0", rate="", left="")
-        return bars
 
     def advance(self, count: int) -> None:
         """Count `count` more objects as done. Update the bar, or without one print a line if that is due."""
@@ -258,7 +264,7 @@ class Steps(_Screen):
         known = self._total is not None and self._total >= self.done
         done = f"{self.done:,} of {self._total:,}" if known else f"{self.done:,}"
         left = self._left(0, (self._total or 0) - self.done)
-        if self._bars is not None and self._task is not None:
+        if self._bars is not None:
             self._bars.update(
                 self._task, completed=self.done, count=done, rate=f"{rate_text(rate)}/s", left=left
             )
@@ -277,55 +283,28 @@ class Waiting(_Screen):
 
     def __init__(self) -> None:
         super().__init__("")
-        self._task: TaskID | None = None
         self._said = ""
 
-    def _make_bars(self) -> Progress:
-        bars = _step_bars()
-        self._task = bars.add_task("", total=None, count="", rate="", left="")
-        return bars
-
     def show(self, text: str) -> None:
-        if self._bars is not None and self._task is not None:
+        if self._bars is not None:
             self._bars.update(self._task, description=clean(text))
         elif text != self._said and self._line_due():
             self._said = text
             self.say(text)
 
 
-def _bars() -> Progress:
-    """A progress display on standard error for bytes, speed and time left; not started yet."""
+def _bars(in_bytes: bool) -> Progress:
+    """A progress display on standard error; not started yet."""
     from rich.console import Console
-    from rich.progress import (
-        BarColumn,
-        DownloadColumn,
-        Progress,
-        TextColumn,
-        TransferSpeedColumn,
+    from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TransferSpeedColumn
+
+    def text(name: str) -> TextColumn:
+        return TextColumn(f"{{task.{name}}}", markup=False)
+
+    amounts = (
+        (DownloadColumn(binary_units=True), TransferSpeedColumn())
+        if in_bytes
+        else map(text, ("fields[count]", "fields[rate]"))
     )
-
-    return Progress(
-        TextColumn("{task.description}", markup=False),
-        BarColumn(),
-        DownloadColumn(binary_units=True),
-        TransferSpeedColumn(),
-        TextColumn("{task.fields[left]}"),
-        console=Console(stderr=True),
-        transient=True,
-    )
-
-
-def _step_bars() -> Progress:
-    """A progress display on standard error whose tasks need the fields `count`, `rate` and `left`; not started yet."""
-    from rich.console import Console
-    from rich.progress import BarColumn, Progress, TextColumn
-
-    return Progress(
-        TextColumn("{task.description}", markup=False),
-        BarColumn(),
-        TextColumn("{task.fields[count]}", markup=False),
-        TextColumn("{task.fields[rate]}", markup=False),
-        TextColumn("{task.fields[left]}"),
-        console=Console(stderr=True),
-        transient=True,
-    )
+    columns = text("description"), BarColumn(), *amounts, text("fields[left]")
+    return Progress(*columns, console=Console(stderr=True), transient=True)

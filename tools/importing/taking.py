@@ -99,13 +99,9 @@ class Taking:
 
         def work(task: Task) -> None:
             """Copy or delete one key and show its progress. If nothing had to be done, count it as unchanged."""
-            item = transfers.begin(task.key, sum(version.size for version in task.source))
-            worked = False
-            try:
-                worked = self._bring(task, item.moved)
-            finally:
-                item.end(worked=worked)
-            if not worked:
+            with transfers.begin(task.key, sum(version.size for version in task.source)) as item:
+                item.worked = self._bring(task, item.moved)
+            if not item.worked:
                 same(task.source)
 
         self._how = how

@@ -6,7 +6,7 @@ import ipaddress
 import shlex
 import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 from urllib.parse import urlsplit
 
@@ -59,8 +59,7 @@ class Command:
         at_us = None if at is None else us_of(at)
         self._claims = source.claims(at_us)
         self._plan = Plan(source, at_us, self._claims)
-        for line in self._about():
-            note(clean(line))
+        _tell(self._about())
         self._doubts = doubts_about(self._plan.at_us, self._claims, self._marks.pruned_us)
         self._at = at
         self._lost = 0
@@ -73,8 +72,7 @@ class Command:
             shortfall = Shortfall(
                 self._source, scopes, self._plan.at_us, claimed_us, lambda: steps.advance(1)
             )
-        for line in shortfall.lines():
-            note(clean(line))
+        _tell(shortfall.lines())
         self._lost = shortfall.count
         self._doubts += shortfall.doubts()
         with Steps("counted") as steps:
@@ -91,19 +89,18 @@ class Command:
                     self._doubts.append(f"by what is left at the target, {error}")
         if self._claims is not None:
             self._doubts += not_copied(self._claims.at, (part.scope.bucket for part in self._plan.parts))
-        for line in self._amounts():
-            note(clean(line))
+        _tell(self._amounts())
 
     def run(self, client: Client, jobs: int, dry_run: bool) -> int:
         """Restore, or only list; return the exit code."""
         if not (self._plan.everything or self._plan.parts):  # the target has lost all that was named
-            self._warn()
+            _tell(self._warnings())
             return PARTLY
         if TOO_LATE in self._doubts and self._source.target_at_us is None and self._is_vouched_for(client):
             self._doubts.remove(TOO_LATE)
         plan, backup_id = self._plan, self._marks.marker.id
         if is_warned := dry_run or not _is_brief(plan):
-            self._warn()
+            _tell(self._warnings())
         if only_current := _only_current(plan, client):
             note(clean(f"warning: {only_current}"))
         claimed_us = self._claims.last_us if self._claims else 0
@@ -123,10 +120,9 @@ class Command:
             due = _compare(outcomes, steps, dry_run) if dry_run or not may_replace else None
         if due is not None:
             sys.stdout.flush()
-            for line in due.lines(dry_run, _fate(plan, client) if due.counts["replace"] else ""):
-                note(clean(line))
+            _tell(due.lines(dry_run, _fate(plan, client) if due.counts["replace"] else ""))
             if dry_run:
-                _tell_notes(preview)
+                _tell(preview.take_notes())
                 if refusal:
                     note(clean(f"an empty cluster would get this; a real run is refused: {refusal}"))
                 return (
@@ -136,7 +132,7 @@ class Command:
                 )
             if may_replace := bool(due.counts["replace"]):
                 if not is_warned:
-                    self._warn()
+                    _tell(self._warnings())
                 confirm(f"Replace {count_text(due.counts['replace'], 'object')}?")
         with Transfers("restored", "version") as progress:
             client.on_trouble(progress.say)
@@ -152,19 +148,17 @@ class Command:
                     progress.say(f"stopped after {count_text(progress.done, 'version')}; {self._again()}")
                 raise
             progress.summary(work.tally.failed, f", {progress.same:,} there already" if progress.same else "")
-        _tell_notes(work)
+        _tell(work.take_notes())
         if plan.at_us is not None and self._marks.pruned_us <= plan.at_us < (
             pruned_us := self._source.pruned_us()
         ):
             self._doubts += doubts_about(plan.at_us, self._claims, pruned_us)  # it has overtaken this restore
-        for line in self._ending(work):
-            note(clean(line))
+        _tell(self._ending(work))
         partly = plan.everything or bool(work.damaged or only_current)
         return work.tally.exit_code(partly=partly) or (PARTLY if work.doubts or self._doubts else DONE)
 
-    def _warn(self) -> None:
-        for doubt in self._doubts:
-            note(clean(f"warning: {doubt}"))
+    def _warnings(self) -> list[str]:
+        return [f"warning: {doubt}" for doubt in self._doubts]
 
     def _is_vouched_for(self, client: Client) -> bool:
         """Whether this cluster writes the backup and calls it complete up to the time. While nothing changes, it tells the
@@ -228,7 +222,7 @@ class Command:
         return f"to go on, run this again{same}"
 
     def _ending(self, work: Restore) -> Iterator[str]:
-        yield from (f"warning: {doubt}" for doubt in self._doubts)
+        yield from self._warnings()
         if work.damaged:
             yield (
                 f"the backup is damaged in {count_text(work.damaged, 'place')}, as told above; "
@@ -348,16 +342,15 @@ def _compare(outcomes: Iterator[tuple[Version, EntryResult]], steps: Steps, dry_
             record = version.found.record
             row = {"bucket": version.entry["area"], "key": version.entry["key"], "version": record.slot}
             row |= {"current": version.found.current, "marker": record.is_marker, "size": version.size}
-            records.add(row | {"change": change, "why": why or None}, version.name)
-            if current().output == "table":
-                size = "deleted" if record.is_marker else size_text(version.size)
-                old = "" if version.found.current else "  (old version)"
-                steps.write(clean(f"{change:7}  {size:>10}  {version.name}{old}{why and f'  ({why})'}"))
+            size = "deleted" if record.is_marker else size_text(version.size)
+            old = "" if version.found.current else "  (old version)"
+            line = clean(f"{change:7}  {size:>10}  {version.name}{old}{why and f'  ({why})'}")
+            records.add(row | {"change": change, "why": why or None}, version.name, line)
     if dry_run:
         records.end()
     return due
 
 
-def _tell_notes(work: Restore) -> None:
-    for line in work.take_notes():
+def _tell(lines: Iterable[str]) -> None:
+    for line in lines:
         note(clean(line))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import closing
 from typing import Any
 
 from peer.backup.target.names import Record, folder_of
@@ -16,7 +16,7 @@ from tools.clikit.output import Records, clean, count_text
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Transfers
 from tools.clikit.session import note
-from tools.restoring.sending import entry_of
+from tools.restoring.sending import content_of, entry_of
 from tools.restoring.source import Source
 
 Row = dict[str, Any]
@@ -92,24 +92,13 @@ def _is_within(one: Row, bucket: str, name: str) -> bool:
 def _mend(source: Source, client: Client, one: Row, progress: Transfers, dry_run: bool) -> str:
     """Return the cluster's outcome, which is a key of _SAID."""
     record, described = _copy_of(source, one)
-    item, moved = progress.begin(damaged_name(one), one["size"]), 0
-
-    def blocks() -> Iterator[bytes]:
-        nonlocal moved
-        item.moved(-moved)  # of an earlier attempt
-        moved = 0
-        for block in reading.enter_context(closing(source.content(record, described))):
-            yield block
-            moved += len(block)
-            item.moved(len(block))
-
-    outcome = None
-    with ExitStack() as reading:
-        try:
-            content = None if dry_run else blocks
-            (outcome,) = client.restore_step("mend", [entry_of(described)], dry=dry_run, content=content)
-        finally:
-            item.end(worked=outcome is not None and outcome.outcome == "restored")
+    with (
+        progress.begin(damaged_name(one), one["size"]) as item,
+        content_of(source, record, described, item) as blocks,
+    ):
+        content = None if dry_run else blocks
+        (outcome,) = client.restore_step("mend", [entry_of(described)], dry=dry_run, content=content)
+        item.worked = outcome.outcome == "restored"
     if outcome.outcome not in _SAID:
         raise Conflict(outcome.why)
     return outcome.outcome

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from itertools import groupby
 from typing import Any, NamedTuple
@@ -16,9 +16,9 @@ from peer.client.restoring import EntryResult
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable
 from tools.clikit.parallel import Tally, run_parallel
-from tools.clikit.progress import Transfers
+from tools.clikit.progress import Item, Transfers
 from tools.restoring.plan import Part, Plan, Scope, label_of, listed, size_of, unrecorded
-from tools.restoring.source import Damaged
+from tools.restoring.source import Damaged, Source
 
 BATCH, BATCH_BYTES = 200, 1 << 20
 """The most records of one request, and about their bytes."""
@@ -263,26 +263,16 @@ class Restore:
                 yield list(versions)
 
     def _send(self, version: Version, progress: Transfers) -> EntryResult | AtollError:
-        item, moved = progress.begin(version.name, version.size), 0
-
-        def blocks() -> Iterator[bytes]:
-            nonlocal moved
-            item.moved(-moved)
-            moved = 0
-            for block in reading.enter_context(
-                closing(self._source.content(version.found.record, version.described))
+        try:
+            with (
+                progress.begin(version.name, version.size) as item,
+                content_of(self._source, version.found.record, version.described, item) as content,
             ):
-                yield block
-                moved += len(block)
-                item.moved(len(block))
-
-        with ExitStack() as reading:
-            try:
-                outcome: EntryResult | AtollError = self._step("version", [version.entry], content=blocks)[0]
-            except AtollError as error:
-                outcome = error
-        item.end(worked=isinstance(outcome, EntryResult) and outcome.outcome == "restored")
-        return outcome
+                outcome = self._step("version", [version.entry], content=content)[0]
+                item.worked = outcome.outcome == "restored"
+                return outcome
+        except AtollError as error:
+            return error
 
     def _count(
         self, version: Version, outcome: EntryResult | AtollError, progress: Transfers, *, sent: bool = True
@@ -432,6 +422,22 @@ def _batches(found: Iterable[Found]) -> Iterator[list[Found]]:
 
 def entry_of(described: Described) -> dict[str, Any]:
     return described._asdict() | {"key": described.key.decode(), "hash": described.hash or ""}
+
+
+@contextmanager
+def content_of(
+    source: Source, record: Record, described: Described, item: Item
+) -> Iterator[Callable[[], Iterator[bytes]]]:
+    """The `content` of a step, which shows its progress in `item`. The block's end closes what the attempts have opened."""
+
+    def blocks() -> Iterator[bytes]:
+        item.restart()
+        for block in reading.enter_context(closing(source.content(record, described))):
+            yield block
+            item.moved(len(block))
+
+    with ExitStack() as reading:
+        yield blocks
 
 
 def _which(found: Found) -> str:

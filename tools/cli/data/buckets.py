@@ -18,7 +18,7 @@ from tools.clikit.candidates import buckets, objects
 from tools.clikit.common_options import connects, current, lists
 from tools.clikit.exits import PARTLY
 from tools.clikit.limits import limits_text
-from tools.clikit.output import Column, clean, emit, emit_json_array, shown, size_text, time_text, write
+from tools.clikit.output import Column, clean, emit, shown, size_text, time_text, write
 from tools.clikit.rules import Case, needs
 from tools.clikit.session import BucketName, connect, note, split_target
 
@@ -128,9 +128,7 @@ def _more_follow(last: str) -> None:
 def _print(entries: Iterable[ObjectInfo | Prefix]) -> None:
     """Print each entry as it arrives: a listing may be larger than memory."""
     form = current().output
-    if form == "json":
-        emit_json_array(entry.to_json() for entry in entries)
-    elif form == "jsonl":
+    if form in ("json", "jsonl"):
         emit((entry.to_json() for entry in entries), [], str)
     else:
         for entry in entries:

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import asdict, dataclass
 
 import click
 
@@ -13,7 +12,7 @@ from peer.client.sync import Client
 from peer.errors import AtollError, NotFound
 from tools.cli.data.places import Below, below
 from tools.clikit.candidates import objects
-from tools.clikit.common_options import connects, current, lists
+from tools.clikit.common_options import connects, lists
 from tools.clikit.output import Records, clean, count_text, size_text
 from tools.clikit.parallel import terminable
 from tools.clikit.progress import Steps
@@ -43,11 +42,6 @@ class Sum:
         self.objects += other.objects
         self.old_size += other.old_size
         self.old_versions += other.old_versions
-
-    def to_json(self) -> dict[str, Any]:
-        """The sum as a record for JSON output. Sizes are in bytes."""
-        fields = {"name": self.name, "size": self.size, "objects": self.objects}
-        return fields | {"old_size": self.old_size, "old_versions": self.old_versions}
 
 
 @click.command()
@@ -176,11 +170,7 @@ def _print(found: Iterable[Sum], steps: Steps) -> None:
     """Print each sum as soon as it is complete: there may be more folders than fit into memory."""
     records = Records(steps.write)
     for one in found:
-        if current().output == "table":
-            old = f"  and {count_text(one.old_versions, 'old version')}, {size_text(one.old_size)}"
-            steps.write(
-                f"{size_text(one.size):>10}  {count_text(one.objects, 'object'):>15}  {clean(one.name)}"
-                + old * (one.old_versions > 0)
-            )
-        records.add(one.to_json(), one.name)
+        old = f"  and {count_text(one.old_versions, 'old version')}, {size_text(one.old_size)}"
+        line = f"{size_text(one.size):>10}  {count_text(one.objects, 'object'):>15}  {clean(one.name)}"
+        records.add(asdict(one), one.name, line + old * (one.old_versions > 0))
     records.end()

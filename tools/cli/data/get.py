@@ -239,11 +239,6 @@ def _receive(
     """Write a download to a file and show its progress. `expected`: the totals include it already."""
     if not expected:
         transfers.expect(1, download.length)
-    item = transfers.begin(key, download.length)
-    download.on_progress(item.moved)
-    worked = False
-    try:
+    with transfers.begin(key, download.length) as item:
+        download.on_progress(item.moved)
         download.write_to(file)
-        worked = True
-    finally:
-        item.end(worked=worked)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 import click
 
@@ -53,7 +53,7 @@ class Manner:
 
     content_type: str | None
     metadata: dict[str, str]
-    headers: dict[str, str]
+    headers: dict[str, Any]
     tags: dict[str, str]
     if_match: str | None
     if_none_match: str | None
@@ -288,32 +288,21 @@ def _store(client: Client, bucket: str, upload: Upload, manner: Manner, transfer
     """Put one object as `manner` says, and show its progress. For a file, adds the metadata entry `mtime` unless it is
     given or has no room. Without a content type in `manner`, guesses one from the key."""
     given = manner.metadata
-    item = transfers.begin(upload.key, upload.size)
-    worked = False
-    try:
-        with _source(upload) as data:
-            stored = client.put(
-                bucket,
-                upload.key,
-                data,
-                content_type=manner.content_type or type_of(upload.key),
-                metadata=given if upload.modified_ns is None else with_time(given, upload.modified_ns),
-                if_match=manner.if_match,
-                if_none_match=manner.if_none_match,
-                progress=item.moved,
-                cache_control=manner.headers.get("cache_control"),
-                content_disposition=manner.headers.get("content_disposition"),
-                content_encoding=manner.headers.get("content_encoding"),
-                content_language=manner.headers.get("content_language"),
-                expires=manner.headers.get("expires"),
-                tags=manner.tags,
-                parts=manner.parts,
-                resume=manner.resume,
-            )
-        worked = True
-        return stored
-    finally:
-        item.end(worked=worked)
+    with transfers.begin(upload.key, upload.size) as item, _source(upload) as data:
+        return client.put(
+            bucket,
+            upload.key,
+            data,
+            content_type=manner.content_type or type_of(upload.key),
+            metadata=given if upload.modified_ns is None else with_time(given, upload.modified_ns),
+            if_match=manner.if_match,
+            if_none_match=manner.if_none_match,
+            progress=item.moved,
+            tags=manner.tags,
+            parts=manner.parts,
+            resume=manner.resume,
+            **manner.headers,
+        )
 
 
 @contextmanager

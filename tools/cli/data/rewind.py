@@ -225,10 +225,9 @@ def _preview(client: Client, place: Range, to: datetime, dry_run: bool) -> tuple
             for change in page.changes:
                 plan.add(change)
                 if dry_run:
-                    records.add(change.to_json(), change.key)
-                    if current().output == "table":
-                        word = "stays" if change.error else change.change
-                        steps.write(clean(f"{word:7}  {size_text(change.size):>10}  {_name(change)}"))
+                    word = "stays" if change.error else change.change
+                    line = clean(f"{word:7}  {size_text(change.size):>10}  {_name(change)}")
+                    records.add(change.to_json(), change.key, line)
             steps.advance(page.looked)
         if dry_run:
             records.end()

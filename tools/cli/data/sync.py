@@ -11,13 +11,14 @@ from fnmatch import fnmatchcase
 from functools import lru_cache
 from itertools import chain, islice, product
 from pathlib import Path
+from typing import Any
 
 import click
 
 from tools.cli.data.places import resolve
 from tools.cli.data.sync_ways import Across, Down, Up, Way
 from tools.clikit.candidates import files_or_objects
-from tools.clikit.common_options import confirms, connects, current, lists
+from tools.clikit.common_options import confirms, connects, lists
 from tools.clikit.differences import Entry, Protected, pairs, readable
 from tools.clikit.exits import PARTLY
 from tools.clikit.filetimes import same_time
@@ -133,13 +134,13 @@ def sync(
                 _warn_of_absolute(exclude, side)
         if isinstance(one, Path):
             assert not isinstance(other, Path)
-            way: Way = Up(client, one, other, links)
+            way: Way[Any, Any] = Up(client, one, other, links)
         elif isinstance(other, Path):
             way = Down(client, one, other, links)
         elif one.overlaps(other):
             raise click.UsageError(f"{one} and {other} overlap: neither may contain the other")
         else:
-            way = Across(client, one, other)
+            way = Across(client, one, other, links)
         with way, Transfers(way.verb) as transfers:
             client.on_trouble(transfers.say)
             return _Sync(way, manner, transfers, jobs, client.close).run()
@@ -170,7 +171,7 @@ class _Sync:
     """One run: finds all differences, transfers what is new or changed, then deletes."""
 
     def __init__(
-        self, way: Way, manner: Manner, transfers: Transfers, jobs: int, stop: Callable[[], None]
+        self, way: Way[Any, Any], manner: Manner, transfers: Transfers, jobs: int, stop: Callable[[], None]
     ) -> None:
         """`stop` aborts the requests in progress when the run gives up or is interrupted."""
         self._way = way
@@ -199,13 +200,13 @@ class _Sync:
             return self._tell()
         if self._surplus:
             self._confirm_if_empty(count_text(self._surplus, self._way.noun))
-        blocked = self._move(self._steps(), self._tally)
+        blocked = self._move(self._steps())
         if self._surplus and self._tally.failed:
             self._transfers.say("atoll: nothing was deleted, as some files could not be transferred")
         elif self._surplus:
             self._delete()
         if blocked and not self._tally.gave_up:  # what was in the way may be deleted by now
-            blocked = self._move(iter(blocked), self._tally)
+            blocked = self._move(iter(blocked))
         for step in blocked:
             self._refuse(Unmappable(f"{step.name}: not written: a file or a folder is in its way"))
         self._records.end()
@@ -284,9 +285,9 @@ class _Sync:
 
     # doing
 
-    def _move(self, steps: Iterator[_Step], tally: Tally) -> list[_Step]:
+    def _move(self, steps: Iterator[_Step]) -> list[_Step]:
         """Transfer what is new or changed. Returns the steps for which something at the target was in the way. Other
-        failures are counted in `tally`; if it gives up, the remaining steps are skipped."""
+        failures are counted in the tally; if it gives up, the remaining steps are skipped."""
         blocked: list[_Step] = []
         moves = (step for step in steps if step.new is not None)
         with closing(run_parallel(moves, self._move_one, workers=self._jobs, stop=self._stop)) as outcomes:
@@ -294,7 +295,7 @@ class _Sync:
                 step = outcome.job
                 if isinstance(outcome.error, Unmappable):
                     blocked.append(step)
-                elif not tally.count(step.name, outcome.error):
+                elif not self._tally.count(step.name, outcome.error):
                     break
                 elif outcome.result:
                     self._record(self._way.action, step)
@@ -374,8 +375,6 @@ class _Sync:
 
     def _record(self, action: str, step: _Step) -> None:
         """Print one step in the form that `-o` asks for. With `-o table`, print it only in a dry run."""
-        if self._manner.dry_run and current().output == "table":
-            self._transfers.write(
-                f"{action:<6}  {size_text(step.size) if step.new else '':>10}  {clean(step.name)}"
-            )
-        self._records.add({"action": action, "name": step.name, "size": step.size}, step.name)
+        line = f"{action:<6}  {size_text(step.size) if step.new else '':>10}  {clean(step.name)}"
+        row = {"action": action, "name": step.name, "size": step.size}
+        self._records.add(row, step.name, line if self._manner.dry_run else "")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from itertools import groupby, takewhile
+from itertools import chain, groupby, takewhile
 
 import click
 
@@ -15,8 +15,8 @@ from tools.cli.data.copy import copy_each
 from tools.cli.data.describing import of_version
 from tools.cli.data.places import Below, below
 from tools.clikit.candidates import objects
-from tools.clikit.common_options import confirms, connects, current, lists
-from tools.clikit.output import Records, clean, count_text, size_text, time_text, write
+from tools.clikit.common_options import confirms, connects, lists
+from tools.clikit.output import Records, clean, count_text, size_text, time_text
 from tools.clikit.parallel import terminable
 from tools.clikit.progress import Steps
 from tools.clikit.rules import excludes
@@ -46,9 +46,7 @@ def versions(target: str, recursive: bool) -> None:
             found = _of_object(client, *need_key(target))
         records = Records()
         for one in found:
-            if current().output == "table":
-                write(_line(one, recursive))
-            records.add(one.to_json(), one.version)
+            records.add(one.to_json(), one.version, _line(one, recursive))
         records.end()
 
 
@@ -211,12 +209,7 @@ def _bring_back(client: Client, bucket: str, key: str, version: str) -> Stored:
 def _deleted(versions: Iterable[VersionInfo]) -> Iterator[tuple[str, str]]:
     """The deleted keys, each with its newest version that is not a delete marker. Keys with only markers are left out,
     and so are renamed ones. `versions` must be ordered by key, then newest first."""
-    key, deleted = None, False
-    for one in versions:
-        if one.key != key:
-            key, deleted = one.key, one.marker
-        if one.moved_to:
-            deleted = False
-        elif deleted and not one.marker:
-            yield one.key, one.version
-            deleted = False
+    for key, found in groupby(versions, key=lambda one: one.key):
+        newest = next(older := iter(found))
+        if newest.marker and (version := _last(chain([newest], older))) is not None:
+            yield key, version
