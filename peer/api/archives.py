@@ -453,7 +453,7 @@ async def send_archive(
                     await sending.member(member, await anext(heads))
                 return await sending.end(planned.length)
             except BaseException:
-                sending.abort()
+                sending.transfer.abort()
                 raise
             finally:
                 sending.transfer.done()
@@ -507,11 +507,6 @@ class _Sending:
         await self._response.write_eof()
         return self._response
 
-    def abort(self) -> None:
-        """Close the connection. Once an answer has begun, only this tells the client that it is incomplete."""
-        if self._call.request.transport is not None:
-            self._call.request.transport.abort()
-
     async def _add(self, piece: bytes) -> None:
         """Write a piece of the current member's content, and add it to the member's CRC."""
         self._archive.add(piece)
@@ -528,8 +523,5 @@ class _Sending:
         """Send the collected pieces as one, and count their bytes as traffic."""
         whole = self._held[0] if len(self._held) == 1 else b"".join(self._held)
         self._held, self._held_bytes = [], 0
-        self.transfer.waits()
-        await self._response.write(whole)
-        self.transfer.moved()
+        await self.transfer.send(self._response, whole)
         self._sent += len(whole)
-        self._call.context.requests.body_bytes_out += len(whole)

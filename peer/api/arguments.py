@@ -26,17 +26,14 @@ from peer.objects.callers import NOBODY
 
 async def read_body(call: Call, most: int) -> bytes:
     """Return the whole body. Raises Invalid if it has more than `most` bytes, or if the client disconnects or stalls."""
-    body = Body(call.request, call.context.transfers)
     data = b""
-    try:
+    with Body(call.request, call.context.transfers) as body:
         while piece := await body.read():
             data += piece
             if len(data) > most:
                 raise Invalid(
                     f"the body is too long; it may have {most} bytes here", code="EntityTooLarge", status=413
                 )
-    finally:
-        body.done()
     return data
 
 

@@ -114,11 +114,8 @@ async def stream(
         await response.prepare(call.request)
         piece: bytes | None = f"retry: {RETRY_MS}\n\n".encode() + events.hello()
         while piece is not None:
-            transfer.waits()
-            await response.write(piece)
-            requests.body_bytes_out += len(piece)
+            await transfer.send(response, piece)
             requests.stream_bytes_out += len(piece)
-            transfer.moved()
             piece = await subscription.next()
             if now() >= check_s:
                 check_s = now() + CHECKED_EVERY_S

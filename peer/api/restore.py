@@ -36,8 +36,7 @@ async def restore(call: Call) -> Outcomes:
     A version gets the id, time and properties that it had. Nothing that its bucket would keep is replaced. No event is
     sent, and no quota applies. A version that is there is mended if it is listed as damaged, or cannot be read; it is read
     only if the entries have at most 1 GiB together."""
-    body = Body(call.request, call.context.transfers)
-    try:
+    with Body(call.request, call.context.transfers) as body:
         rest, began_s = _Rest(body), call.context.replica.env.now()
         step = await rest.step()
         await check_again_if_slow(call, began_s)
@@ -49,8 +48,6 @@ async def restore(call: Call) -> Outcomes:
         while await rest.read():  # a client reads no answer before it has sent all
             pass
         return Outcomes(outcomes)
-    finally:
-        body.done()
 
 
 def _audit(call: Call, step: Step) -> None:

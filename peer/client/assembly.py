@@ -16,7 +16,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from peer.base.etag import EtagHasher, etag_of_parts
 from peer.client import wire
@@ -28,6 +28,8 @@ from peer.client.parts import RULE, part_bytes
 from peer.client.pieces import Piece
 from peer.client.wire import Repeat, Request, parse_json
 from peer.errors import AtollError, Corrupt, Denied, UnknownArgument
+
+T = TypeVar("T")
 
 _OF_FILE = f"{META_PREFIX}mtime"
 """The header with a file's time of modification, which `atoll put` adds."""
@@ -83,14 +85,16 @@ class Assembly:
 
     # requests
 
-    def _request(
-        self, method: str, query: Mapping[str, object], *, headers: Headers | None = None, body: bytes | None = None,
-        repeat: Repeat = Repeat.FREELY, silence_s: float = wire.SILENCE_S,
-    ) -> Request:  # fmt: skip
-        """Build a request about uploads to this key. By default it may be repeated freely, because no object changes
-        before the upload is completed."""
-        path = wire.object_path(self.bucket, self.key, route="uploads") + wire.query(query)
-        return Request(method, path, self.what, repeat, headers or {}, body, silence_s=silence_s)
+    def _call(
+        self, method: str, query: Mapping[str, object], parse: Callable[[dict[str, Any]], T], **more: Any
+    ) -> Call[T]:
+        """A call about uploads to this key, whose answer is JSON. It may be repeated freely, because no object changes
+        before the upload is completed. `more`: further fields of the request."""
+        request = Request(method, self._path(query), self.what, Repeat.FREELY, **more)
+        return Call(request, lambda status, headers, body: parse(parse_json(body, self.what)))
+
+    def _path(self, query: Mapping[str, object]) -> str:
+        return wire.object_path(self.bucket, self.key, route="uploads") + wire.query(query)
 
     def candidates(self, uploads: Sequence[UploadInfo]) -> list[str]:
         """The ids of the uploads of exactly this key, the newest first, at most COMPARED. `uploads` is a page of the
@@ -100,33 +104,22 @@ class Assembly:
 
     def state_of(self, upload: str, after: int) -> Call[Begun]:
         """The call that gets the headers of an upload, and a page of its parts with numbers above `after`."""
-        request = self._request("GET", {"upload": upload, "after": after})
 
-        def parse(status: int, headers: Headers, body: bytes) -> Begun:
-            """Read the upload's headers and the page of parts from the answer."""
-            answer = parse_json(body, self.what)
-            parts = [Part(int(one["number"]), int(one["size"]), str(one["etag"])) for one in answer["parts"]]
-            return Begun(_headers(answer), parts, answer.get("next"))
+        def parse(answer: dict[str, Any]) -> Begun:
+            return Begun(_headers(answer), [_part(one) for one in answer["parts"]], answer.get("next"))
 
-        return Call(request, parse)
+        return self._call("GET", {"upload": upload, "after": after}, parse)
 
     def begin(self) -> Call[str]:
         """The call that begins a new upload. Its result is the id, to be passed to `adopt`. After a lost answer the
         retry begins a second upload, and the first may stay unfinished."""
-        request = self._request("POST", {}, headers=self._kept | {CUT: RULE})
-        return Call(request, lambda status, headers, body: str(parse_json(body, self.what)["upload"]))
+        return self._call("POST", {}, lambda answer: str(answer["upload"]), headers=self._kept | {CUT: RULE})
 
     def put(self, number: int) -> Call[Part]:
         """The call that sends a part. Its body is passed separately."""
-        query = {"upload": self.upload, "part": number}
-        request = self._request("PUT", query, silence_s=wire.UPLOAD_SILENCE_S)
-
-        def parse(status: int, headers: Headers, body: bytes) -> Part:
-            """Read the stored part's number, size and ETag from the answer."""
-            answer = parse_json(body, self.what)
-            return Part(int(answer["number"]), int(answer["size"]), str(answer["etag"]))
-
-        return Call(request, parse)
+        return self._call(
+            "PUT", {"upload": self.upload, "part": number}, _part, silence_s=wire.UPLOAD_SILENCE_S
+        )
 
     def complete(self) -> Call[Stored]:
         """The call that makes the object from the parts recorded by `has` and `stored`. It carries the put's
@@ -139,13 +132,10 @@ class Assembly:
         fields: dict[str, object] = {"parts": parts}
         if self._renamed:
             fields["metadata"] = {name.removeprefix(META_PREFIX): text for name, text in self._own.items()}
-        request = self._request(
-            "POST",
-            {"upload": self.upload},
-            headers={"Content-Type": "application/json"} | self._conditions,
-            body=json.dumps(fields).encode(),
-            repeat=Repeat.SAME_RESULT,
-            silence_s=wire.UPLOAD_SILENCE_S,
+        path, body = self._path({"upload": self.upload}), json.dumps(fields).encode()
+        sent = {"Content-Type": "application/json"} | self._conditions
+        request = Request(
+            "POST", path, self.what, Repeat.SAME_RESULT, sent, body, silence_s=wire.UPLOAD_SILENCE_S
         )
 
         def parse(status: int, headers: Headers, body: bytes) -> Stored:
@@ -157,11 +147,6 @@ class Assembly:
         return Call(request, parse)
 
     # the parts that peers have
-
-    def is_empty_of_file(self, begun: Begun) -> bool:
-        """Whether an unfinished upload has no parts yet, and was begun for a file: its metadata have an `mtime` of any
-        value, which `atoll put` adds."""
-        return not begun.parts and _OF_FILE in begun.headers
 
     @property
     def _own(self) -> dict[str, str]:
@@ -207,15 +192,18 @@ class Assembly:
                 if not is_gone(problem):
                     raise
                 continue  # it was completed or aborted meanwhile
+            size = sum(part.size for part in there)
             if self.matches(begun, streams=streams):
                 self.adopt(upload, there, begun)
-                if self.is_empty_of_file(begun) and not streams:
+                if not begun.parts and _OF_FILE in begun.headers and not streams:
                     return True
-                for number in sorted(self.outer_numbers):
+                for number in sorted({min(self._there), max(self._there)}) if there else ():
                     if (yield partial(self._has_number, number, first, pieces)):
-                        tell(self.resumed_message())
+                        tell(
+                            f"{self.what}: resumes an interrupted upload, of which {_megabytes(size)} are stored"
+                        )
                         return True
-            self.count_leftover(there)
+            self._leftover_bytes += size
         return False
 
     def _has_number(self, number: int, first: Piece, pieces: Callable[[], Iterator[Piece] | None]) -> bool:
@@ -232,10 +220,6 @@ class Assembly:
         self._renamed = begun is not None and _metadata(begun.headers) != self._own
         self._there = {part.number: part for part in there}
         self._etags.clear()
-
-    def count_leftover(self, parts: Sequence[Part]) -> None:
-        """Count the bytes of an upload that cannot be resumed, for `leftover_message`."""
-        self._leftover_bytes += sum(part.size for part in parts)
 
     def leftover_message(self) -> str:
         """A message for the user about the unfinished uploads that `find` has rejected, for after the upload; "" if
@@ -254,16 +238,6 @@ class Assembly:
         if not (self._etags and self._may_resume):
             return ""
         return f"{self.what}: the parts sent so far are kept; repeat the put to resume it"
-
-    def resumed_message(self) -> str:
-        """A message for the user when an upload is resumed."""
-        size = sum(part.size for part in self._there.values())
-        return f"{self.what}: resumes an interrupted upload, of which {_megabytes(size)} are stored"
-
-    @property
-    def outer_numbers(self) -> set[int]:
-        """The numbers of the first and the last part that the resumed upload had; empty if it had none."""
-        return {min(self._there), max(self._there)} if self._there else set()
 
     def has(self, piece: Piece) -> bool:
         """Whether the peers have this part with the same bytes. If so, records it as stored, for `complete`. Reads and
@@ -293,6 +267,10 @@ class Assembly:
                 f"{self.what}: the peer stored another object than was sent ({stored.etag}); put it again"
             )
         return stored
+
+
+def _part(answer: Mapping[str, Any]) -> Part:
+    return Part(int(answer["number"]), int(answer["size"]), str(answer["etag"]))
 
 
 def _headers(upload: Mapping[str, Any]) -> dict[str, str]:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, Any, Protocol, runtime_checkable
 
@@ -277,15 +276,3 @@ class BodyError(Exception):
     def __init__(self, cause: Exception) -> None:
         super().__init__(str(cause))
         self.cause = cause
-
-
-@contextmanager
-def body_errors() -> Iterator[None]:
-    """Wrap an exception of the `with` block, which reads from a source, in BodyError. StopIteration passes
-    unchanged."""
-    try:
-        yield
-    except StopIteration:
-        raise
-    except Exception as problem:
-        raise BodyError(problem) from problem

@@ -293,9 +293,12 @@ def lookup(
     `chunks_from`: also ask for the owners of the object's chunks, from this number on. `patience_s`: how long it is
     retried; None: the client's default."""
     what = f"owners of {name}" if key is None else f"owners of {name}/{key}"
-    path = wire.lookup_path(name, key)
+    asked: dict[str, object] = {"bucket": wire.check_bucket(name), "key": key}
+    if key is not None:
+        wire.quote_key(key)  # refuses a malformed one
     if chunks_from is not None:
-        path += f"&chunks=true&from={chunks_from}"
+        asked |= {"chunks": "true", "from": chunks_from}
+    path = "/v1/cluster/ring/lookup" + wire.query(asked)
     return read(path, what, dict[str, Any], patience_s)
 
 

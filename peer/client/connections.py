@@ -23,7 +23,7 @@ from typing import Any, BinaryIO
 from urllib.parse import urlsplit
 
 from peer.client.attempts import AttemptError, Fate
-from peer.client.bodies import Bytes, Source, body_errors
+from peer.client.bodies import BodyError, Source
 from peer.client.forks import in_child
 from peer.client.pulse import Waiting
 from peer.client.slots import Slots, most_connections
@@ -261,8 +261,10 @@ class Connections:
         watched = not isinstance(connection, http.client.HTTPSConnection)
         blocks = body.blocks()
         while True:
-            with body_errors():
-                block: Bytes | None = next(blocks, None)
+            try:
+                block = next(blocks, None)
+            except Exception as problem:
+                raise BodyError(problem) from problem
             if block is None:
                 break
             if watched and _readable(connection):

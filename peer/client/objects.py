@@ -79,9 +79,16 @@ class ObjectOperations:
         if limit is not None and limit < 1:
             raise Invalid(f"limit {limit}: a page has room for at least one name", code="InvalidArgument")
 
+        asked = {
+            "prefix": prefix or None,
+            "delimiter": delimiter or None,
+            "after": after or None,
+            "limit": limit,
+        }
+
         def ask(metadata: bool) -> Call[dict[str, Any]]:
-            when = format_time(at) if at else None
-            path = wire.list_path(bucket, prefix, delimiter, after, limit, metadata, when)
+            more = {"metadata": "true" if metadata else None, "at": format_time(at) if at else None}
+            path = f"{wire.bucket_path(bucket)}/objects{wire.query({**asked, **more})}"
             return read(path, f"list {bucket}/{prefix}", dict[str, Any])
 
         try:

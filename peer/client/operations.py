@@ -53,17 +53,17 @@ class Operation(Generic[P, T]):
         return self
 
 
-def _add_methods(client: type, method: Callable[[Operation[..., Any]], Callable[..., Any]]) -> None:
-    """Replace each Operation of the direct bases of the class `client` by the method `method(operation)`, set on
-    `client`. Names that the class defines itself are left alone."""
+def _add_methods(client: type, method: Callable[[Callable[..., Any], str], Callable[..., Any]]) -> None:
+    """Replace each Operation of the direct bases of the class `client` by a method, set on `client`. `method` makes it
+    from the operation's function and the name of the client's method that runs its result. Names that the class defines
+    itself are left alone."""
     own = frozenset(vars(client))
     for base in client.__bases__:
         for name, found in vars(base).items():
             if isinstance(found, Operation) and name not in own:
-                made = method(found)
-                made.__annotations__ = (
-                    found.make.__annotations__
-                )  # from 3.14 on, `wraps` copies the unchanged ones
+                make = found.make
+                made = wraps(make)(method(make, "_run_steps" if isgeneratorfunction(make) else "_run"))
+                made.__annotations__ = make.__annotations__  # from 3.14 on, `wraps` copies the unchanged ones
                 setattr(client, name, made)
 
 
@@ -116,35 +116,15 @@ class CoroutineClient(ClientBase):
         _add_methods(cls, _coroutine)
 
 
-def _blocking(found: Operation[..., Any]) -> Callable[..., Any]:
-    """The method of a BlockingClient for an operation."""
-    make = found.make
-
-    @wraps(make)
+def _blocking(make: Callable[..., Any], runner: str) -> Callable[..., Any]:
     def run(self: Any, *args: Any, **named: Any) -> Any:
-        """Build the operation's call, run it and return its result."""
-        return self._run(make(self, *args, **named))
+        return getattr(self, runner)(make(self, *args, **named))
 
-    @wraps(make)
-    def run_steps(self: Any, *args: Any, **named: Any) -> Any:
-        """Run the operation's steps, and return its result."""
-        return self._run_steps(make(self, *args, **named))
-
-    return run_steps if isgeneratorfunction(make) else run
+    return run
 
 
-def _coroutine(found: Operation[..., Any]) -> Callable[..., Any]:
-    """The method of a CoroutineClient for an operation."""
-    make = found.make
-
-    @wraps(make)
+def _coroutine(make: Callable[..., Any], runner: str) -> Callable[..., Any]:
     async def run(self: Any, *args: Any, **named: Any) -> Any:
-        """Build the operation's call, await it and return its result."""
-        return await self._run(make(self, *args, **named))
+        return await getattr(self, runner)(make(self, *args, **named))
 
-    @wraps(make)
-    async def run_steps(self: Any, *args: Any, **named: Any) -> Any:
-        """Await the operation's steps, and return its result."""
-        return await self._run_steps(make(self, *args, **named))
-
-    return run_steps if isgeneratorfunction(make) else run
+    return run

@@ -148,22 +148,6 @@ def bucket_path(bucket: str) -> str:
     return f"/v1/buckets/{check_bucket(bucket)}"
 
 
-def list_path(
-    bucket: str,
-    prefix: str,
-    delimiter: str | None,
-    after: str | None,
-    limit: int | None,
-    metadata: bool,
-    at: str | None = None,
-) -> str:
-    """The path of one page of a listing. `metadata` asks for the user metadata of each object, too. Raises Invalid for
-    a malformed bucket name, or a parameter that is not UTF-8."""
-    asked = {"prefix": prefix or None, "delimiter": delimiter or None, "after": after or None, "limit": limit}
-    more = {"metadata": "true" if metadata else None, "at": at}
-    return f"{bucket_path(bucket)}/objects{query({**asked, **more})}"
-
-
 def query(asked: Mapping[str, object]) -> str:
     """A query string of the parameters that are not None, with its `?`; "" if there are none. Raises Invalid if one is not
     UTF-8."""
@@ -174,16 +158,6 @@ def query(asked: Mapping[str, object]) -> str:
         raise Invalid(
             f"{str(given.get('prefix'))!r} is not valid UTF-8, so no key begins with it", code="InvalidKey"
         ) from None
-
-
-def lookup_path(bucket: str, key: str | None) -> str:
-    """The path that asks which peers own a key; without a key, the first shard of the bucket. Raises Invalid for a
-    malformed bucket name or key."""
-    query = {"bucket": check_bucket(bucket)}
-    if key is not None:
-        quote_key(key)
-        query["key"] = key
-    return "/v1/cluster/ring/lookup?" + urlencode(query)
 
 
 def conditions(if_match: str | None, if_none_match: str | None) -> dict[str, str]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from typing import Self
 
 from aiohttp import ClientError, HttpVersion11, web
 from aiohttp.http_exceptions import HttpProcessingError
@@ -110,12 +111,29 @@ class Transfer:
         """Abort the connection of a client that stalls. If the body is a request's, the error of its reader gives `why`
         as the reason."""
         self._why = why
+        self.abort()
+
+    def abort(self) -> None:
+        """Abort the connection. Once an answer has begun, only this tells the client that it is incomplete."""
         if self._request.transport is not None:
             self._request.transport.abort()
 
     def done(self) -> None:
         """Stop watching for stalls, because the body is complete or given up. Does not release a buffer."""
         self._transfers.moving.pop(self, None)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.done()
+
+    async def send(self, response: web.StreamResponse, piece: bytes) -> None:
+        """Write a piece of an answer that has begun, and count it as traffic."""
+        self.waits()
+        await response.write(piece)
+        self.moved()
+        self._transfers.requests.body_bytes_out += len(piece)
 
 
 class Body(Transfer):

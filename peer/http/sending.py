@@ -164,7 +164,7 @@ class _Sender:
             while not self._slow and self._at < self._stop:
                 await self._lend((await anext(rest)).data)
         except BaseException:
-            self._abort()
+            self.transfer.abort()
             raise
 
     async def _lend(self, view: memoryview) -> None:
@@ -178,7 +178,8 @@ class _Sender:
                 part, view = view[:size], view[size:]
                 transfer.waits()
                 await self._response.write(part if len(part) > 65536 else bytes(part))
-                self._moved(len(part))
+                self._at += len(part)
+                self._call.context.requests.body_bytes_out += len(part)
                 waited_s = transfer.waited_s()
                 self._quick_bytes = self._quick_bytes + len(part) if waited_s < QUICK_S else 0
                 if waited_s > SLOW_S:
@@ -193,27 +194,15 @@ class _Sender:
         try:
             await copy_out(self._call, self._found, self._at, self._stop, self.transfer, self._copy)
         except BaseException:
-            self._abort()
+            self.transfer.abort()
             raise
 
     async def _copy(self, part: bytes) -> None:
         """Send bytes that were copied out of a buffer, and count them."""
-        self.transfer.waits()
-        await self._response.write(part)
-        self.transfer.moved()
-        self._moved(len(part))
-
-    def _moved(self, count: int) -> None:
-        """Advance the offset in the object by `count` sent bytes, and count them as traffic."""
-        self._at += count
-        self._call.context.requests.body_bytes_out += count
+        await self.transfer.send(self._response, part)
+        self._at += len(part)
 
     async def end(self) -> web.StreamResponse:
         """Finish the response, whose bytes are all written, and return it."""
         await self._response.write_eof()
         return self._response
-
-    def _abort(self) -> None:
-        """Abort the connection. Only this tells the client that an answer which has begun is incomplete."""
-        if self._call.request.transport is not None:
-            self._call.request.transport.abort()

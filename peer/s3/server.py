@@ -84,9 +84,8 @@ class S3Server(Server[S3Context]):
 def _continue(call: S3Call) -> None:
     """Send `100 Continue` for a request without a body. If the final answer comes in its place, even an error, some
     versions of botocore misread the next answer on the connection and wait for their timeout."""
-    body = Body(call.request, call.context.transfers)
-    body.ask()
-    body.done()
+    with Body(call.request, call.context.transfers) as body:
+        body.ask()
 
 
 async def _if_allowed(call: S3Call, operation: Operation) -> web.StreamResponse:

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -45,11 +45,6 @@ def objects(context: click.Context, param: click.Parameter, incomplete: str) -> 
     return _paths(_asked(context, find), incomplete)
 
 
-def buckets(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """Names of buckets."""
-    return _starting(_asked(context, lambda client: [known.name for known in client.buckets()]), incomplete)
-
-
 def files_then_objects(
     context: click.Context, param: click.Parameter, incomplete: str
 ) -> list[CompletionItem]:
@@ -68,34 +63,6 @@ def files_or_objects(context: click.Context, param: click.Parameter, incomplete:
     return found and found + _paths(_local(incomplete), incomplete)
 
 
-def users(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """Names of users."""
-    return _starting(_asked(context, lambda client: [known.name for known in client.users()]), incomplete)
-
-
-def tenants(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """Names of tenants."""
-    return _starting(_asked(context, lambda client: [known.name for known in client.tenants()]), incomplete)
-
-
-def policies(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """Names of the policies in the tenant that the line is about."""
-
-    def names(client: Client) -> list[str]:
-        return [known.name for known in client.policies(tenant=_tenant(context, client))]
-
-    return _starting(_asked(context, names), incomplete)
-
-
-def groups(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """Names of the groups in the tenant that the line is about."""
-
-    def names(client: Client) -> list[str]:
-        return [known.name for known in client.groups(tenant=_tenant(context, client))]
-
-    return _starting(_asked(context, names), incomplete)
-
-
 def _tenant(context: click.Context, client: Client) -> str | None:
     """The tenant of --tenant, or else of the user that the line names."""
     given = context.params
@@ -107,49 +74,45 @@ def _tenant(context: click.Context, client: Client) -> str | None:
     return given.get("tenant") or (client.user(user).tenant if user else None)
 
 
-def access_keys(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+def _completing(
+    find: Callable[[Client, click.Context], list[str]],
+) -> Callable[[click.Context, click.Parameter, str], list[str]]:
+    """The completion that offers those of the names from `find` that begin with the typed text."""
+    return lambda context, _, incomplete: _starting(
+        _asked(context, lambda client: find(client, context)), incomplete
+    )
+
+
+def _names(records: Iterable[Any]) -> list[str]:
+    return [known.name for known in records]
+
+
+buckets = _completing(lambda client, _: _names(client.buckets()))
+users = _completing(lambda client, _: _names(client.users()))
+tenants = _completing(lambda client, _: _names(client.tenants()))
+policies = _completing(lambda client, context: _names(client.policies(tenant=_tenant(context, client))))
+groups = _completing(lambda client, context: _names(client.groups(tenant=_tenant(context, client))))
+targets = _completing(lambda client, _: _names(client.targets()))
+providers = _completing(lambda client, _: [one["name"] for one in client.providers()])
+backups = _completing(lambda client, _: _names(client.backups()))
+peers = _completing(lambda client, _: _names(client.nodes()))
+
+
+@_completing
+def access_keys(client: Client, _: click.Context) -> list[str]:
     """Access keys: those of all users for operators, else one's own."""
-
-    def names(client: Client) -> list[str]:
-        try:
-            return [known.access_key for known in client.access_keys(everybody=True)]
-        except Denied:
-            return [known.access_key for known in client.access_keys()]
-
-    return _starting(_asked(context, names), incomplete)
+    try:
+        return [known.access_key for known in client.access_keys(everybody=True)]
+    except Denied:
+        return [known.access_key for known in client.access_keys()]
 
 
-def targets(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """Names of the targets of notifications."""
-    return _starting(_asked(context, lambda client: [known.name for known in client.targets()]), incomplete)
-
-
-def providers(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """Names of the providers."""
-    return _starting(_asked(context, lambda client: [one["name"] for one in client.providers()]), incomplete)
-
-
-def backups(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """Names of the backups."""
-    return _starting(_asked(context, lambda client: [known.name for known in client.backups()]), incomplete)
-
-
-def peers(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """Names of the cluster's peers."""
-    return _starting(_asked(context, lambda client: [node.name for node in client.nodes()]), incomplete)
-
-
-def peers_and_machines(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+@_completing
+def peers_and_machines(client: Client, _: click.Context) -> list[str]:
     """Names of the cluster's peers, and of the machines that have several."""
-
-    def names(client: Client) -> list[str]:
-        nodes = client.nodes()
-        zones = [str(node.raw.get("zone", "")) for node in nodes]
-        return list(
-            {*(node.name for node in nodes), *(zone for zone in zones if zone and zones.count(zone) > 1)}
-        )
-
-    return _starting(_asked(context, names), incomplete)
+    nodes = client.nodes()
+    zones = [str(node.raw.get("zone", "")) for node in nodes]
+    return list({*_names(nodes), *(zone for zone in zones if zone and zones.count(zone) > 1)})
 
 
 def _asked(context: click.Context, find: Callable[[Client], list[str]]) -> list[str]:

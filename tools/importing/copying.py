@@ -13,6 +13,7 @@ from urllib.parse import quote, urlencode
 
 from botocore.exceptions import BotoCoreError
 
+from peer.base.etag import etag_of_parts, shown_etag
 from peer.errors import AtollError, Corrupt, Invalid, Unavailable
 from tools.importing.descriptions import (
     CANNED,
@@ -252,7 +253,8 @@ class Copier:
                         body.file.seek(0)
                         while block := body.file.read(BLOCK):
                             whole.update(block)
-            if not _verify(version, answer, whole.hexdigest()) and _etag_of(stored) != version.etag:
+            etag = shown_etag(etag_of_parts([part["ETag"].strip('"') for part in stored]))
+            if not _verify(version, answer, whole.hexdigest()) and etag != version.etag:
                 for span, part in zip(spans, stored, strict=True):
                     with self._span(version, *span, lambda _: None) as body:
                         if body.md5 != part["ETag"].strip('"'):
@@ -325,12 +327,6 @@ def _verify(version: Version, answer: Json, digest: str) -> bool:
 def _sums_in(answer: Json) -> Json:
     """A checksum in a response, as an argument; {} if it has none."""
     return next(({name: value} for name, value in answer.items() if _SUM.fullmatch(name)), {})
-
-
-def _etag_of(stored: list[Json]) -> str:
-    """The ETag that S3 gives to an object with these parts."""
-    digests = b"".join(bytes.fromhex(part["ETag"].strip('"')) for part in stored)
-    return f"{md5(digests, usedforsecurity=False).hexdigest()}-{len(stored)}"
 
 
 def _time_text(retention: Retention) -> str:
