@@ -4,22 +4,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from typing import TYPE_CHECKING
 
 from peer.client.aio_download import AsyncMetered, blocks_of
 from peer.client.assembly import is_whole, joined
 from peer.client.bodies import AsyncSource, Bytes, MemorySource, Source
 from peer.client.model import Stored
+from peer.client.operations import CoroutineClient
 from peer.client.pieces import Cutter, Piece
 from peer.client.transfer import check_put
 from peer.client.uploading import UploadBase
 from peer.errors import AtollError
 
-if TYPE_CHECKING:
-    from peer.client.aio import AsyncClient  # noqa: F401
 
-
-class AsyncUploading(UploadBase["AsyncClient"]):
+class AsyncUploading(UploadBase[CoroutineClient]):
     """One upload of an AsyncClient, with a task for each part that is being sent."""
 
     async def run(self) -> Stored | Source | AsyncSource:

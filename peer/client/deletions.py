@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import islice
 from typing import Any
 
 from peer.client import wire
@@ -105,11 +106,6 @@ class Deletions:
 
 def pages(bucket: str, keys: Iterable[KeyOrVersion]) -> Iterator[Deletions]:
     """Divide the objects into deletions of at most MOST objects."""
-    page: list[KeyOrVersion] = []
-    for one in keys:
-        page.append(one)
-        if len(page) == MOST:
-            yield Deletions(bucket, page)
-            page = []
-    if page:
+    rest = iter(keys)
+    while page := list(islice(rest, MOST)):
         yield Deletions(bucket, page)

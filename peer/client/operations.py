@@ -106,6 +106,12 @@ class BlockingClient(ClientBase):
         super().__init_subclass__(**options)
         _add_methods(cls, _blocking)
 
+    def _run(self, call: Call[T], body: Any = None) -> T:
+        raise NotImplementedError
+
+    def _run_steps(self, steps: Steps[T]) -> T:
+        raise NotImplementedError
+
 
 class CoroutineClient(ClientBase):
     """A client whose operations are coroutines."""
@@ -114,6 +120,12 @@ class CoroutineClient(ClientBase):
         """Turn the operations of the subclass's direct bases into coroutine methods."""
         super().__init_subclass__(**options)
         _add_methods(cls, _coroutine)
+
+    async def _run(self, call: Call[T], body: Any = None) -> T:
+        raise NotImplementedError
+
+    async def _run_steps(self, steps: Steps[T]) -> T:
+        raise NotImplementedError
 
 
 def _blocking(make: Callable[..., Any], runner: str) -> Callable[..., Any]:

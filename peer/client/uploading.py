@@ -6,21 +6,18 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from peer.client.assembly import Assembly, is_gone, is_whole, joined
 from peer.client.bodies import AsyncSource, IterableSource, MemorySource, Progress, Source
 from peer.client.calls import Steps
 from peer.client.core import Metered
 from peer.client.model import Stored
-from peer.client.operations import ClientBase
+from peer.client.operations import BlockingClient, ClientBase
 from peer.client.pieces import Cutter, Piece, pieces_of
 from peer.client.transfer import check_put
 from peer.client.wire import is_unknown
 from peer.errors import AtollError, Unavailable
-
-if TYPE_CHECKING:
-    from peer.client.sync import Client
 
 ClientT = TypeVar("ClientT", bound=ClientBase)
 OF_STREAM = 2
@@ -100,10 +97,10 @@ class UploadBase(Generic[ClientT]):
             self._progress(moved)
 
 
-class Uploading(UploadBase["Client"]):
+class Uploading(UploadBase[BlockingClient]):
     """One upload of a Client, with a thread for each part that is being sent."""
 
-    def __init__(self, client: Client, assembly: Assembly, source: Source, **options: Any) -> None:
+    def __init__(self, client: BlockingClient, assembly: Assembly, source: Source, **options: Any) -> None:
         """`options` are the keyword arguments of `UploadBase`."""
         super().__init__(client, assembly, source, **options)
         self._body = source

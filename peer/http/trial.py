@@ -40,10 +40,6 @@ class _Wire(asyncio.Transport):
         """Append the bytes to `written`."""
         self.written += bytes(data)
 
-    def writelines(self, list_of_data: Any) -> None:
-        """Append all pieces to `written`."""
-        self.written += b"".join(list_of_data)
-
     def is_closing(self) -> bool:
         return self.closed.is_set()
 
