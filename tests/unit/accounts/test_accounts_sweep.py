@@ -168,7 +168,7 @@ def test_a_tenant_that_never_got_its_name_is_removed() -> None:
         one, dying = cluster.all[:2]
         made = await one.tenants.create("made")
         whole = await left(one)
-        dying.tenants._claim = lambda _: asyncio.Event().wait()  # type: ignore[method-assign,assignment]
+        dying.tables.names.get = lambda _: asyncio.Event().wait()  # type: ignore[method-assign,assignment]
         making = asyncio.create_task(dying.tenants.create("dead"))
         await asyncio.sleep(1.0)
         making.cancel()
