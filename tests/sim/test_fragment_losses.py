@@ -12,7 +12,7 @@ from ring.changes import drained
 from tests.support.repairing import Repairing, simulate
 from tools.lab.sim.objects.clients import CHUNK_BYTES
 from tools.lab.sim.objects.ending import BUCKET
-from tools.lab.sim.objects.store import Body, Store
+from tools.lab.sim.objects.whole_peer import Body, Store
 
 
 def missing(cluster: Repairing) -> int:

@@ -21,7 +21,7 @@ from tests.support.repairing import Repairing, simulate
 from tests.support.replication_digests import slices
 from tools.lab.sim.cluster.first_ring import PARTITION_POWER
 from tools.lab.sim.cluster.peers import SimPeer
-from tools.lab.sim.objects.store import Store
+from tools.lab.sim.objects.whole_peer import Store
 
 
 def hinted(cluster: Repairing) -> list[tuple[str, bytes]]:

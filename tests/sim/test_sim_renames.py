@@ -14,7 +14,7 @@ from peer.objects.heads import ENABLED, SUSPENDED
 from peer.objects.renames import renames_space
 from peer.replication.messages import NO_GATE
 from tools.lab.sim.judges import linear
-from tools.lab.sim.objects.store import Store
+from tools.lab.sim.objects.whole_peer import Store
 from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld, run_object_seed
 
 BUCKETS = ("plain", "kept", "suspended")

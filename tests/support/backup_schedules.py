@@ -9,7 +9,7 @@ from typing import Any
 from peer.backup.options import DEFAULT
 from peer.reports.backups import BackupReport
 from tools.lab.sim.backup.world import BackupOptions, BackupWorld, run_backup_seed
-from tools.lab.sim.objects.store import Store
+from tools.lab.sim.objects.whole_peer import Store
 
 Schedule = Callable[[BackupWorld], Awaitable[None]]
 BUCKETS = ("extra-a", "extra-b")

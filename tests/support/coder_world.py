@@ -25,7 +25,7 @@ from tools.lab.sim.cluster.peers import SimPeer
 from tools.lab.sim.objects.clients import CHUNK_BYTES
 from tools.lab.sim.objects.controls import OBJECT_CONTROLS
 from tools.lab.sim.objects.ending import BUCKET
-from tools.lab.sim.objects.store import Body, Store
+from tools.lab.sim.objects.whole_peer import Body, Store
 from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld
 
 LEAST_BYTES = 100

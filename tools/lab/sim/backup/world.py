@@ -34,8 +34,8 @@ from tools.lab.sim.machine.env import WALL_START_S
 from tools.lab.sim.machine.result import Result
 from tools.lab.sim.machine.run import end_watchers
 from tools.lab.sim.objects.ending import BUCKET
-from tools.lab.sim.objects.store import Store
 from tools.lab.sim.objects.version_clients import VERSIONED
+from tools.lab.sim.objects.whole_peer import Store
 from tools.lab.sim.objects.world import LEFT_OUT, ObjectOptions, ObjectWorld
 
 NAME: Final = "offsite"

@@ -2,7 +2,7 @@
 
 Modules:
     world, day, expected                 one run; the options of a long one; what many must contain
-    store, bulk, extents                 what a whole peer has besides its registers; transfers and files of chunk bytes
+    whole_peer, bulk, extents            what a whole peer has besides its registers; transfers and files of chunk bytes
     expiry, notified                     the worker that lets objects expire; the target of notifications
     clients, uploads, version_clients    what all clients share; puts in parts; a bucket that keeps versions
     ending                               after all faults, owners and holders have exactly what heads name

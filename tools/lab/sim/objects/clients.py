@@ -14,7 +14,7 @@ from tools.lab.sim.judges import linear
 from tools.lab.sim.machine.loop import VirtualLoop
 from tools.lab.sim.machine.run import Run
 from tools.lab.sim.objects.expiry import Expiry
-from tools.lab.sim.objects.store import Body, Store
+from tools.lab.sim.objects.whole_peer import Body, Store
 
 CHUNK_BYTES = 256
 CONTENTS = 8

@@ -34,7 +34,7 @@ from ring.epoch import Epoch
 from tools.lab.sim.cluster.damage import damaged
 from tools.lab.sim.cluster.holdings import Form, good_records, length_of, places, rows_apart, split_key
 from tools.lab.sim.cluster.peers import Cluster, SimPeer
-from tools.lab.sim.objects.store import Store
+from tools.lab.sim.objects.whole_peer import Store
 
 BUCKET = "bucket"
 Wanted = dict[bytes, set[bytes]]

@@ -18,7 +18,7 @@ from peer.objects.multipart.completion import RequestedPart
 from peer.objects.multipart.parts import Part
 from peer.objects.store import Objects
 from tools.lab.sim.cluster.peers import Cluster, Gone, NotServing
-from tools.lab.sim.objects.store import ISSUED, Body, Store
+from tools.lab.sim.objects.whole_peer import ISSUED, Body, Store
 
 PARTS_MOST = 4
 TRIES = 6

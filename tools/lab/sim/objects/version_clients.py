@@ -39,8 +39,8 @@ from tools.lab.sim.judges.versioned import (
     found_by,
 )
 from tools.lab.sim.objects.clients import ObjectRun
-from tools.lab.sim.objects.store import ISSUED, Store
 from tools.lab.sim.objects.uploads import SimUploads
+from tools.lab.sim.objects.whole_peer import ISSUED, Store
 
 T = TypeVar("T")
 

@@ -22,7 +22,7 @@ from tools.lab.sim.cluster.holdings import places
 from tools.lab.sim.cluster.peers import Cluster, SimPeer
 from tools.lab.sim.faults.survival import named_attempts
 from tools.lab.sim.objects.margins import Margins
-from tools.lab.sim.objects.store import Store
+from tools.lab.sim.objects.whole_peer import Store
 
 LOOK_EVERY_S = 1.0
 STRAGGLE_S = 10.0

@@ -36,9 +36,9 @@ from tools.lab.sim.objects.clients import CHUNK_BYTES, ObjectRun
 from tools.lab.sim.objects.ending import BUCKET, Ending
 from tools.lab.sim.objects.margins import Margins
 from tools.lab.sim.objects.notified import RULE, Receiver
-from tools.lab.sim.objects.store import Body, Store, StoreOptions
 from tools.lab.sim.objects.uploads import SimUploads
 from tools.lab.sim.objects.version_clients import VERSIONED, VersionClients
+from tools.lab.sim.objects.whole_peer import Body, Store, StoreOptions
 from tools.lab.sim.objects.wholeness import Wholeness
 
 PEERS = range(3, 13)
