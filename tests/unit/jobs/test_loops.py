@@ -9,7 +9,9 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from peer.base.failures import FAILURES
+from peer.base.machine import Board, Fitness, Shared
 from peer.errors import Unavailable
+from peer.http import sharing
 from peer.jobs import loops
 from peer.jobs.throttle import Throttle
 from peer.jobs.workers import Worker, Workers
@@ -94,3 +96,18 @@ def test_other_tasks_run_between_the_steps_of_a_worker() -> None:
         assert worker.done == 1
 
     on_a_peer(scenario)
+
+
+def test_a_timer_is_set_again_after_an_exception(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal (LOOP-2): a peer that failed to judge its fitness judges again. Its siblings pass it over until then."""
+    monkeypatch.setattr(sharing, "WAITING_FOR_S", 0.0)
+    judge = Mock(side_effect=[Fitness.WAITING, KeyError("unforeseen"), Fitness.READY])
+    shared = Shared(Mock(), Mock(), Board(), 0)
+
+    async def scenario(env: LoopEnv) -> None:
+        asyncio.get_running_loop().set_exception_handler(FAILURES.on_loop)
+        sharing.Seat(shared, "1" * 16, judge).take()
+        await until(lambda: shared.board.fitness[0] == Fitness.READY)
+
+    on_a_peer(scenario)
+    assert FAILURES.faults == 1
