@@ -25,6 +25,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, NamedTuple, Protocol
 
+from peer.base.backoff import Backoff
 from peer.errors import Abstained, AtollError, Full, ReadOnly, Unavailable, UnknownOutcome
 from peer.replication.ballot import NONE, BallotClock
 from peer.replication.env import Cluster, Env
@@ -60,8 +61,7 @@ from peer.replication.value import NEVER_WRITTEN, names_operation, newest_operat
 BUDGET_S = 4.5
 """A change or read ends within this time, so that a client gets its answer within 5 s."""
 ROUND_S = 2.0  # deadline of one round of messages
-BACKOFF_S = 0.004  # base of the pause between attempts, which doubles each time
-BACKOFF_MOST_S = 0.25  # the longest pause between two attempts
+RETRY = Backoff(0.008, 0.25, jitter=(0.5, 1.0))  # between two attempts at a change
 CHOSEN_KEPT = 4096
 QUEUE_MOST = 256
 """The most changes of one key that may wait for the one in progress. Further ones are refused."""
@@ -545,12 +545,11 @@ class _Change:
         await shared.after_refusal([one], self.until_s, sent=bool(self.sent))
 
     async def _back_off(self) -> None:
-        """Wait before the next attempt. The pause is random, and its limit grows with each attempt up to
-        BACKOFF_MOST_S."""
-        self.tries += 1
+        """Wait before the next attempt; before the second one, only a fifth of the pause."""
         env = self.shared.env
-        most = min(BACKOFF_MOST_S, BACKOFF_S * 2**self.tries)
-        await env.sleep(most * (0.5 + env.rng.random() / 2) * (0.2 if self.tries == 1 else 1.0))
+        pause_s = RETRY.spread(RETRY.pause_s(self.tries), env.rng.random)
+        self.tries += 1
+        await env.sleep(pause_s * (0.2 if self.tries == 1 else 1.0))
 
     def _round_s(self) -> float:
         """Seconds for the next round: the time that is left for the change, at least 0.05 and at most ROUND_S."""
