@@ -6,7 +6,7 @@ sockets, threads or randomness, so the simulator runs the same code as a peer.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Protocol, TypeVar
@@ -185,6 +185,18 @@ async def warm_rows(
     something. Raises Unavailable."""
     if rows.cache.cold:
         await durable(env, partial(rows.cache.fetch, read, lane))
+
+
+def all_rows(
+    rows: RowStore, table: str, start: bytes, end: bytes, limit: int
+) -> Iterator[tuple[bytes, bytes]]:
+    """The rows with start <= key < end, read in pages of `limit` as they are needed."""
+    while True:
+        page = rows.scan(table, start, end, limit)
+        yield from page
+        if len(page) < limit:
+            return
+        start = page[-1][0] + b"\0"
 
 
 def once(reply: Reply) -> Reply:

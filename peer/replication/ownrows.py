@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from peer.errors import Corrupt
-from peer.replication.env import RowStore
+from peer.replication.env import RowStore, all_rows
 from peer.replication.keys import partition_in, prefix_end
 from peer.replication.replica import Replica
 from peer.replication.value import payload_in
@@ -39,13 +39,9 @@ class OwnRows:
         """Yield (row key, payload) for the rows with this prefix, from the row key `start` on, without tombstones and
         damaged rows. `start` must be b"" or have the prefix. Rows that this peer still holds but no longer owns are
         included."""
-        start, end = start or prefix, prefix_end(prefix)
-        while start:
-            page = self._rows.scan("rows", start, end, ROWS_A_PAGE)
-            for key, stored in page:
-                if (payload := intact_payload(key, stored)) is not None:
-                    yield key, payload
-            start = page[-1][0] + b"\0" if len(page) == ROWS_A_PAGE else b""
+        for key, stored in all_rows(self._rows, "rows", start or prefix, prefix_end(prefix), ROWS_A_PAGE):
+            if (payload := intact_payload(key, stored)) is not None:
+                yield key, payload
 
 
 def intact_payload(key: bytes, stored: bytes) -> bytes | None:

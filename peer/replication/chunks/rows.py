@@ -14,10 +14,11 @@ from __future__ import annotations
 import contextlib
 import zlib
 from collections.abc import Callable, Iterator, Sequence
+from itertools import chain
 from typing import NamedTuple
 
 from peer.errors import Corrupt
-from peer.replication.env import RowStore
+from peer.replication.env import RowStore, all_rows
 from peer.storage.records import FRAGMENT_NAME_BYTES, NAME_BYTES, Extent
 from ring.hashing import partition_of
 
@@ -108,7 +109,8 @@ def named_extents(
     `damaged` is called for each chunk that is marked as lost or quarantined. `lost`, if it is given, is called with the
     name of each lost chunk; then these chunks are yielded, too, because their bytes may be there again.
     """
-    for key, row in (found for kind in kinds for found in _all_rows(rows, kind.chunks)):
+    tables = (all_rows(rows, kind.chunks, b"", KEYS_END, ROWS_A_PAGE) for kind in kinds)
+    for key, row in chain.from_iterable(tables):
         with contextlib.suppress(Corrupt):
             state, extent = decode_chunk_row(key, row)
             if state != LIVE:
@@ -117,13 +119,3 @@ def named_extents(
                 lost(key[2:])
             if state != LOST or lost is not None:
                 yield key[2:], extent
-
-
-def _all_rows(rows: RowStore, table: str) -> Iterator[tuple[bytes, bytes]]:
-    start = b""
-    while True:
-        page = rows.scan(table, start, KEYS_END, ROWS_A_PAGE)
-        yield from page
-        if len(page) < ROWS_A_PAGE:
-            return
-        start = page[-1][0] + b"\0"

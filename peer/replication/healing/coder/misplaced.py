@@ -18,7 +18,7 @@ from itertools import islice
 from peer.errors import AtollError, Corrupt
 from peer.replication.chunks.rows import KEYS_END, chunk_partition, decode_chunk_row
 from peer.replication.chunks.store import ChunkStore
-from peer.replication.env import RowStore, warm_rows
+from peer.replication.env import RowStore, all_rows, warm_rows
 from peer.replication.replica import Replica
 from peer.storage.records import NAME_BYTES
 from ring.seats import Seats
@@ -132,14 +132,9 @@ class Misplaced:
     def scan(self, run: bytes, start: bytes = b"") -> Iterator[tuple[bytes, int | None]]:
         """The keys of a run from `start` on, each with its length if it is misplaced and has a reference."""
         store, start = self.store_of(run), max(start, run)
-        while True:
-            page = self._rows.scan(store.tables.chunks, start, run + KEYS_END, ROWS_A_PAGE)
-            for key, row in page:
-                length = self._length(key, row)
-                yield key, length if length is not None and store.referenced(key) else None
-            if len(page) < ROWS_A_PAGE:
-                return
-            start = page[-1][0] + b"\0"
+        for key, row in all_rows(self._rows, store.tables.chunks, start, run + KEYS_END, ROWS_A_PAGE):
+            length = self._length(key, row)
+            yield key, length if length is not None and store.referenced(key) else None
 
     async def warm(self, run: bytes, start: bytes = b"") -> None:
         """Fetch the rows that `scan` needs for its next pages, if they are cold."""
