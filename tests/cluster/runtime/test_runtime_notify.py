@@ -135,3 +135,14 @@ def test_a_real_peer_sends_ready_watchdog_and_stopping_in_order(tmp_path: Path) 
         wait_until(lambda: listener.values("READY") == ["1", "1"], "with a majority it is ready")
         world.signal(1, signal.SIGKILL)
     listener.close()
+
+
+def test_atoll_serve_is_told_whenever_a_peer_begins_or_ceases_to_serve() -> None:
+    ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    with ours, theirs:
+        supervisor, heard = Supervisor({}, link=ours), []
+        for waits in (["not joined yet"], [], ["out of the ring"], []):
+            supervisor.set_peer(waits.copy, "at work")
+            supervisor.report()
+            heard.append("SERVING=1" in theirs.recv(1000).decode().split("\n"))
+    assert heard == [False, True, False, True]
