@@ -37,7 +37,7 @@ from peer.s3.checksums import (
 )
 from peer.s3.context import S3Call
 from peer.s3.copies import find_source, source_of, source_version, sums_of_span
-from peer.s3.errors import S3Error
+from peer.s3.errors import S3Error, bad_argument
 from peer.s3.headers import (
     described,
     part_sums,
@@ -220,12 +220,11 @@ def _span(call: S3Call, size: int) -> Span:
         return Span(0, size, False)
     match = re.fullmatch(r"bytes=([0-9]{1,18})-([0-9]{1,18})", given)
     if match is None or int(match[1]) > int(match[2]):
-        raise S3Error(
-            "InvalidArgument",
+        raise bad_argument(
+            RANGE,
+            given[:80],
             "The x-amz-copy-source-range value must be of the form bytes=first-last where first and last are the zero-based"
             " offsets of the first and last bytes to copy",
-            ArgumentName=RANGE,
-            ArgumentValue=given[:80],
         )
     start, stop = int(match[1]), int(match[2]) + 1
     if stop > size:

@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
+from peer.base.words import rate_text as rate_text
+from peer.base.words import seconds_text as seconds_text
 from tools.clikit.common_options import current
 
 Row = Mapping[str, Any]
@@ -182,20 +184,3 @@ def count_text(count: int, thing: str) -> str:
 def time_text(moment: datetime) -> str:
     """A time as text, in UTC, to the second."""
     return moment.astimezone(UTC).strftime("%Y-%m-%d %H:%M:%SZ")
-
-
-def rate_text(rate: float) -> str:
-    """A rate per second as text: 0.07, 12.5, 4,260."""
-    return f"{rate:,.0f}" if rate >= 99.5 else f"{rate:.3g}"
-
-
-def seconds_text(seconds: float | None) -> str:
-    """A duration as text: 0.3 s, 4 min, 3 h, 2 d; "?" for None."""
-    if seconds is None:
-        return "?"
-    if seconds < 10:
-        return f"{seconds:.1f} s"
-    for limit, step, unit in ((120, 1, "s"), (7200, 60, "min"), (172_800, 3600, "h")):
-        if seconds < limit:
-            return f"{seconds / step:.0f} {unit}"
-    return f"{seconds / 86_400:.0f} d"
