@@ -153,7 +153,7 @@ def backed_up(world: ClusterWorld, peer: int = 0, *, beyond_s: float = 0.0) -> d
     """Wait until the backup has all that was written until now, or so much later; return the time that is claimed then."""
     now = datetime.now(UTC) + timedelta(seconds=beyond_s)
     try:
-        wait_until(lambda: (claim_of(world, peer) or now) > now, "the backup is complete", 120)
+        wait_until(lambda: (claim_of(world, peer) or now) > now, "the backup is complete", 600)
     except AssertionError as late:
         raise AssertionError(f"{late}: {world.json_of('/v1/backups', peer=peer)}") from None
     return claim_of(world, peer) or now

@@ -532,8 +532,10 @@ def test_a_whole_disk_of_objects_is_listed_in_pages_and_mended(tmp_path: Path) -
 @pytest.mark.slow
 def test_a_loss_is_listed_and_mended_beside_an_older_peer(tmp_path: Path) -> None:
     body = content(1, CHUNK)
-    with ClusterWorld(tmp_path / "peers") as world, world.client(0, pin=True) as client:
-        replace_code(world, 2, earlier_code(tmp_path / "earlier", BEFORE_INVENTORIES))
+    earlier = earlier_code(tmp_path / "earlier", BEFORE_INVENTORIES)
+    with ClusterWorld(tmp_path / "peers", code=earlier) as world, world.client(0, pin=True) as client:
+        for peer in (0, 1):
+            replace_code(world, peer, None)
         client.create_bucket("photos")
         client.put("photos", "a", body)
         target = backup_of(world, tmp_path / "target")
