@@ -40,7 +40,7 @@ def section(heading: str) -> str:
 
 def files_named(name: str) -> list[Path]:
     """Return the source files whose path ends with `name`."""
-    return [path for path in SOURCES if f"/{path.relative_to(ROOT)}".endswith(f"/{name}")]
+    return [path for path in SOURCES if str(path).endswith(f"/{name}")]
 
 
 @cache
@@ -87,14 +87,17 @@ def test_files_that_a_page_names_exist(page: Path) -> None:
             assert (ROOT / span).exists(), f"{page.name}: {span}"
 
 
+@cache
+def rules() -> set[str]:
+    """Return the labels that docstrings define."""
+    return {rule for path in SOURCES for rule in re.findall(rf"\n *({RULE.pattern})  \S", path.read_text())}
+
+
 @pages
 def test_rules_that_a_page_cites_are_defined(page: Path) -> None:
     """Goal: each rule that a page cites is defined in a docstring."""
-    text = "\n".join(path.read_text() for path in SOURCES)
-    for rule in RULE.findall(page.read_text()):
-        if rule in {"AES-256", "CRC-32", "BLAKE-3", "SHA-256", "UTF-8"}:
-            continue
-        assert re.search(rf"^ *{rule}  \S", text, re.MULTILINE), f"{page.name}: {rule}"
+    cited = set(RULE.findall(page.read_text())) - {"AES-256", "CRC-32", "BLAKE-3", "SHA-256", "UTF-8"}
+    assert cited - rules() == set()
 
 
 def test_formats_md_lists_every_gossip_flag() -> None:

@@ -415,7 +415,8 @@ def test_pure_packages_import_no_clock_randomness_or_io(room: str) -> None:
 def test_no_file_names_a_path_of_the_development_machine() -> None:
     """Goal: no file refers to the machine or the folders where the project is developed."""
     words = ("../" + "shared", "/wo" + "rk/", "/op" + "t/wheels")
-    for path in sorted(ROOT.rglob("*")):
+    tops = [top for top in ROOT.iterdir() if not within_ignored(top)]
+    for path in sorted(path for top in tops for path in (top, *top.rglob("*"))):
         if path.suffix in {".py", ".md", ".toml", ".sh", ".json", ".tcss"} and not within_ignored(path):
             text = path.read_text("utf-8", "replace")
             assert not any(word in text for word in words), f"{path.relative_to(ROOT)} names the workplace"
