@@ -18,6 +18,7 @@ from peer.accounts.service import Accounts
 from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser
 from peer.errors import AtollError
 from tests.support.accounts_world import accounts_of
+from tests.support.effort import only
 from tests.support.replication_world import Peer, World, simulate
 from tools.lab.sim.machine.network import Weather
 
@@ -200,7 +201,7 @@ class Clients:
             await here.users.create(NewUser(name, email))
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", only(range(4), range(4, SEEDS)))
 def test_names_stay_unique_and_revocations_hold_under_random_faults(seed: int) -> None:
     """Goal (USER-1 to USER-3, FRESH-1, NAME-1, NAME-2): users are created, deleted, disabled and given other addresses
     through all peers at once, while messages are lost and peers die. A name or address has at most one owner and does not

@@ -17,6 +17,7 @@ from peer.replication.hints import FRAGMENT, TARGET_BYTES
 from peer.replication.messages import FRAGMENTS, LOCATE
 from ring.placement import place
 from ring.seats import reseated
+from tests.support.effort import only
 from tests.support.repairing import Repairing, simulate
 from tests.support.replication_digests import slices
 from tools.lab.sim.cluster.first_ring import PARTITION_POWER
@@ -46,7 +47,7 @@ def scans_of(peer: SimPeer, *tables: str) -> Counter[str]:
     return scans
 
 
-@pytest.mark.parametrize(("works", "rests"), [("hints", "anti-entropy"), ("anti-entropy", "hints")])
+@pytest.mark.parametrize(("works", "rests"), only([("hints", "anti-entropy")], [("anti-entropy", "hints")]))
 def test_a_holder_that_was_away_gets_its_fragments(works: str, rests: str) -> None:
     async def scenario(cluster: Repairing) -> None:
         away = cluster.peers[-1]
@@ -253,7 +254,7 @@ def test_a_read_has_a_damaged_fragment_rebuilt() -> None:
     simulate(scenario)
 
 
-@pytest.mark.parametrize("table", ["bytes", "fragments", "fragment_refs"])
+@pytest.mark.parametrize("table", only(["bytes"], ["fragments", "fragment_refs"]))
 def test_scrub_repairs_a_fragment_and_reports_it_until_then(table: str) -> None:
     async def scenario(cluster: Repairing) -> None:
         names = await cluster.fill(3)
@@ -331,6 +332,7 @@ def test_a_peer_is_behind_until_it_has_compared_with_enough_holders() -> None:
     simulate(scenario, 6)
 
 
+@pytest.mark.slow
 def test_puts_and_deletions_keep_the_digests_without_a_scan() -> None:
     async def scenario(cluster: Repairing) -> None:
         names, peer = await cluster.fill(12), cluster.peers[0]

@@ -24,9 +24,8 @@ def test_the_formula_for_failed_probes_gives_known_values() -> None:
     assert expected_failure(1.0) == 1.0
 
 
-@pytest.mark.parametrize(
-    ("loss", "size", "seconds"), only([(0.3, 40, 60.0)], [(0.1, 60, 120.0), (0.2, 40, 60.0)])
-)
+@pytest.mark.slow
+@pytest.mark.parametrize(("loss", "size", "seconds"), [(0.3, 40, 60.0), (0.1, 60, 120.0), (0.2, 40, 60.0)])
 def test_failed_probes_match_the_formula(loss: float, size: int, seconds: float) -> None:
     """Goal: without TCP the share of failed probes is (1-(1-p)^2)(1-(1-p)^4)^3, within 3.5 sigma."""
     world = World(size, loss, 11, NO_TCP)

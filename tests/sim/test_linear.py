@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.support.effort import examples
+from tests.support.effort import examples, only
 from tools.lab.sim.judges import linear
 from tools.lab.sim.judges.linear import Op, check, check_key
 
@@ -348,7 +348,7 @@ def test_a_long_history_of_many_clients_is_accepted_within_few_steps(seed: int) 
     assert explains(verdict.order, ops)
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", only(range(3), range(3, 12)))
 def test_one_stale_read_in_a_long_history_is_found(seed: int) -> None:
     """Goal: one stale read among 500 operations is found within few steps."""
     rng = random.Random(100 + seed)

@@ -137,7 +137,7 @@ def drained_to(old: Epoch, leaver: Peer) -> Epoch:
 
 
 @pytest.mark.parametrize("deleted", [False, True])
-@pytest.mark.parametrize("holder", range(3))
+@pytest.mark.parametrize("holder", only([0], [1, 2]))
 def test_a_value_accepted_by_a_minority_is_never_seen_and_then_unseen(holder: int, deleted: bool) -> None:
     """Schedule 5: a coordinator died after one of three owners had accepted its value or deletion. Peers then read by a get,
     a refused creation or a listing, each time with another owner cut off. Once any read has returned the value, all later

@@ -12,6 +12,7 @@ import pytest
 
 from peer.errors import Refused, Unavailable
 from peer.rpc import link as link_module
+from tests.support.effort import only
 from tests.support.rpc_world import Peer, Run, peers
 from tests.support.waiting import until
 
@@ -214,7 +215,7 @@ def test_a_connection_from_a_new_boot_fails_the_calls_to_the_old_process(run: Ru
     run(main())
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", only(range(2), range(2, 6)))
 def test_every_call_ends_once_while_links_break(run: Run, seed: int) -> None:
     """Goal (LINK-1, LINK-2, DIAL-1): while links break at random each call ends exactly once. Afterwards each pair of peers
     has one link."""

@@ -205,6 +205,7 @@ def test_requests_as_duckdb_pyarrow_and_s3fs_fuse_send_them_succeed(cluster: Clu
     connection.close()
 
 
+@pytest.mark.slow
 def test_a_tree_copied_while_a_peer_is_dead_is_served_by_it_after_its_return(
     secured: ClusterWorld, tree: Path, tmp_path: Path
 ) -> None:

@@ -98,6 +98,7 @@ def test_cached_gets_are_answered_while_a_listing_and_other_gets_wait_for_the_di
         wait_until(stays_on_the_loop, "warm reads need no threads")
 
 
+@pytest.mark.slow
 def test_a_cached_large_object_is_read_while_others_wait_for_the_disk(tmp_path: Path) -> None:
     slow = SlowDisks(tmp_path)
     with (

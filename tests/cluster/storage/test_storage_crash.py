@@ -24,6 +24,7 @@ from peer.storage.records import Extent
 from peer.storage.sqlite import SqliteRows
 from tests import ROOT
 from tests.support import storage_child as child
+from tests.support.effort import only
 from tests.support.storage_tools import CALL, PATH, RESUMED, UNFINISHED, unexpected
 
 NEEDS_STRACE = pytest.mark.skipif(not shutil.which("strace"), reason="strace: install with: make test-deps")
@@ -182,7 +183,7 @@ def test_no_acknowledgement_precedes_its_sync(tmp_path: Path) -> None:
 @NEEDS_STRACE
 @pytest.mark.parametrize(
     ("switch", "culprit"),
-    [("--no-row-sync", "-wal"), ("--no-data-sync", ".open"), ("--no-directory-sync", "/segments")],
+    only([("--no-data-sync", ".open")], [("--no-row-sync", "-wal"), ("--no-directory-sync", "/segments")]),
 )
 def test_the_trace_check_detects_a_missing_sync(tmp_path: Path, switch: str, culprit: str) -> None:
     """Goal (negative controls): if one of these syncs is left out, `judge` names the file or directory that was not

@@ -55,6 +55,7 @@ async def store(rows: SqliteRows, count: int) -> None:
         assert await committed(rows, [("rows", key(n + i), bytes(200)) for i in range(100)]) is None
 
 
+@pytest.mark.slow
 def test_deletions_succeed_on_a_full_disk_by_reusing_the_wal(tmp_path: Path) -> None:
     """Goal: on a full disk thousands of deletions succeed, as the log is reused within its file."""
     with small_tmpfs(tmp_path, "16m") as mount:

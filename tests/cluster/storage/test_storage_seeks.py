@@ -23,7 +23,7 @@ from peer.replication.value import encode_row, wrap
 from peer.storage import rowcache
 from peer.storage import sqlite_connections as connections
 from peer.storage.monitor import bytes_read
-from tests.support.effort import few
+from tests.support.effort import few, only
 
 KEYS = few(30_000, 10_000_000)
 SPACE = Space(OBJECT, b"ten mill", 64, 12)
@@ -97,8 +97,8 @@ def test_a_listing_reads_about_what_it_returns(tmp_path: Path, record_property) 
 
 @pytest.mark.parametrize(
     ("at", "bit"),
-    [(1, 0x80), (1, 0x40), (9, 0x40), (9, 0x20), (-2, 1)],
-    ids=["later bucket", "earlier bucket", "later key", "earlier key", "text"],
+    only([(9, 0x40)], [(1, 0x80), (1, 0x40), (9, 0x20), (-2, 1)]),
+    ids=["later key", "later bucket", "earlier bucket", "earlier key", "text"],
 )
 def test_a_flipped_bit_in_a_key_of_the_index_hides_no_entry(tmp_path: Path, at: int, bit: int) -> None:
     """Goal: wherever the entry lies in the tree, an owner answers as before or not at all. Its table can be emptied."""

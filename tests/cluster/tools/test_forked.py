@@ -39,6 +39,7 @@ def facts() -> dict[str, Any]:
     }
 
 
+@pytest.mark.slow
 def test_ignored_signals_are_inherited(tmp_path: Path) -> None:
     """Goal: a copied process ignores the signals that its parent ignores now, even if the parent ignored others when it
     started its first copy."""
