@@ -9,8 +9,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
-from peer.base.words import rate_text as rate_text
-from peer.base.words import seconds_text as seconds_text
+from peer.base.words import counted
 from tools.clikit.common_options import current
 
 Row = Mapping[str, Any]
@@ -176,9 +175,7 @@ def size_text(size: float | None) -> str:
     return f"{size / 1024:.1f} PiB"
 
 
-def count_text(count: int, thing: str) -> str:
-    """A number with its noun: 1 object, 84,000 objects."""
-    return f"{count:,} {thing}{'' if count == 1 else 's'}"
+count_text = counted
 
 
 def time_text(moment: datetime) -> str:

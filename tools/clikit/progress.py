@@ -13,7 +13,8 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
 
 from peer.base.pace import STEADY, Pace
-from tools.clikit.output import clean, count_text, rate_text, seconds_text, size_text, write
+from peer.base.words import rate_text, seconds_text
+from tools.clikit.output import clean, count_text, size_text, write
 from tools.clikit.session import note
 
 if TYPE_CHECKING:

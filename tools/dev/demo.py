@@ -19,9 +19,10 @@ from typing import Any
 
 import click
 
+from peer.base.words import seconds_text
 from peer.client import AsyncClient, AtollError, ClusterInfo, NotFound
 from tools.clikit.exits import sentence
-from tools.clikit.output import seconds_text, size_text, write
+from tools.clikit.output import size_text, write
 from tools.dev.cluster import DevCluster, Peer
 from tools.dev.layout import DevError, Layout, check_ports, free_port
 from tools.dev.run import signals, unless

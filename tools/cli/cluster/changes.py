@@ -14,9 +14,9 @@ from datetime import UTC, datetime
 from itertools import count, takewhile
 from typing import TYPE_CHECKING, Any
 
+from peer.base.words import seconds_text
 from peer.client.following import CONNECTED, UNREACHABLE, Event
 from tools.cli.cluster import text as cluster_text
-from tools.clikit.output import seconds_text
 
 if TYPE_CHECKING:
     from peer.reports.records import Cluster, Node, Reason, Worker

@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from peer.base.words import rate_text, seconds_text
 from peer.client.model import parse_time
 from peer.client.sync import Client
 from tools.cli.cluster.text import coding, judged, redundancy
@@ -17,7 +18,7 @@ from tools.clikit.candidates import peers
 from tools.clikit.common_options import connects, current, lists
 from tools.clikit.damaged import each_damaged
 from tools.clikit.exits import PARTLY
-from tools.clikit.output import Column, clean, emit, rate_text, seconds_text, size_text, time_text, write
+from tools.clikit.output import Column, clean, emit, size_text, time_text, write
 from tools.clikit.session import connect, note
 
 COLUMNS = (

@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, cast
 
-from peer.base.words import counted, share_text
+from peer.base.words import counted, rate_text, seconds_text, share_text
 from peer.client.model import parse_time
 from peer.status import answers
 from peer.status.standing import DOWN, fragments_to_show, free_bytes
-from tools.clikit.output import rate_text, seconds_text, size_text, time_text
+from tools.clikit.output import size_text, time_text
 
 if TYPE_CHECKING:
     from peer.reports.records import (

@@ -10,8 +10,9 @@ from pathlib import Path
 
 import click
 
+from peer.base.words import seconds_text
 from tools.clikit.common_options import current, lists
-from tools.clikit.output import Column, clean, emit_one, print_table, seconds_text, size_text, write
+from tools.clikit.output import Column, clean, emit_one, print_table, size_text, write
 from tools.clikit.rules import needs, overrides
 from tools.clikit.session import note
 from tools.lab.chaos.faults import FAULTS
