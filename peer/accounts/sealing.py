@@ -29,12 +29,12 @@ def url_text(raw: bytes) -> str:
 
 
 class Sealer:
-    """Seals with AES-256-GCM, under a key that is derived from the cluster key and `label`."""
+    """Seals with AES-256-GCM, under a key that is derived from the cluster key."""
 
-    def __init__(self, cluster_key: bytes, label: bytes = LABEL) -> None:
-        """Derive two keys from the cluster key and `label`: one for `seal` and `open`, one for `mark`."""
-        self._cipher = AESGCM(HKDF(hashes.SHA256(), 32, salt=None, info=label).derive(cluster_key))
-        self.marking = HKDF(hashes.SHA256(), 32, salt=None, info=label + b", marks").derive(cluster_key)
+    def __init__(self, cluster_key: bytes) -> None:
+        """Derive two keys from the cluster key: one for `seal` and `open`, one for `mark`."""
+        self._cipher = AESGCM(HKDF(hashes.SHA256(), 32, salt=None, info=LABEL).derive(cluster_key))
+        self.marking = HKDF(hashes.SHA256(), 32, salt=None, info=LABEL + b", marks").derive(cluster_key)
 
     def seal(self, secret: bytes, about: bytes) -> bytes:
         """Encrypt a secret. `about` names what it belongs to. `open` needs the same value, so a sealed secret cannot be
