@@ -35,6 +35,7 @@ def test_a_dropped_rule_on_the_order_of_disk_operations_is_caught(name: str) -> 
     assert not run_chunk_seed(caught[0]).problems
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_run() -> None:
     """Goal: the same seed gives the same run."""
     assert run_chunk_seed(3).outcomes == run_chunk_seed(3).outcomes

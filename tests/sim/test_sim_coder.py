@@ -96,7 +96,7 @@ def test_chunks_follow_the_code_and_each_is_encoded_once() -> None:
     coding(scenario, 5)
 
 
-@pytest.mark.parametrize("change", only(["drain", "2+1"], ["grow", "leave", "2+3"]))
+@pytest.mark.parametrize("change", only(["drain"], ["2+1", "grow", "leave", "2+3"]))
 def test_moved_seats_are_forwarded_and_nothing_is_decoded(change: str) -> None:
     async def scenario(c: Coding) -> None:
         await coded(c, "3+2" if change == "2+3" else "2+2", 20)
@@ -196,6 +196,7 @@ def test_a_reference_that_arrives_after_the_confirmation_keeps_the_copy() -> Non
     guarded_by("coder_any_reference", scenario)
 
 
+@pytest.mark.slow
 def test_seats_that_move_and_return_lose_nothing_to_answers_of_the_epoch_between() -> None:
     async def scenario(c: Coding) -> None:
         (name,) = await coded(c, "2+1", 1)

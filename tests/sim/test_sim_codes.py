@@ -151,6 +151,7 @@ def test_a_misplaced_copy_whose_row_is_damaged_is_repaired_and_then_deleted() ->
     play(schedule, 3)
 
 
+@pytest.mark.slow
 def test_a_report_that_hides_a_missing_fragment_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal (P7): status is not whole while a full holder lacks its fragment, and the judge notices if it were."""
     info = Healing.info

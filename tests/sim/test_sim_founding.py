@@ -31,6 +31,7 @@ def test_machines_found_one_cluster_under_faults_and_all_disks_enter_it() -> Non
     assert totals.outcomes["founded"] > totals.seeds / 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", FOUNDING_CONTROLS)
 def test_a_missing_rule_of_the_founding_is_caught(rule: str) -> None:
     """Goal (negative controls): without the rule a seed fails for the expected reason. With it the same seed passes."""

@@ -42,6 +42,7 @@ def test_a_missing_rule_is_caught(name: str) -> None:
     assert control.run(caught[0], unsafe=False).problems == []
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_run_in_every_process() -> None:
     """Goal: the same seed gives the same run, with and without its story, in every process."""
     digest = run_version_seed(7).digest

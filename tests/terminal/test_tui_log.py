@@ -129,6 +129,7 @@ def test_the_page_follows_new_events_until_the_user_scrolls_up() -> None:
     play(story_of(100), story)
 
 
+@pytest.mark.slow
 def test_scrolling_up_with_the_mouse_stops_following_until_end_is_pressed() -> None:
     """Goal: scrolling up with the mouse also stops the page from following, and End resumes it."""
     from textual import events

@@ -91,7 +91,7 @@ REPAIR = Event(
 )
 
 
-@pytest.mark.parametrize("size", [(80, 24), (120, 40)])
+@pytest.mark.parametrize("size", [(80, 24), pytest.param((120, 40), marks=pytest.mark.slow)])
 def test_enter_opens_a_peer_and_escape_leads_back(size: tuple[int, int]) -> None:
     """Goal: Enter shows all that a peer reports, its workers and its events. Escape returns to the table with the same row
     selected."""
@@ -165,6 +165,7 @@ def test_a_silent_peer_is_shown_with_the_error_and_what_others_know_of_it(answer
     play(healthy_events(degraded()), story, client=Telling(answer))
 
 
+@pytest.mark.slow
 def test_escape_returns_to_the_overview_if_the_peer_was_opened_there() -> None:
     """Goal: Enter on the overview opens a peer, and Escape returns there. In a recording the page says that no peer can be
     asked."""

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 import pytest
 from textual.pilot import Pilot
 
+from tests.support.effort import only
 from tests.support.tui_canned import play, screen, tell, until
 from tests.support.tui_obeying import Obeying
 from tests.support.tui_snapshots import check_picture, told, words
@@ -62,7 +63,7 @@ def test_the_removal_dialog_during_a_drain_matches_its_picture() -> None:
 @pytest.mark.parametrize(
     "size", [(80, 24), *(pytest.param(size, marks=pytest.mark.slow) for size in ((45, 14), (200, 60)))]
 )
-@pytest.mark.parametrize("name", ["healthy", "killed", "drain"])
+@pytest.mark.parametrize("name", only(["killed"], ["healthy", "drain"]))
 def test_a_played_recording_always_shows_the_verdict_and_every_state_of_its_peers(
     name: str, size: tuple[int, int]
 ) -> None:

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from textual.pilot import Pilot
 
+from tests.support.effort import only
 from tests.support.tui_canned import healthy_events, play, until
 from tui.acting import act
 from tui.app import TopApp
@@ -60,7 +61,7 @@ def first(app: TopApp) -> Peer:
     return app.state.cluster.peers[0]
 
 
-@pytest.mark.parametrize(("do", "what"), [(open_peer, "node"), (look_up, "lookup"), (drain, "drain")])
+@pytest.mark.parametrize(("do", "what"), only([(open_peer, "node")], [(look_up, "lookup"), (drain, "drain")]))
 def test_an_unexpected_exception_is_logged_and_the_app_keeps_running(
     do: Callable[[TopApp], Any], what: str
 ) -> None:
