@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.objects.damage import DAMAGED_ID
 from tests.support.cluster_steps import live, references, segments, told, wait_for_passes
 from tests.support.cluster_tools import content
 from tests.support.cluster_world import ClusterWorld
@@ -38,11 +39,11 @@ def check(world: ClusterWorld, *peers: int) -> None:
 
 
 def rows(world: ClusterWorld, peer: int) -> dict[str, int]:
-    """The number of rows in each table of a peer's database."""
+    """The number of rows in each table of a peer's database, without those that list damaged objects."""
     database = world.place(peer).directory / "rows" / "atoll.db"
     with closing(sqlite3.connect(f"file:{database}?mode=ro", uri=True)) as opened:
         return {
-            table: int(opened.execute(f"select count(*) from {table}").fetchone()[0])
+            table: sum(key[3:11] != DAMAGED_ID for (key,) in opened.execute(f"select k from {table}"))
             for table in ("rows", "chunks", "refs")
         }
 
