@@ -182,7 +182,6 @@ def test_dev_offers_no_root_key_while_it_is_off(tmp_path: Path) -> None:
             assert ("mb demo" in text, "root.json" in text, "login admin" not in text) == (offered,) * 3
 
 
-@pytest.mark.slow
 def test_switching_off_warns_if_only_a_provider_lets_operators_in(tmp_path: Path) -> None:
     with (
         Provider() as provider,
@@ -198,7 +197,6 @@ def test_switching_off_warns_if_only_a_provider_lets_operators_in(tmp_path: Path
         assert off.returncode == 0 and "while the provider is down" in off.stderr, off.stderr
 
 
-@pytest.mark.slow
 def test_a_peer_that_was_away_never_accepts_the_former_key(tmp_path: Path) -> None:
     with ClusterWorld(tmp_path / "peers") as world, world.client(0, pin=True) as root:
         old, new = world.credentials, ("another", "another-secret")
@@ -268,7 +266,6 @@ def test_a_machine_starts_applies_and_recovers_while_the_root_key_is_off(tmp_pat
             assert root.nodes()
 
 
-@pytest.mark.slow
 def test_a_lost_answer_loses_no_key_and_the_former_one_signs_nothing(tmp_path: Path) -> None:
     with ClusterWorld(tmp_path / "peers", 1, replicas=1) as world, losing_relay(world) as relay:
         old, file = world.credentials, world.place(0).directory / "root.json"

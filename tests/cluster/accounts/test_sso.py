@@ -265,7 +265,6 @@ def test_bad_settings_change_nothing_and_the_secret_is_never_shown(
     enter(world, provider, "zoe")
 
 
-@pytest.mark.slow
 def test_commands_set_a_provider_and_the_doctor_tries_it(
     world: ClusterWorld, provider: Provider, tmp_path: Path
 ) -> None:
@@ -311,7 +310,6 @@ def test_the_check_names_what_is_wrong_with_a_provider(world: ClusterWorld, prov
     assert "scope roles" in problems() and "rule 1 names tenant 'brief'" in problems()
 
 
-@pytest.mark.slow
 def test_a_provider_with_its_own_authority_and_a_cluster_with_a_public_url(tmp_path: Path) -> None:
     """Goal: certificates are checked, and a sign-in at another address moves to the public one first."""
     authority, tls = new_authority(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

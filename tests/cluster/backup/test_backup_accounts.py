@@ -18,8 +18,6 @@ from tests.support.drills import PASSWORD, Target, claimed_at_target, s3_of, sit
 from tests.support.earlier import BEFORE_IDENTITY, earlier_code, replace_code
 from tests.support.s3_comparison import Account
 
-pytestmark = pytest.mark.slow
-
 
 def sign_in(world: ClusterWorld, user: str, password: str = PASSWORD, code: str = "") -> str:
     with Client(world.api_url()) as client:
@@ -93,6 +91,7 @@ def test_factors_policies_and_links_work_after_the_first_operator_has_restored(t
         )
 
 
+@pytest.mark.slow
 def test_a_ring_that_is_too_old_for_the_accounts_is_refused_at_the_start(tmp_path: Path) -> None:
     target = Target.folder(tmp_path / "target")
     with site(tmp_path / "old") as old, old.client() as client:

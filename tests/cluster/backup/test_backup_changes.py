@@ -221,7 +221,6 @@ def test_an_older_peer_in_the_place_of_the_leader_does_no_harm(tmp_path: Path) -
         backed.verify()
 
 
-@pytest.mark.slow
 def test_without_its_marker_nothing_is_written_or_claimed(alone: Backed) -> None:
     alone.verify()
     marker, aside = alone.folder / ".atoll/backup.json", alone.folder.parent / "aside"
@@ -236,7 +235,6 @@ def test_without_its_marker_nothing_is_written_or_claimed(alone: Backed) -> None
     alone.verify()
 
 
-@pytest.mark.slow
 def test_a_deselected_bucket_is_left_alone_and_a_deleted_one_is_recorded(alone: Backed) -> None:
     client = alone.client
     for name in ("two", "three"):

@@ -234,7 +234,6 @@ def test_a_check_reports_damage_until_one_finds_none(site: ClusterWorld, backup:
     assert "nothing wrong" in backup("check", "usb", "--all").out and warnings() == []
 
 
-@pytest.mark.slow
 def test_a_wait_does_not_end_before_a_disk_that_went_back_has_everything(
     atoll: Atoll, backup: Run, disk: Path
 ) -> None:
@@ -250,7 +249,6 @@ def test_a_wait_does_not_end_before_a_disk_that_went_back_has_everything(
     assert len(files(disk / "photos" / "since.txt@")) == 2
 
 
-@pytest.mark.slow
 def test_a_plain_backup_that_leaves_something_out_is_not_called_complete(
     site: ClusterWorld, backup: Run, disk: Path
 ) -> None:

@@ -98,7 +98,6 @@ def test_a_code_works_once_and_only_with_its_verifier(world: ClusterWorld) -> No
             client.sign_in_by_link(code, "mine")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("subject", ["ann", "unknown"])
 def test_an_address_pasted_from_another_machine_ends_the_command(
     world: ClusterWorld, tmp_path: Path, subject: str

@@ -478,7 +478,6 @@ def c(request: pytest.FixtureRequest, kind: Any, own: tuple[ClusterWorld, Relay]
     yield from _stage(request, kind, *own)
 
 
-@pytest.mark.slow
 @writes("encryption", "encrypt_bucket", "rotate_master", "upgrade_ring")
 def test_what_cannot_be_undone_is_sent_again_and_the_switch_for_encryption_is_not(c: Stage) -> None:
     box = c.bucket()
@@ -495,7 +494,6 @@ def test_what_cannot_be_undone_is_sent_again_and_the_switch_for_encryption_is_no
     assert c.content() == {"k": b"1", "l": b"2"}
 
 
-@pytest.mark.slow
 @writes("set_root_key", "switch_root_key_off")
 def test_a_change_of_the_root_key_is_not_sent_again(c: Stage, own: tuple[ClusterWorld, Relay]) -> None:
     world = own[0]

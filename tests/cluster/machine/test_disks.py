@@ -137,7 +137,6 @@ def test_directories_of_earlier_peers_are_served_together_and_go_back(tmp_path: 
         assert peers.json_of("/v1/cluster/ring")["members"] == ring
 
 
-@pytest.mark.slow
 def test_a_failed_disk_starts_on_a_new_mount_and_a_small_one_replaces_it_on_request(
     tmp_path: Path, shelf: Shelf
 ) -> None:
@@ -181,7 +180,6 @@ def test_a_failed_disk_starts_on_a_new_mount_and_a_small_one_replaces_it_on_requ
         assert machine.call("GET", OBJECT).body == BODY
 
 
-@pytest.mark.slow
 def test_a_machine_without_any_disk_founds_nothing_and_starts_when_they_come(
     tmp_path: Path, shelf: Shelf
 ) -> None:

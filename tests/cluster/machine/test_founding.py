@@ -132,7 +132,6 @@ def test_bare_mount_points_wait_for_their_disks_or_the_operator(tmp_path: Path) 
         assert ids_in(one).isdisjoint(members)
 
 
-@pytest.mark.slow
 def test_the_lowest_machine_that_has_lost_all_disks_waits_and_takes_its_places_again(tmp_path: Path) -> None:
     """Goal: while the others are down it founds nothing. It then finds them although their first disks are dead."""
     with MachineWorld(

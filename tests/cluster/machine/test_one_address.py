@@ -209,7 +209,6 @@ def test_metrics_cover_the_machine_and_a_frozen_peer_blocks_nothing(world: Machi
         pass
 
 
-@pytest.mark.slow
 def test_with_tls_all_peers_show_one_certificate_and_sighup_stops_none(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, disks=2, start=False) as world, ExitStack() as held:
         machine = world.machines[0].start("--tls", "auto")
@@ -249,7 +248,6 @@ def test_a_client_of_one_machine_gets_past_its_connections_to_a_frozen_peer(
                 assert client.get("frozen", "one").read() == bytes(100_000)
 
 
-@pytest.mark.slow
 def test_clients_and_their_events_go_on_at_another_machine(tmp_path: Path) -> None:
     async def follow(world: MachineWorld) -> None:
         first = world.machines[0]

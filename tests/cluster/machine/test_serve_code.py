@@ -49,7 +49,6 @@ def test_a_machine_founds_with_a_code_which_only_the_command_changes_later(tmp_p
         assert code_of(world) == "2+1"
 
 
-@pytest.mark.slow
 def test_machines_found_with_a_code_once_they_agree_on_one_that_fits(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, machines=3, start=False) as world:
         one, two, three = world.machines

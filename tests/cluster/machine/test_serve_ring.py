@@ -145,7 +145,6 @@ def test_peers_of_an_earlier_version_complete_a_join_of_several_disks(tmp_path: 
             check_old(old, peer, 20)
 
 
-@pytest.mark.slow
 def test_a_dead_machine_of_four_is_removed_in_one_change(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, machines=4, disks=2, options=[*FEW, "--evict-after", "10s"]) as world:
         fill(world, 20)

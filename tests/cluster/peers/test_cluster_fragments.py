@@ -189,7 +189,6 @@ def test_clients_get_no_error_while_a_holder_freezes_and_the_code_changes(world:
         one.result()
 
 
-@pytest.mark.slow
 def test_siblings_lend_their_fragments(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, disks=4, options=["--partition-power", "8", "--code", "2+2"]) as world:
         machine, data = world.machines[0], content(1, 9_000_001)
