@@ -157,7 +157,7 @@ def test_a_generated_body_is_verifiable_and_has_no_two_equal_chunks(size: int, c
     """Goal: a generated body has the wanted size, no two equal chunks, and is recognised by its name. One wrong byte is
     noticed."""
     bodies = Bodies("seed", chunk_bytes)
-    body = b"".join(bytes(stamp) + bytes(rest) for stamp, rest in bodies.pieces("name", size))
+    body = b"".join(bodies.parts("name", size))
     assert len(body) == size and bodies.matches("name", size, body)
     chunks = [body[i : i + chunk_bytes] for i in range(0, size, chunk_bytes)]
     assert len(set(chunks)) == len(chunks)

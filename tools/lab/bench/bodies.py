@@ -8,7 +8,6 @@ reader can verify every piece.
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator
 
 STAMP = 64
 PIECE = 1 << 20
@@ -34,11 +33,13 @@ class Bodies:
         assert size <= self.piece
         return (self.stamp(name, 0) + self._block[STAMP:size])[:size]
 
-    def pieces(self, name: str, size: int) -> Iterator[tuple[bytes, memoryview]]:
-        """A body of any size as pairs (stamp, rest). The rest is a view of the shared block."""
+    def parts(self, name: str, size: int) -> list[bytes | memoryview]:
+        """A body of any size: for each piece its stamp, then the rest, which is a view of the shared block."""
+        parts: list[bytes | memoryview] = []
         for number, start in enumerate(range(0, size, self.piece)):
             length = min(self.piece, size - start)
-            yield self.stamp(name, number)[:length], self._block[min(STAMP, length) : length]
+            parts += (self.stamp(name, number)[:length], self._block[min(STAMP, length) : length])
+        return parts
 
     def span(self, name: str, start: int, length: int) -> bytes:
         """`length` bytes of the object `name` from `start` on, which must lie within the object."""
@@ -51,9 +52,8 @@ class Bodies:
         if len(body) != size:
             return False
         view, start = memoryview(body), 0
-        for stamp, rest in self.pieces(name, size):
-            middle, end = start + len(stamp), start + len(stamp) + len(rest)
-            if view[start:middle] != stamp or view[middle:end] != rest:
+        for part in self.parts(name, size):
+            if view[start : start + len(part)] != part:
                 return False
-            start = end
+            start += len(part)
         return True

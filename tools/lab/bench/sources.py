@@ -16,7 +16,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
-from itertools import chain, cycle, islice, pairwise
+from itertools import cycle, islice, pairwise
+from typing import Any
 from urllib.parse import quote
 
 from tools.lab.bench.bodies import Bodies
@@ -183,7 +184,7 @@ class Put(Source):
         head = self.heads.of_object("PUT", name, endpoint, self._size)
         if self._size <= self._bodies.piece:
             return [head + self._bodies.small(name, self._size)]
-        return [head, *chain.from_iterable(self._bodies.pieces(name, self._size))]
+        return [head, *self._bodies.parts(name, self._size)]
 
     def weigh(self, length: int) -> tuple[int, int]:
         """(bytes moved, keys counted) of the last request: the size of the body sent, and 0."""
@@ -213,7 +214,7 @@ class S3Parts(S3Source):
         if self._step > self._parts:
             listed = f"<CompleteMultipartUpload>{self._listed}</CompleteMultipartUpload>"
             return self.signed("POST", f"/{self._name}", self._upload, endpoint, [listed.encode()])
-        body: list[Part] = [half for piece in self._bodies.pieces(self._name, self._size) for half in piece]
+        body = self._bodies.parts(self._name, self._size)
         each = len(body) // self._parts
         part = body[(self._step - 1) * each : self._step * each]
         return self.signed("PUT", f"/{self._name}", f"partNumber={self._step}&{self._upload}", endpoint, part)
@@ -371,117 +372,80 @@ class S3Delete(S3Source):
         return 0, 0
 
 
-class List(Source):
-    """Lists keys page by page, and starts again after the last page. Units are keys.
-
-    With `verify`, every page is parsed and its keys must ascend. Without it only the last page is; the others count as
-    `limit` keys each. Either way a complete listing must have `total` keys.
-    """
-
-    keep = True
-
-    def __init__(self, heads: Heads, prefix: str, limit: int, total: int, *, verify: bool) -> None:
-        """`limit`: the keys to ask for in each page. `total`: how many keys begin with `prefix`."""
-        super().__init__(heads)
-        self._path = f"GET {heads.base}/objects?prefix={quote(prefix, safe='')}&limit={limit}"
-        self._limit = limit
-        self._total = total
-        self._verify = verify
-        self._after: str | None = None
-        self._walked = 0
-        self._last = ""
-        self._keys = 0
-
-    def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
-        """The request for the next page; never None. Only `judge` advances the listing."""
-        after = "" if self._after is None else f"&after={quote(self._after, safe='')}"
-        return [(self._path + after).encode() + self.heads.after_key(endpoint)]
-
-    def judge(self, status: int, length: int, body: bytes) -> str:
-        """Return what is wrong with a page; "" if nothing is. Without `verify`, a page before the last needs only
-        status 200 and a `next` marker. A valid page also advances the listing, so call this once for each answer."""
-        if status != 200:
-            return f"status {status}"
-        match = NEXT.search(body, max(len(body) - 8192, 0))
-        if match is None or self._verify or match[1] == b"null":
-            return self._whole(body)
-        self._after = json.loads(match[1])
-        self._keys = self._limit
-        self._walked += self._keys
-        return ""
-
-    def _whole(self, body: bytes) -> str:
-        """Parse a whole page and advance the listing. Returns "", or what is wrong: the page is malformed, its keys are
-        out of order (only with `verify`), or the listing ends with another number of keys than `total`."""
-        try:
-            page = json.loads(body)
-            keys = [entry["key"] for entry in page["objects"]]
-            self._after = page["next"]
-        except (ValueError, KeyError, TypeError):
-            return "not a listing"
-        self._keys = len(keys)
-        self._walked += self._keys
-        if self._verify and not all(a < b for a, b in zip([self._last, *keys], keys, strict=False)):
-            return "keys out of order"
-        self._last = keys[-1] if keys else self._last
-        if self._after is None:
-            walked, self._walked, self._last = self._walked, 0, ""
-            if walked != self._total:
-                return "wrong number of keys"
-        return ""
-
-    def weigh(self, length: int) -> tuple[int, int]:
-        """(bytes, keys) of the page that was judged last. A page that was not parsed counts as `limit` keys."""
-        return length, self._keys
-
-
-class S3List(S3Source):
-    """Lists keys page by page through the S3 port, and starts again after the last page. Units are keys.
-
-    With `verify`, the keys must ascend, and a complete listing must have `total` keys.
-    """
+class _Listing(Source):
+    """Lists the `total` keys that begin with `prefix`, `limit` a page, and starts again after the last page. Units are keys.
+    With `verify`, the keys must ascend. Only `judge` advances the listing, so call it once for each answer."""
 
     keep = True
 
     def __init__(
         self, heads: Heads, prefix: str, limit: int, total: int = 0, *, verify: bool = False
     ) -> None:
-        """`limit`: the keys to ask for in each page. `total`: how many keys begin with `prefix`; only for `verify`."""
         super().__init__(heads)
-        self._query = f"list-type=2&max-keys={limit}&prefix={quote(prefix, safe='')}"
+        self._prefix = quote(prefix, safe="")
+        self._limit = limit
         self._total = total
         self._verify = verify
-        self._token = ""
-        self._walked = 0
-        self._last = b""
-        self._keys = 0
+        self._after = ""  # the parameter that asks for the next page
+        self._last: list[Any] = []
+        self._walked = self._keys = 0
 
-    def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
-        """The request for the next page; never None. Only `judge` advances the listing."""
-        return self.signed("GET", "", self._token + self._query, endpoint)
-
-    def judge(self, status: int, length: int, body: bytes) -> str:
-        """Return what is wrong with a page; "" if nothing is. An empty page is wrong. The keys' order and total are
-        checked only with `verify`. Status 200 also advances the listing, so call this once for each answer."""
-        if status != 200:
-            return f"status {status}"
-        token = TOKEN.search(body)
-        self._token = "" if token is None else f"continuation-token={quote(token[1].decode(), safe='')}&"
-        self._keys = body.count(b"<Key>")
-        wrong = self._check(KEY.findall(body)) if self._verify else ""
-        return wrong if self._keys else "no keys"
-
-    def _check(self, keys: list[bytes]) -> str:
-        """Count the keys of a page. Returns "", or what is wrong with their order or, on the last page, their number."""
-        seen, walked = [self._last, *keys], self._walked + len(keys)
-        self._last, self._walked = (seen[-1], walked) if self._token else (b"", 0)
+    def _walk(self, keys: Sequence[Any]) -> str:
+        """Count the page's `_keys`. Returns "", or what is wrong with the order of `keys` or, on the last page, with the
+        number of all."""
+        seen, walked = [*self._last, *keys], self._walked + self._keys
+        self._last, self._walked = (seen[-1:], walked) if self._after else ([], 0)
         if not all(a < b for a, b in pairwise(seen)):
             return "keys out of order"
-        return "" if self._token or walked == self._total else "wrong number of keys"
+        return "" if self._after or walked == self._total else "wrong number of keys"
 
     def weigh(self, length: int) -> tuple[int, int]:
-        """(bytes, keys) of the page that was judged last."""
         return length, self._keys
+
+
+class List(_Listing):
+    """Through the HTTP API. Without `verify` only the last page is parsed; the others count as `limit` keys each."""
+
+    def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        line = f"GET {self.heads.base}/objects?prefix={self._prefix}&limit={self._limit}{self._after}"
+        return [line.encode() + self.heads.after_key(endpoint)]
+
+    def judge(self, status: int, length: int, body: bytes) -> str:
+        if status != 200:
+            return f"status {status}"
+        match = NEXT.search(body, max(len(body) - 8192, 0))
+        try:
+            if match is None or self._verify or match[1] == b"null":
+                page = json.loads(body)
+                keys, after = [entry["key"] for entry in page["objects"]], page["next"]
+                self._keys = len(keys)
+            else:
+                keys, after, self._keys = [], json.loads(match[1]), self._limit
+        except (ValueError, KeyError, TypeError):
+            return "not a listing"
+        self._after = "" if after is None else f"&after={quote(after, safe='')}"
+        return self._walk(keys if self._verify else ())
+
+
+class S3List(_Listing, S3Source):
+    """Through the S3 port. An empty page is wrong. The number of keys is checked only with `verify`."""
+
+    def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        query = f"{self._after}list-type=2&max-keys={self._limit}&prefix={self._prefix}"
+        return self.signed("GET", "", query, endpoint)
+
+    def judge(self, status: int, length: int, body: bytes) -> str:
+        if status != 200:
+            return f"status {status}"
+        self._after, self._keys = _continuation(body), body.count(b"<Key>")
+        wrong = self._walk(KEY.findall(body)) if self._verify else ""
+        return wrong if self._keys else "no keys"
+
+
+def _continuation(page: bytes) -> str:
+    """The beginning of a query for the page that follows this one of an S3 listing; "" after the last."""
+    token = TOKEN.search(page)
+    return "" if token is None else f"continuation-token={quote(token[1], safe='')}&"
 
 
 class S3Folders(S3Source):
@@ -513,8 +477,7 @@ class S3Folders(S3Source):
     def judge(self, status: int, length: int, body: bytes) -> str:
         """Return what is wrong with the listing, MORE if it has another page, else ""."""
         self._entries += (one.decode(errors="replace") for one in ENTRY.findall(body))
-        token = None if status != 200 or len(self._entries) >= self._most else TOKEN.search(body)
-        self._token = "" if token is None else f"continuation-token={quote(token[1], safe='')}&"
+        self._token = _continuation(body) if status == 200 and len(self._entries) < self._most else ""
         if status != 200:
             return f"status {status}"
         if self._token:

@@ -52,9 +52,9 @@ def small_disk(directory: Path, size: int = DISK_BYTES) -> Iterator[Path]:
 
 
 class SlowDisk:
-    """Limits a process to `writes_per_s` writes a second to a file system's device, until `end`."""
+    """Limits a process to one write a second to a file system's device, until `end`."""
 
-    def __init__(self, pid: int, mounted: Path, writes_per_s: int = 1) -> None:
+    def __init__(self, pid: int, mounted: Path) -> None:
         """`mounted` must be on a whole device, such as a loop device. Raises NotAllowed if the limit cannot be set. With
         cgroup v2 this enables the `io` controller, which stays enabled."""
         device = os.stat(mounted).st_dev
@@ -69,7 +69,7 @@ class SlowDisk:
                 (CGROUPS / "cgroup.subtree_control").write_text("+io")
             self._group.mkdir()
             limit = self._group / ("blkio.throttle.write_iops_device" if old else "io.max")
-            limit.write_text(f"{self._name} {writes_per_s if old else f'wiops={writes_per_s}'}")
+            limit.write_text(f"{self._name} {'1' if old else 'wiops=1'}")
             (self._group / "cgroup.procs").write_text(str(pid))
         except OSError as error:
             self.end()
