@@ -169,7 +169,7 @@ async def _started(cluster: DevCluster, keys: Keys | None, say: Callable[[str], 
 
 async def _watch(cluster: DevCluster, beside: Coroutine[None, None, None]) -> None:
     """Watch the peers, and run `beside`, until cancelled."""
-    task = asyncio.create_task(beside, name=beside.__qualname__)
+    task = asyncio.create_task(beside, name="beside the watch")
     try:
         await cluster.watch()
     finally:

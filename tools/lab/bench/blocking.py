@@ -86,15 +86,22 @@ class _Client:
         parser = Connection(lambda *answer: answers.append(answer), _broken)
         parser.request((), keep=keep)
         while not answers:
-            left = parser.to_drop
-            if left and (got := link.recv_into(self._buffer, min(left, RECEIVE_BYTES))):
-                parser.dropped(got)
+            if left := parser.to_drop:
+                self._drop(link, left)
+                parser.dropped()
             elif data := link.recv(RECEIVE_BYTES if keep else MAX_HEAD_BYTES):
                 parser.data_received(data)
             else:
                 parser.connection_lost(None)
         self._source.head = parser.head
         return answers[0]
+
+    def _drop(self, link: socket.socket, left: int) -> None:
+        buffer, receive = self._buffer, link.recv_into
+        while left:
+            if not (got := receive(buffer, min(left, RECEIVE_BYTES))):
+                raise ConnectionError("closed in the middle of a body")
+            left -= got
 
     def close(self) -> None:
         """Close the connection; a request in progress fails. Safe to call from any thread."""

@@ -133,13 +133,12 @@ class Connection(asyncio.Protocol):
     @property
     def to_drop(self) -> int:
         """The bytes still to come of a body that is not kept. A caller that reads the socket itself may discard them, and
-        tell `dropped`."""
+        then call `dropped`."""
         return 0 if self._keep else self._left
 
-    def dropped(self, count: int) -> None:
-        self._left -= count
-        if not self._left:
-            self._finish()
+    def dropped(self) -> None:
+        self._left = 0
+        self._finish()
 
     def _take_head(self, data: bytes, end: int) -> None:
         """Read the head of an answer, and what has come of its body. `end`: where the head ends in `data`. Calls
