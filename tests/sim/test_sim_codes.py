@@ -14,7 +14,8 @@ from ring.changes import Arrival, aborted, admitted, drained, removed
 from tests.support.effort import seeds
 from tests.support.sim_repeats import digests_elsewhere
 from tools.lab.sim.batch import run_seeds
-from tools.lab.sim.objects.codeschedules import LOST, Stage
+from tools.lab.sim.machine.network import LOST
+from tools.lab.sim.objects.codeschedules import Stage
 from tools.lab.sim.objects.expected import CODE_SAFEGUARDS, object_totals
 from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld, Schedule, run_object_seed
 
