@@ -161,10 +161,10 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
 def _wait_for_joining(snapshot: Snapshot, reasons: list[Reason], warnings: list[Reason]) -> None:
     """Replace the remedies that peers which are joining make needless."""
     absent, epoch = machines.absent(snapshot), snapshot.epoch
-    if not absent <= epoch.joining:
-        return
     unheard = absent and epoch.kind == "joint" and all(snapshot.state(one) == "unknown" for one in absent)
     joining = machines.joining(snapshot)
+    if not ((joining or unheard) and absent <= epoch.joining):
+        return
     for one in (*reasons, *warnings):
         if joining and one["code"] in OF_GROWTH:
             one["remedy"] = f"Wait until {with_verb(joining, 'has', 'have')} joined. Stop nothing meanwhile."

@@ -158,7 +158,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     ),
     "tools.lab.sim.ring_table": ("ring", "tools.lab.sim.space_table", "tools.clikit.rules"),
     "tools.lab.sim.space_table": ("ring",),
-    "tools.lab.chaos": ("tools", "peer.client", "peer.recovery", "peer.errors"),
+    "tools.lab.chaos": ("tools", "peer.client", "peer.recovery", "peer.errors", "peer.base.words"),
     "tools.cli.machine.recover": (
         "tools.cli",
         "tools.clikit",
