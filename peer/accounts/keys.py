@@ -273,9 +273,10 @@ class AccessKeys:
         with suppress(AtollError):
             maker = self.as_maker(key)
             keys, links = await self.of(key.user), await self._tables.links.all(key.user, ROWS_MOST)
-            for table, made in ((self._table, keys), (self._tables.links, links)):
-                rows = [one[0] + one[1] for one in made if maker in one.narrowing.makers]
-                await in_batches(table.delete, rows)
+            rows = [one.user + one.number for one in keys if maker in one.narrowing.makers]
+            await in_batches(self._table.delete, rows)
+            rows = [one.user + one.id for one in links if maker in one.narrowing.makers]
+            await in_batches(self._tables.links.delete, rows)
 
     def as_maker(self, key: AccessKey) -> Maker:
         return Maker(key.number, mark_of(self.secret_of(key)))
