@@ -23,8 +23,8 @@ them, go on at another peer when one dies, and verify uploads and downloads.
     following  aio_events   events of the cluster
     model  profile  trust   records for the caller; profiles; certificates
 
-Of the rest of `peer/` this package imports errors.py, etag.py and textfile.py only. The names below are loaded when they are
-first used, because the command line must not wait until aiohttp is imported.
+Of the rest of `peer/` this package imports only `errors` and a few modules of `base`. The names below are loaded when they
+are first used, because the command line must not wait until aiohttp is imported.
 """
 
 from __future__ import annotations

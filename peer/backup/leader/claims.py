@@ -5,7 +5,8 @@ in **rounds**: it notes the time T, reads every peer's journal of changes, and h
 
 CLAIM-1  its round **counts**: the journals have missed no change before T (`continuity`), or a comparison of cluster and
     target has begun that will find what they missed;
-CLAIM-2  the keys of this round and of all earlier ones are copied, those of that comparison included; and
+CLAIM-2  the keys of this round and of all earlier ones are copied, those of that comparison included (the driver asks
+    `Backlog.first_round`, and tells KeysCopied); and
 CLAIM-3  the target has not been found to lack anything since the round was counted.
 
 CLAIM-4  A claim goes to the target, then into the register, and only then to users. `pace` may leave out the first two
@@ -15,6 +16,7 @@ CLAIM-4  A claim goes to the target, then into the register, and only then to us
     any state --TargetGone, TargetWentBack, FileLost--> IDLE, without any claim
 
 If a step fails, the next KeysCopied begins anew. Two leaders do no harm, because each claim is true by itself.
+tests/unit/backup/test_backup_claims.py tries these rules on random schedules.
 """
 
 from __future__ import annotations
@@ -53,7 +55,8 @@ class Claims:
         """Both as in `Progress`."""
         self.round = 0
         self.gap: Areas | None = None if stored.cursors else EVERYTHING
-        """Where the journals have missed changes for which no comparison has begun yet."""
+        """Where the journals have missed changes for which no comparison has begun yet. None: nowhere; the empty set is
+        EVERYTHING."""
         self.journals = Continuity(stored)
         self.pace = Pace(options, stored)
         self._absent_s = options.absent_s

@@ -18,7 +18,8 @@ QUIET_CLAIMS: Final = 5
 
 
 class Pace:
-    """Attributes that end in `_in` are numbers of rounds."""
+    """Attributes that end in `_in` are numbers of rounds. `rounds` and `driver` set `changed_in` and `copied_in`, and call
+    `want`, without an event."""
 
     def __init__(self, options: Options, stored: Progress) -> None:
         self.changed_in = 0
