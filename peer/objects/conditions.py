@@ -59,6 +59,13 @@ def _kept(head: Head) -> Head:
     return head._replace(flags=head.flags | KEPT)
 
 
+def try_again(message: str) -> Conflict:
+    """Return the error for a request that another one got in the way of. Nothing changed, and a retry may help."""
+    conflict = Conflict(message, code="OperationAborted", status=409)
+    conflict.retry = True
+    return conflict
+
+
 def undecided() -> Conflict:
     """Return the error for a condition that could not be decided as other requests kept changing the key. Nothing
     changed."""

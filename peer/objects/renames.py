@@ -39,7 +39,7 @@ from peer.errors import AtollError, Conflict, Denied, NotFound, UnknownOutcome
 from peer.objects import callers
 from peer.objects.buckets import rights_id
 from peer.objects.commit import Gains, HeadChange
-from peer.objects.conditions import Conditions
+from peer.objects.conditions import Conditions, try_again
 from peer.objects.copies import Changes, Copies, Moved, check_move
 from peer.objects.heads import (
     NEVER,
@@ -218,7 +218,7 @@ class Renames:
         if now is None or now.is_marker:
             raise NotFound("the object was deleted or renamed meanwhile", code="NoSuchKey")
         if now.attempt != intent.attempt:
-            raise _again("the object was replaced meanwhile, so nothing changed; try again")
+            raise try_again("the object was replaced meanwhile, so nothing changed; try again")
         self._check_lock(now)
 
     async def _former(self, known: Bucket, source: Found) -> list[Former]:
@@ -411,10 +411,4 @@ def _with_time(head: Head) -> dict[str, str]:
 
 
 def _busy() -> Conflict:
-    return _again("another request is renaming this object, so nothing changed; try again")
-
-
-def _again(message: str) -> Conflict:
-    conflict = Conflict(message, code="OperationAborted", status=409)
-    conflict.retry = True
-    return conflict
+    return try_again("another request is renaming this object, so nothing changed; try again")

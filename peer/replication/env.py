@@ -164,9 +164,8 @@ async def durable(env: Env, commit: Callable[[Callable[[AtollError | None], None
 
 
 async def read_rows(
-    env: Env, rows: RowStore, read: Callable[[], T], lane: Lane = Lane.BACKGROUND, *,
-    touch: Callable[[], object] | None = None,
-) -> T:  # fmt: skip
+    env: Env, rows: RowStore, read: Callable[[], T], *, touch: Callable[[], object] | None = None
+) -> T:
     """The result of `read`, which reads rows and changes nothing (COLD-2), without making the loop wait for the disk. The
     result is of the turn in which this returns. Raises what `read` raises, or Unavailable.
 
@@ -174,7 +173,7 @@ async def read_rows(
     if not rows.cache.cold:
         with suppress(Cold):
             return rows.cache.impatiently(read)
-    await durable(env, partial(rows.cache.fetch, touch or read, lane))
+    await durable(env, partial(rows.cache.fetch, touch or read, Lane.BACKGROUND))
     return read()
 
 

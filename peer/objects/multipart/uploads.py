@@ -20,7 +20,7 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 from peer.errors import AtollError, Conflict, Invalid
 from peer.objects import callers
 from peer.objects.allowance import Allowance, metered
-from peer.objects.conditions import Conditions
+from peer.objects.conditions import Conditions, try_again
 from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.encryption.ciphers import BucketCipher
 from peer.objects.heads import SUMS, Bucket, Found, Head, place_in, stored_by, version_at
@@ -488,10 +488,6 @@ def _place_of(upload: str) -> bytes:
 
 def _being_completed() -> Conflict:
     """The error for a change of an upload that is being completed."""
-    conflict = Conflict(
-        "the upload is being completed; wait for the answer of that request, or a minute if it has none",
-        code="OperationAborted",
-        status=409,
+    return try_again(
+        "the upload is being completed; wait for the answer of that request, or a minute if it has none"
     )
-    conflict.retry = True
-    return conflict

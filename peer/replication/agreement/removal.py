@@ -14,14 +14,14 @@ Decide = Callable[[Change], Awaitable[Epoch]]
 """Has a change decided, as `Replica.change_ring` does."""
 
 
-def without_dead(base: Epoch, member_id: str, *more: str, copy_bytes: int = 0) -> Epoch:
+def without_dead(base: Epoch, member_id: str, *more: str) -> Epoch:
     """The final ring that `remove_dead` leads to from `base`, if no other change intervenes. Nothing is decided.
     Returns `base`, even a joint one, if it lacks the members. Otherwise raises ChangeRefused if too few members would be
     left, or if `base` is joint and that change can complete without them."""
     dead = (member_id, *more)
     if not waits_for(base, *dead):
         return removed(base, *dead)
-    return redone(aborted(base), base, dead, copy_bytes=copy_bytes)
+    return redone(aborted(base), base, dead)
 
 
 async def remove_dead(decide: Decide, base: Epoch, member_id: str, *more: str, copy_bytes: int = 0) -> Epoch:
