@@ -89,19 +89,17 @@ class Live:
 
 
 class Recorded:
-    """A recording (`atoll events --record FILE`), played at `speed` times its original pace; 0: without any pauses."""
+    """A recording (`atoll events --record FILE`), played at its original pace."""
 
-    def __init__(self, path: Path, *, speed: float = 1.0) -> None:
+    def __init__(self, path: Path) -> None:
         self._path = path
-        self._speed = speed
 
     async def events(self) -> AsyncIterator[Event]:
         """The recorded events at their pace. Does not end after the last one. Raises ValueError at an invalid line, and
         OSError if the file cannot be read."""
         before_s = 0.0
         for at_s, event in recorded(self._path):
-            if self._speed:
-                await asyncio.sleep(max(0.0, at_s - before_s) / self._speed)
+            await asyncio.sleep(max(0.0, at_s - before_s))
             before_s = at_s
             yield event
         await asyncio.Event().wait()  # keep the last state on the screen
