@@ -136,7 +136,7 @@ class Summary:
             buckets = [one.name] if one.kind == "bucket" else own
             for added, held, most, text in (
                 (self._added_bytes, one.bytes, one.max_bytes, size_text),
-                (self._added_objects, one.objects, one.max_objects, partial(count_text, thing="object")),
+                (self._added_objects, one.objects, one.max_objects, partial(count_text, noun="object")),
             ):
                 if most and (needed := sum(added[name] for name in buckets)) > (left := max(0, most - held)):
                     yield (
