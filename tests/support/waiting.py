@@ -7,7 +7,8 @@ import time
 from collections.abc import Callable
 
 POLL_S, POLL_MOST_S = 0.02, 0.25
-DEADLINE_S = 60.0
+DEADLINE_S = 180.0
+"""On a very busy machine, three peers have taken most of a minute to start."""
 """For conditions that an idle machine fulfils within a second. It is long, so that no test fails on a busy one."""
 
 
