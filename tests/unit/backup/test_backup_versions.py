@@ -193,9 +193,7 @@ async def fill(it: Site) -> None:
     await it.a.multipart.complete("bucket", b"parts", upload, [RequestedPart(7, part.etag)])
 
 
-@pytest.mark.parametrize(
-    ("seed", "encrypted"), only([(0, False), (1, True)], [(n, n % 2) for n in range(2, 12)])
-)
+@pytest.mark.parametrize(("seed", "encrypted"), only([(1, True)], [(n, n % 2) for n in (0, *range(2, 12))]))
 def test_all_comes_back_as_it_was_in_any_order_and_once(seed: int, encrypted: bool) -> None:
     """Goal: also when garbage collection knows the old attempts as dead (RESTORE-3); and it is collected when removed."""
 

@@ -220,7 +220,7 @@ def quiet() -> Iterator[None]:
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.parametrize(
     "name",
-    [pytest.param(name, marks=() if name in ("s3 get", "repair") else pytest.mark.slow) for name in STORIES],
+    [pytest.param(name, marks=() if name == "s3 get" else pytest.mark.slow) for name in STORIES],
 )
 def test_all_buffers_come_back_after_an_exception_at_any_place(name: str, quiet: None) -> None:
     places: dict[Place, None] = {}

@@ -18,6 +18,7 @@ from peer.objects.lifecycle.rules import SETTING, Lifecycle
 from peer.objects.lifecycle.upkeep import Upkeep
 from peer.objects.multipart.completion import RequestedPart
 from peer.objects.references import NAMING
+from tests.support.effort import only
 from tests.support.objects_encrypted import CHUNK, LONG, NEW, OLD, SECRET, SHORT, Encrypted, simulate
 from tests.support.objects_tended import complete
 from tests.support.objects_world import Body
@@ -205,7 +206,7 @@ def test_an_upload_that_began_plain_becomes_an_encrypted_object() -> None:
 # --- what was there before
 
 
-@pytest.mark.parametrize("versioning", [NEVER, ENABLED, SUSPENDED])
+@pytest.mark.parametrize("versioning", only([NEVER], [ENABLED, SUSPENDED]))
 def test_upkeep_encrypts_existing_versions_without_visible_change(versioning: int) -> None:
     """Goal (REWRITE-1): upkeep encrypts the objects that a bucket held before. Each version keeps its id, time, ETag, tags
     and content. After garbage collection no disk holds plain text."""
