@@ -27,7 +27,7 @@ from obstore.store import S3Store
 
 from tests.support.cluster_steps import fragments_stored
 from tests.support.cluster_world import ClusterWorld
-from tests.support.effort import only
+from tests.support.effort import few, only
 from tests.support.s3_programs import Program, aws, files_in, rclone, restic, s3cmd, same, while_peers_die
 from tests.support.s3_world import boto
 from tests.support.waiting import wait_until
@@ -284,7 +284,7 @@ def test_each_client_copies_a_tree_and_back_while_other_peers_are_killed(
     trip: Callable[[ClusterWorld, Path, Path], Path], code: str, tree: Path, tmp_path: Path
 ) -> None:
     """Goal: each client copies a tree there and back without an error while other peers than its own are killed in turn."""
-    for number in range(600):
+    for number in range(0, 600, few(3, 1)):
         (tree / f"small-{number}").write_bytes(os.urandom(number * 50))
     with ClusterWorld(tmp_path / "cluster", 3) as world:
         world.set_code(code)
