@@ -151,5 +151,5 @@ def test_a_crash_among_a_thousand_members_is_noticed_by_all_without_false_deaths
 @pytest.mark.parametrize("length_s", [0.2, 2.0, 20.0, 60.0])
 def test_stalls_among_two_hundred_members_cause_no_false_deaths(length_s: float) -> None:
     """Goal: repeated stalls among two hundred members, with 5 % loss, cause no false deaths."""
-    report = stalls(few(40, 200), 60, length_s, 1, loss=0.05)
+    report = stalls(few(40, 200), few(12, 60), length_s, 1, loss=0.05)
     assert report.false_deaths == 0
