@@ -185,7 +185,7 @@ def test_once_the_rows_are_known_to_be_cold_no_request_and_no_worker_reads_them_
 def test_three_peers_stay_healthy_while_a_client_lists_a_cold_bucket(tmp_path: Path, workers: bool) -> None:
     """With `workers`, scrub and the counts of digests and usage read the same cold disks. Prints how long the others
     waited."""
-    objects = few(8_000, 60_000)
+    objects = few(30_000, 60_000)  # the kernel reads a smaller database ahead
     with filled(tmp_path, 3, objects) as (world, disks), ThreadPoolExecutor(1) as clients:
         for disk in disks:
             disk.limit(120, syncs=True)
