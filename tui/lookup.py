@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING
 
 from textual.worker import Worker
 
-from peer.errors import AtollError, NotFound
+from peer.errors import AtollError, Invalid, NotFound
 from tui import reading
 from tui.found import next_of
 from tui.page import Page
 
 if TYPE_CHECKING:
+    from peer.client import AsyncClient
     from peer.reports import records
 
 AGAIN_S = 3.0
@@ -90,7 +91,7 @@ class Lookup:
             self._answered(first=False)
             return
         try:
-            answer = await client.lookup(bucket, key or None, chunks=True, after=self._at)
+            answer = await _asked(client, bucket, key or None, self._at)
         except NotFound as error:
             self.found, self.problem = None, str(error)
         except AtollError as error:
@@ -98,3 +99,14 @@ class Lookup:
         else:
             self.found, self.problem, self._answered_at = reading.lookup(answer), "", self._page.top.clock()
         self._answered(first=first)
+
+
+async def _asked(client: AsyncClient, bucket: str, key: str | None, after: int) -> object:
+    """Look up the owners and the chunks; `after` is 0 or the `next` of the previous answer. If the peer rejects the
+    request as invalid, which older versions do, ask for the owners alone. Raises AtollError."""
+    try:
+        return await client.lookup(bucket, key, chunks=True, after=after)
+    except NotFound:
+        raise
+    except Invalid:
+        return await client.lookup(bucket, key)

@@ -15,8 +15,8 @@ from peer.status.partitions import (
     UNAVAILABLE,
     UNKNOWN,
     Counts,
+    Ownership,
     Ranking,
-    Table,
     class_of,
     live_of,
 )
@@ -107,7 +107,7 @@ def hash_range(partition: int, power: int) -> tuple[str, str]:
     return f"{partition << shift:08x}", f"{((partition + 1) << shift) - 1:08x}"
 
 
-def _state(rank: int, table: Table) -> str:
+def _state(rank: int, table: Ownership) -> str:
     """How many replicas of the partition live, and its class; for UNKNOWN only that its owners are not known."""
     if class_of(rank) == UNKNOWN:
         return "its owners are not known"
@@ -145,7 +145,7 @@ def _append_owners(
         text.append("not known")
 
 
-def epoch_note(table: Table, newest: tuple[int, int] | None) -> str:
+def epoch_note(table: Ownership, newest: tuple[int, int] | None) -> str:
     """A sentence if the table's epoch differs from the cluster's, `newest`; "" if they are equal or one is not
     known."""
     if newest is None or (shown := numbers_of(table.epoch)) in (None, newest):

@@ -101,8 +101,11 @@ class AsyncDownload(DownloadBase):
             waiting = self._waiting = self._wait(url, self._attempts)
             try:
                 await self._accept(await self._send(url, self._incoming.request(), waiting))
-            except BaseException as error:  # noqa: BLE001  # raised again unless a retry follows
+            except AttemptError as error:
                 await asyncio.sleep(self._pause_after(error))
+            except BaseException as error:
+                self._give_up(error)
+                raise
 
     async def _accept(self, response: aiohttp.ClientResponse) -> None:
         """Keep a 200 or 206 answer as the source of the next bytes, unless `Incoming.accept` raises. For any other

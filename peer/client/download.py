@@ -120,8 +120,11 @@ class Download(DownloadBase):
             headers, connect_s = self._core.headers(request), self._core.connect_s()
             try:
                 self._accept(self._connections.send(url, request, headers, None, waiting, connect_s))
-            except BaseException as error:  # noqa: BLE001  # raised again unless a retry follows
+            except AttemptError as error:
                 self._sleep(self._pause_after(error))
+            except BaseException as error:
+                self._give_up(error)
+                raise
 
     def _accept(self, answer: Answer) -> None:
         """Keep a 200 or 206 answer as the source of the next bytes, unless `Incoming.accept` raises. For any other

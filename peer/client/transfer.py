@@ -231,12 +231,14 @@ class DownloadBase:
         if self._progress is not None:
             self._progress(len(block))
 
-    def _pause_after(self, error: BaseException) -> float:
+    def _give_up(self, error: BaseException) -> None:
+        """End the attempt with an error after which none follows."""
+        self._end_wait()
+        self._attempts.ended_by(error)
+
+    def _pause_after(self, error: AttemptError) -> float:
         """End the attempt with this error. Returns the seconds until the next one, or raises the final error."""
         self._end_wait()
-        if not isinstance(error, AttemptError):
-            self._attempts.ended_by(error)
-            raise error
         error.moved, self._moved = self._moved >= PROGRESS_BYTES, 0
         return self._attempts.failed(error)
 

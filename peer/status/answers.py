@@ -370,7 +370,7 @@ def _work(cluster: ClusterFacts) -> Answer:
     if out:
         answer = "No" if _offline(cluster) else "Not all"
         return _answer(question, answer, f"{out:,} of {total:,} partitions do not answer", ACT)
-    if _read_only(cluster):
+    if _stuck(cluster) and _read_only(cluster):
         return _answer(question, "Only read", _no_writes(cluster), ACT)
     if failing := _failing(cluster):
         at = names([reason["node"] for reason in failing])

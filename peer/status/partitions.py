@@ -52,7 +52,7 @@ class Owners:
 
 
 @dataclass(frozen=True, slots=True)
-class Table:
+class Ownership:
     """The ring of one epoch. `now` and `before` are the owners after and before the change that is going on; `changed` are
     the partitions that get other owners by it."""
 
@@ -90,7 +90,7 @@ class Table:
         ]
 
 
-def table_of(ring: Ring, known: Table | None = None) -> Table:
+def table_of(ring: Ring, known: Ownership | None = None) -> Ownership:
     """The answer of `GET /v1/cluster/ring` as data. Returns `known` itself if epoch, members and owners are
     unchanged."""
     members = tuple((one["id"], one["name"] or one["id"] or "?") for one in ring["members"])
@@ -103,10 +103,10 @@ def table_of(ring: Ring, known: Table | None = None) -> Table:
     now = _owners(rows, ids)
     seats, k = _seats(ring, ids)
     if len(rows_before) != len(rows):
-        return Table(ring["epoch"], members, now, None, seats=seats, k=k)
+        return Ownership(ring["epoch"], members, now, None, seats=seats, k=k)
     pairs = enumerate(zip(rows, rows_before, strict=True))
     changed = frozenset(partition for partition, pair in pairs if _differ(*pair))
-    return Table(ring["epoch"], members, now, _owners(rows_before, ids), changed, seats, k)
+    return Ownership(ring["epoch"], members, now, _owners(rows_before, ids), changed, seats, k)
 
 
 def _seats(ring: Ring, ids: Sequence[str]) -> tuple[Owners | None, int]:
@@ -192,7 +192,7 @@ class Ranking:
     """The ranks of the newest ring. The table is read once an epoch, and ranked again when a peer's standing changes."""
 
     def __init__(self) -> None:
-        self.table: Table | None = None
+        self.table: Ownership | None = None
         self.pending: frozenset[int] = frozenset()
         self.ranks = self._settled = b""
         self._standing = Standing()
@@ -205,7 +205,7 @@ class Ranking:
         self.ranks = with_pending(self._settled, self.pending)
 
 
-def ranks_of(table: Table, standing: Standing) -> bytes:
+def ranks_of(table: Ownership, standing: Standing) -> bytes:
     """The rank of each partition, one byte each; greater is worse. The upper three bits are the class, the lower five
     grow as fewer replicas live. A partition whose owners change gets the worse rank of its two sets of owners, and at
     least MOVED. `with_pending` adds MOVING."""

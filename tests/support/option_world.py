@@ -133,12 +133,14 @@ HANDED_TO: dict[str, dict[str, Any]] = {
     "chaos": {"Run": Stopped, "measure": ([], [])},
     "sim gossip": {"measure": Stopped, "stalls": ""},
     "sim ring": {"measure": Stopped, "space_rows": Stopped},
-    "sim ring-churn": {"Run": SimpleNamespace(loop=None, run=lambda: RESULT), "VirtualHours": nullcontext(), "summary": ""},
-    "sim registers": dict.fromkeys(("run_seed", "run_seeds", "hunt"), Stopped),
+    "sim ring-churn": {
+        "ChurnRun": SimpleNamespace(loop=None, run=lambda: RESULT), "VirtualHours": nullcontext(), "summary": "",
+    },
+    "sim registers": dict.fromkeys(("run_seed", "run_seeds", "_is_caught", "_print_all"), Stopped),
     "sim objects": dict.fromkeys(("_run_with_progress", "run_seeds"), Stopped),
-    "sim founding": dict.fromkeys(("run_machine_seed", "run_seeds", "hunt_machines", "_print_all"), Stopped),
-    "sim backup": dict.fromkeys(("run_backup_seed", "run_seeds", "hunt_backups", "_print_all"), Stopped),
-    "sim versions": dict.fromkeys(("run_version_seed", "run_seeds", "hunt_versions", "_print_all"), Stopped),
+    "sim founding": dict.fromkeys(("run_machine_seed", "run_seeds", "_is_caught", "_print_all"), Stopped),
+    "sim backup": dict.fromkeys(("run_backup_seed", "run_seeds", "_is_caught", "_print_all"), Stopped),
+    "sim versions": dict.fromkeys(("run_version_seed", "run_seeds", "_is_caught", "_print_all"), Stopped),
 }  # fmt: skip
 """What commands call instead of starting peers, a screen or a simulation, and its result. A name without a dot is one in the
 command's module."""

@@ -17,7 +17,7 @@ from textual.pilot import Pilot
 from textual.widgets import Static
 
 from peer.client import Event
-from peer.errors import NotFound, Unavailable
+from peer.errors import Invalid, NotFound, Unavailable
 from peer.status.partitions import CLASSES
 from tests.support.recordings import DATA
 from tests.support.tui_canned import JSON, PEERS, Clock, cluster, healthy_events, node, play, screen, tell
@@ -276,10 +276,13 @@ class Asked:
     def __init__(self, *answers: dict[str, Any] | Exception) -> None:
         self.answers = list(answers)
         self.calls: list[tuple[str, str | None, int]] = []
+        self.older: dict[str, Any] = {}
 
     async def lookup(
         self, bucket: str, key: str | None = None, *, chunks: bool = False, after: int = 0
     ) -> dict[str, Any]:
+        if not chunks:
+            return self.older
         self.calls.append((bucket, key, after))
         answer = self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
         if isinstance(answer, Exception):
@@ -416,6 +419,21 @@ def test_each_kind_of_lookup_without_chunks_has_its_own_text() -> None:
     rows = rows_of(found_of(older), {}, unicode=False)
     assert [row.what for row in rows] == ["owner 1", "owner 2", "owner 3"]
     assert not any(row.exists for row in rows)
+
+
+def test_a_lookup_through_an_older_peer_shows_only_the_owners() -> None:
+    """Goal: if a peer's version cannot report chunks, only the key's owners are requested and shown."""
+    client = Asked(Invalid("unknown query parameter 'chunks'"))
+    client.older = answer()
+    del client.older["object"]
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await pilot.press(*asks("photos/a/b.jpg"), "enter")
+        await answered(app, pilot, lambda: "owner 3" in screen(app))
+        assert "does not report chunks" in str(app.query_one("#ring-found", Static).content)
+        assert "◉" in screen(app)
+
+    play(events(), story, size=(140, 40), client=client)
 
 
 @pytest.mark.slow

@@ -159,7 +159,9 @@ def abort() -> None:
 
 def _under_way(ring: Answer) -> str:
     """What a change of the ring does, in a few words. `ring`: the answer of `Client.ring` during the change."""
-    before, owners = ring["before"], ring["owners"]
+    before, owners = ring.get("before"), ring["owners"]
+    if not before:  # peers of earlier versions do not name the former owners
+        return "moving data between peers"
     old, new = ({ring["members"][one]["name"] for row in table for one in row} for table in (before, owners))
     words = [f"moving data to {' and '.join(sorted(new - old))}"] * bool(new - old)
     words += [f"moving all data off {' and '.join(sorted(old - new))}"] * bool(old - new)
