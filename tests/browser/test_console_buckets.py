@@ -386,7 +386,7 @@ def test_a_bucket_is_made_encrypted_and_deleted_and_shows_its_acls(
         until(page, "Not public")
         press(page, "Delete the bucket…").get_by_label("Type first").fill("first")
         page.keyboard.press("Enter")
-        until(page, "is deleted")
+        until(page, "“first” is deleted")
         assert owner.call("GET", "/v1/buckets/first").status == 404
 
 

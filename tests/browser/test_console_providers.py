@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import secrets
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -11,6 +12,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Page
 
+from peer.oidc.remote import AGAIN_S
 from tests.support.browser import CHROMIUM, MISSING, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
 from tests.support.provider import Provider, mock_provider
@@ -98,6 +100,7 @@ def test_a_sign_in_begins_at_one_peer_and_ends_at_another(browser: Browser, site
 def test_the_provider_rotates_its_keys(browser: Browser, site: Site, provider: Provider) -> None:
     for algorithm in ("ES256", "RS256", "RS256"):
         provider.rotate(algorithm)
+        time.sleep(AGAIN_S)  # a peer asks for new keys no more often
         with site.page(browser) as page:
             site.sign_in(page)
             arrived(page, site)

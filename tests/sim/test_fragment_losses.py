@@ -49,10 +49,10 @@ def test_what_is_left_of_a_deleted_object_is_not_missing() -> None:
         await cluster.set_code("off")
         for peer in cluster.peers:
             await cluster.run_pass(peer, "garbage")
+        await cluster.pause(*cluster.peers[:2], worker="garbage")
         await asyncio.gather(*map(cluster.delete, names))
         await asyncio.sleep(10)
-        assert cluster.held(), "former holders are not told"
-        await cluster.pause(worker="garbage")
+        assert cluster.held(), "too few fragments are left to make a copy of"
         await cluster.resume()
         await cluster.until(lambda: any(cluster.coder(peer).last_error for peer in cluster.peers))
         assert not missing(cluster)

@@ -350,7 +350,7 @@ def test_random_histories_during_follow(
     ran = target.take(source, bucket)
     wanted, found = source.objects(bucket), target.account.objects(bucket)
     differing = {key for key in wanted | found if wanted.get(key) != found.get(key)}
-    assert {key for key in wanted | found if f"{bucket}/{key}: " in ran.err} == differing, ran.err
+    assert {key for key in wanted | found if f"{bucket}/{key}: differs" in ran.err} == differing, ran.err
     assert ran.code == (7 if differing else 0)
     for key, versions in wanted.items():
         copies = iter(one and (one["sha256"], one["headers"]) for one in found[key])
