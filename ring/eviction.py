@@ -37,7 +37,7 @@ from ring.changes import aborted, differing, repeated, too_few_for, zones_of
 from ring.epoch import Epoch
 from ring.members import ACTIVE, Member
 from ring.room import FULLEST, overfull
-from ring.space import survives
+from ring.space import recoverable
 from ring.table import Table
 
 EVICT_AFTER_S = 900.0
@@ -304,7 +304,7 @@ def _fragments(epoch: Epoch, dead: Collection[str], lacking: Collection[str]) ->
     if (
         epoch.unsettled
         and len(gone) > 1
-        and (len({one.zone for one in gone}) > 1 or not survives(epoch).zones)
+        and (len({one.zone for one in gone}) > 1 or not recoverable(epoch).zones)
     ):
         return f"{len(gone)} peers are dead, and may have fragments that were still to be moved"
     if names := sorted(one.name for one in epoch.members if one.id in lacking and one.id not in dead):

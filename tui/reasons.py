@@ -50,7 +50,7 @@ class Reasons(Static):
 def reason_lines(state: State, width: int, *, unicode: bool, room: int = ROOM) -> list[Line]:
     """Lines on what is wrong: the state of redundancy, the first SHOWN reasons and warnings, and the first HINTS
     remedies. If the lines exceed `room` rows, each reason is cut to one row and only one remedy is shown.
-    They may still exceed `room`.
+    They may still exceed `room`. The offer of five replicas follows if it fits.
 
     If no peer answers, the lines instead name the first SHOWN endpoints that were tried, and why they failed. If no
     more events will come, they only say why.
@@ -81,6 +81,9 @@ def reason_lines(state: State, width: int, *, unicode: bool, room: int = ROOM) -
     lines = [*copies, *_bounded(wrong, width, rows=ROWS_EACH), *chain(*hints[:HINTS])]
     if len(lines) > room:
         lines = [*copies, *_bounded(wrong, width, rows=1), *chain(*hints[:1])]
+    offer = wrap(one_line(coding.get("offer", "")), width, break_on_hyphens=False) if coding else []
+    if len(lines) + len(offer) <= room:  # never without its costs
+        lines += [(piece, "bright_black") for piece in offer]
     return lines
 
 

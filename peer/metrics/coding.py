@@ -25,7 +25,7 @@ def of_cluster(code: Code | None, told: Coding | None) -> Families:
     )  # fmt: skip
     yield gauges(
         "atoll_coding_survived_losses",
-        "How many more `disks`, or `machines`, may be lost for good without any byte; absent while that is not known.",
+        "How many more `disks`, or `machines`, may be lost for good while clients go on; absent while that is not known.",
         ["of"], {of: many for of, many in losses.items() if many is not None},
     )  # fmt: skip
 

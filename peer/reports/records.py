@@ -292,8 +292,8 @@ class Coding(TypedDict):
     used_bytes: Count
     """About how much of `usable_bytes` the data takes once it is recoded. Small chunks take more than their size."""
     survives_disks: Count | None
-    """So many more peers may be lost for good, and no byte is. Null while that is not known, as during recoding.
-    `tolerates` says how many may fail while clients go on."""
+    """So many more peers may be lost for good: clients go on, no byte is lost, and the peers can be replaced. Never more
+    than `tolerates`. Null while that is not known, as during recoding."""
     survives_machines: Count | None
     """The same of machines."""
     vacant: Count
@@ -315,6 +315,8 @@ class Coding(TypedDict):
     message: str
     """What may fail, and what is under way, in sentences."""
     look: Look
+    offer: NotRequired[str]
+    """Present if five replicas would let clients go on without any two disks: the command and its costs, in sentences."""
 
 
 class Health(TypedDict):
@@ -618,7 +620,7 @@ class Terms(TypedDict):
     usable_bytes: Count
     """Large objects of this size in all would fill the first member."""
     survives_disks: Count
-    """So many peers may be lost for good at once, and no byte is."""
+    """So many peers may be lost for good at once: clients go on, no byte is lost, and the peers can be replaced."""
     survives_machines: Count
     survives: str
     """Both in words, such as `1 machine or 2 disks`."""
@@ -633,7 +635,8 @@ class Outlook(TypedDict):
     """A warning that names the peer that would be overfilled most; empty if all have room."""
     afterwards: str
     """How many machines and copies there will be, and what may fail then. In a cluster without `machines`: the same of
-    peers after a drain or removal, and otherwise empty. Then the warnings that concern a code."""
+    peers after a drain or removal, and otherwise empty. Then the warnings that concern a code, and the offer or the
+    costs of more replicas."""
     before: NotRequired[Terms]
     """With `after` and `stored_bytes`: present if the ring has a code, or the change is about one."""
     after: NotRequired[Terms]

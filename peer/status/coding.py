@@ -64,14 +64,19 @@ class Coded:
         return known and spread.spare(snapshot.short.union(gone)) >= 0
 
     def _survives(self) -> tuple[int | None, int | None]:
-        """How many peers, and how many machines, may be lost for good."""
+        """How many peers, and how many machines, may be lost for good (LOSS-1)."""
         if not self.known:
             return None, None
-        short = self._snapshot.short
-        spreads = [self.seatmap.copies, *([self.seatmap.spread] if self._code else [])]
+        snapshot, seatmap = self._snapshot, self.seatmap
+        needs = [
+            (seatmap.heads, snapshot.lacking),
+            (seatmap.voters, snapshot.non_voting),
+            (seatmap.copies, snapshot.short),
+            *([(seatmap.spread, snapshot.short)] if self._code else []),
+        ]
         return (
-            max(0, min(one.spare(short) for one in spreads)),
-            max(0, min(one.margin(short).machines for one in spreads)),
+            max(0, min(one.spare(unusable) for one, unusable in needs)),
+            max(0, min(one.margin(unusable).machines for one, unusable in needs)),
         )
 
     # --- reasons and warnings
@@ -167,6 +172,8 @@ class Coded:
         sentences = [self._margin(told, peers, machines), self._new_data(told), self._progress(told)]
         told["message"] = " ".join(filter(None, sentences))
         told["look"] = ACT if told["unreadable"] else FINE if peers and not told["as_copies"] else MIND
+        if epoch.kind == "final" and self.known and not snapshot.short and seatmap.offer:
+            told["offer"] = seatmap.offer
         return told
 
     def left_s(self) -> float | None:
@@ -234,12 +241,11 @@ class Coded:
         if survives is None:
             down = not self._snapshot.non_voting.isdisjoint(self.seatmap.copies.owners)
             return f"No further {noun} may fail." if down else "What may fail is not known yet."
-        if not (peers or survives):
+        if not peers:
             return f"No further {noun} may fail."
-        may = _may_fail(peers, machines)
-        lost = counted(survives, noun if peers else f"more {noun}")
-        kept = ", but no data is lost" if survives == 1 else f"; no data is lost even if {lost} do"
-        return f"{may}{kept if survives > peers else ''}."
+        fewer = f"only {counted(survives, noun)}" if survives else f"no further {noun}"
+        for_good = f"; {fewer} may be lost for good" if survives < peers else ""
+        return f"{_may_fail(peers, machines)}{for_good}."
 
     def _new_data(self, told: Coding) -> str:
         part = told["as_copies"] / self._snapshot.epoch.table.partitions

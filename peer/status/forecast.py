@@ -11,14 +11,14 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from peer.base.words import counted
 from peer.reports.records import Gain, Terms
 from peer.reports.report import Report
 from peer.status import room
 from ring.changes import ChangeRefused, zones_of
+from ring.code import tolerated_losses
 from ring.epoch import Epoch
 from ring.members import ACTIVE
-from ring.space import room_of, survives, usable_bytes
+from ring.space import FIVE, room_of, survives, usable_bytes, with_five_replicas
 from ring.table import moves
 
 FULLEST = 0.95
@@ -139,20 +139,37 @@ def refuse_overfull(base: Epoch, wanted: Epoch, data: Stored) -> None:
 
 def terms(ring: Epoch, data: Stored) -> Terms:
     """What a ring offers once it is whole."""
-    lost, zones = survives(ring), zones_of(ring.members)
-    if not lost.peers:
-        words = "no disk"
-    elif lost.zones >= lost.peers:
-        words = counted(lost.zones, "machine")
-    elif lost.zones:
-        words = f"{counted(lost.zones, 'machine')} or {counted(lost.peers, 'disk')}"
-    else:
-        words = counted(lost.peers, "disk") + (", but no machine" if zones > 1 else "")
+    lost = survives(ring)
+    exposed = lost.peers and not lost.zones and zones_of(ring.members) > 1
     return {
         "code": None if ring.code is None else str(ring.code),
         "replicas": ring.table.width,
         "usable_bytes": usable_bytes(ring, data.rooms),
         "survives_disks": lost.peers,
         "survives_machines": lost.zones,
-        "survives": words,
+        "survives": f"{lost}, but no machine" if exposed else str(lost),
     }
+
+
+def offer(ring: Epoch) -> str:
+    """The offer of five replicas, with their costs; "" where none is made (LOSS-2)."""
+    if with_five_replicas(ring) is None:
+        return ""
+    return (
+        f"If 2 disks fail at once, listings and other requests can stop, because metadata has {ring.replicas} copies."
+        f" With `atoll ring set-replicas {FIVE}` they would go on. {costs(ring, FIVE)}"
+    )
+
+
+def costs(ring: Epoch, replicas: int) -> str:
+    """What it costs to raise the replicas of a ring with a code (FRAG-2, EVICT-2)."""
+    assert ring.seats is not None
+    code = ring.seats.code
+    needed = code.k + tolerated_losses(replicas)
+    fragments = f"all {needed}" if needed == code.width else f"at least {needed} of {code.width}"
+    machines = f", and a dead machine only if {replicas} machines are" if zones_of(ring.members) > 1 else ""
+    return (
+        f"The costs: metadata and objects of up to {ring.seats.least_bytes // 1024} KiB take {replicas} copies;"
+        f" a put needs {fragments} fragments, or is stored as {replicas} copies until it can be coded;"
+        f" a dead disk is removed automatically only if {replicas} disks are left{machines}."
+    )

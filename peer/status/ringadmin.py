@@ -35,6 +35,7 @@ from ring.changes import (
 from ring.epoch import Epoch
 from ring.eviction import lost_fragments, lost_majorities
 from ring.members import ACTIVE, LEAVING, Member
+from ring.space import recoverable
 from ring.wishes import AUTO, understood, with_wish
 
 Change = Callable[[Epoch], Epoch]
@@ -171,7 +172,7 @@ class RingAdmin:
         data = self._stored(before)
         planned = _plan(word, base, wanted, data)
         if about_code or base.has_fragments:
-            planned = self._with_outlook(planned, nodes, before, wanted, data)
+            planned = self._with_outlook(planned, nodes, before, wanted, data, about_code)
         else:
             differs = (wanted.members, wanted.replicas) != (base.members, base.replicas)
             afterwards = self._view.afterwards(wanted) if differs else ""
@@ -278,7 +279,13 @@ class RingAdmin:
         return forecast.stored(base, {one.id: snapshot.info(one.id) for one in snapshot.answering})
 
     def _with_outlook(
-        self, change: RingChange, nodes: Sequence[Node], base: Epoch, wanted: Epoch, data: Stored
+        self,
+        change: RingChange,
+        nodes: Sequence[Node],
+        base: Epoch,
+        wanted: Epoch,
+        data: Stored,
+        about_code: bool,
     ) -> RingChange:
         """The plan with the outlook of a ring that has a code, or had one, or was asked for one."""
         before, after = forecast.terms(base, data), forecast.terms(wanted, data)
@@ -286,9 +293,17 @@ class RingAdmin:
         words = [self._view.afterwards(wanted)] if differs else []
         if any(after[lost] < before[lost] for lost in _LOSSES):
             words.append(f"The data then survives fewer losses than now: {after['survives']}.")
+        elif (left := recoverable(wanted).peers) < (had := recoverable(base).peers):
+            words.append(
+                f"The loss of {left + 1} disks can then destroy stored objects; now that takes {had + 1}."
+            )
         if wanted.code != base.code and (less := before["usable_bytes"] - after["usable_bytes"]) > 0:
             words.append(f"Usable space shrinks by {percent(less / before['usable_bytes']).lower()}.")
         words += self._warnings(base, wanted)
+        if about_code:
+            words.append(forecast.offer(wanted))
+        elif wanted.code is not None and wanted.replicas > base.replicas:
+            words.append(forecast.costs(wanted, wanted.replicas))
         now, gaining = forecast.fills(base, data), {one["id"] for one in change["nodes"]}
         fills = {
             one: part

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from functools import cached_property, lru_cache
 
 from peer.replication.quorum import Owners
+from peer.status import forecast
 from peer.status.spread import Spread
 from ring.epoch import Epoch
 
@@ -26,8 +27,22 @@ class SeatMap:
 
     @cached_property
     def copies(self) -> Spread:
-        """Of heads and short chunks, where one copy is enough: they are not lost, although they may not answer."""
+        """Of short chunks, where one good copy is enough to read them."""
         return Spread((self._epoch.previous or self._epoch.table).all_owners, self._zones, 1)
+
+    @cached_property
+    def heads(self) -> Spread:
+        """Of rows, which need a majority: in a joint epoch of the old owners and of the new."""
+        tables = [one for one in (self._epoch.previous, self._epoch.table) if one is not None]
+        return Spread((owners for one in tables for owners in one.all_owners), self._zones)
+
+    @cached_property
+    def voters(self) -> Spread:
+        return Spread([self._epoch.voters()], self._zones)
+
+    @cached_property
+    def offer(self) -> str:
+        return forecast.offer(self._epoch)
 
     def hit(self, owners: Owners, short: frozenset[str], absent: frozenset[str]) -> tuple[int, int]:
         """Of the partitions with these owners: how many lack a holder, and how many have fewer than k living ones."""

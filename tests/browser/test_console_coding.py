@@ -40,7 +40,8 @@ def test_an_operator_sets_a_code_and_follows_the_coding(tmp_path: Path) -> None:
                 assert confirm.is_disabled()
             field.fill("auto")
             plan = until(page, "Usable space", "dialog")
-            assert "3 copies\t2+1" in plan and "1.0 GB\t2.0 GB" in plan and "2 disks\t1 disk" in plan
+            assert "3 copies\t2+1" in plan and "1.0 GB\t2.0 GB" in plan and "1 disk\t1 disk" in plan
+            assert "The loss of 2 disks can then destroy" in plan and "set-replicas" not in plan
             assert not (found := violations(page)), found
             confirm.click()
             until(page, "stored as 2+1", ".toasts")
@@ -63,3 +64,34 @@ def test_an_operator_sets_a_code_and_follows_the_coding(tmp_path: Path) -> None:
             assert (
                 all(name in chunk for name in ("data 1", "data 2", "parity 1")) and chunk.count("has it") == 2
             )
+
+
+@pytest.mark.slow
+def test_the_page_says_one_disk_and_offers_five_replicas_until_they_are_set(tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path, 5) as world:
+        operator = {"name": "olga", "password": PASSWORD, "role": "operator"}
+        assert world.call("POST", "/v1/users", json.dumps(operator).encode()).status == 201
+        with browsers() as browser, page_of(browser, f"{world.api_url()}/admin") as page:
+            enter(page, "olga")
+            page.keyboard.press("3")
+            page.get_by_role("button", name="Erasure code").click()
+            page.get_by_role("textbox", name="Code").fill("3+2")
+            plan = until(page, "a put needs all 5 fragments", "dialog")
+            assert "1 disk\t1 disk" in plan and "atoll ring set-replicas 5" in plan and "`" not in plan
+            page.get_by_role("button", name="Apply").click()
+            until(page, "stored as 3+2", ".toasts")
+
+            page.keyboard.press("1")
+            assert "take 5 copies" in until(page, "atoll ring set-replicas 5", ".offer")
+            until(page, "1 disk", ".coding")
+            assert not (found := violations(page)), found
+
+            page.keyboard.press("3")
+            page.get_by_role("button", name="Number of copies").click()
+            page.get_by_role("spinbutton", name="Copies").fill("5")
+            assert "1 disk\t2 disks" in until(page, "take 5 copies", "dialog")
+            page.get_by_role("button", name="Apply").click()
+            until(page, "gets 5 copies", ".toasts")
+            page.keyboard.press("1")
+            until(page, "2 disks", ".coding")
+            assert not page.locator(".offer").is_visible()

@@ -105,15 +105,13 @@ def test_status_tells_what_a_dead_disk_and_a_dead_machine_cost(tmp_path: Path) -
         body = os.urandom(MIB)
         client.create_bucket("some")
         client.put("some", "old", body)
-        says(
-            "Every object is whole: 4+2. Clients go on if any disk or machine fails; no data is lost even if 2 disks do."
-        )
+        says("Every object is whole: 4+2. Clients go on if any disk or machine fails.")
         wait_until(lambda: stored_as("old") == "4+2", "it is coded")
         wait_until(lambda: first.call("GET", "/health/cluster?maintenance=m3").status == 200, "m3 may stop")
 
         third.signal(SIGSTOP)  # or it would start its peer again
         third.signal_peer(0, SIGKILL)
-        says("Some requests fail if another disk does, but no data is lost. New data is stored as copies.")
+        says("No further disk may fail. New data is stored as copies.")
         assert stored_as("old") == "5 of 6 fragments"
         assert first.call("GET", "/health/cluster?maintenance=m2").status == 412
         assert first.call("GET", "/health/cluster?maintenance=m3").status == 200

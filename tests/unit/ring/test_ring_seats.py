@@ -22,7 +22,7 @@ from ring.members import ACTIVE
 from ring.placement import tolerated
 from ring.seats import Row, Seats, first_seats, reseated
 from ring.shares import fair_shares
-from ring.space import Survives, choose_code, survives, usable_bytes
+from ring.space import Survives, choose_code, recoverable, usable_bytes
 from tests.support.effort import examples
 from tests.support.ring_samples import TB, clusters, coded_ring, disks, ids, machines, member, members
 from tools.lab.sim.space_table import moved_by
@@ -300,8 +300,8 @@ def test_only_the_holder_of_this_k_and_index_has_the_seat() -> None:
 
 @settings(max_examples=examples(60), deadline=None, derandomize=True)
 @given(clusters(least=3, most=12, kinds=("equal", "uneven")))
-def test_auto_gains_space_and_what_is_said_to_be_survived_is(cluster: list[Any]) -> None:
-    """Goal: `survives` agrees with trying every loss, and `auto` survives any zone."""
+def test_auto_gains_space_and_what_is_said_to_be_recoverable_is(cluster: list[Any]) -> None:
+    """Goal: `recoverable` agrees with trying every loss, and the fragments of `auto` survive any zone."""
     plain = coded_ring(cluster, None)
     ring = c.with_code(plain, choose_code(plain))
     zones = {one.zone for one in cluster}
@@ -315,18 +315,18 @@ def test_auto_gains_space_and_what_is_said_to_be_survived_is(cluster: list[Any])
             outlasts({one.id for one in cluster if one.zone in some}) for some in combinations(zones, count)
         )
 
-    told = survives(ring)
+    told = recoverable(ring)
     assert holds(told.zones) and not holds(told.zones + 1)
     assert (told.zones > 0) == (len(zones) > 1) and told.peers == (1 if ring.code == Code(2, 1) else 2)
     assert ring is plain or usable_bytes(ring) > usable_bytes(plain)
 
 
-def test_vacant_seats_and_crowded_zones_lower_what_is_survived() -> None:
+def test_vacant_seats_and_crowded_zones_lower_what_is_recoverable() -> None:
     base = coded_ring(machines(2, 2, 2, 2), "6+2")
-    assert survives(base) == Survives(peers=2, zones=1) and usable_bytes(base) == 6 * TB
-    assert survives(c.removed(base, member(101).id)) == Survives(peers=1, zones=0)
-    assert survives(coded_ring(machines(3, 3), "4+2")) == Survives(peers=2, zones=0)
-    assert survives(coded_ring(members(8), "4+4")) == Survives(peers=2, zones=2), "heads have three copies"
+    assert recoverable(base) == Survives(peers=2, zones=1) and usable_bytes(base) == 6 * TB
+    assert recoverable(c.removed(base, member(101).id)) == Survives(peers=1, zones=0)
+    assert recoverable(coded_ring(machines(3, 3), "4+2")) == Survives(peers=2, zones=0)
+    assert recoverable(coded_ring(members(8), "4+4")) == Survives(peers=2, zones=2), "heads have three copies"
 
 
 # --- the encoding

@@ -87,7 +87,9 @@ def test_the_numbers_are_those_of_a_count_over_all_seats(
         )
 
     def keeps(gone: set[str]) -> bool:
-        return all(own - short - gone and len(held - short - gone) >= k for own, held in rows)
+        voters = set(epoch.voters())
+        decides = 2 * len(voters - dead - gone) > len(voters)
+        return serves(gone) and decides and all(own - short - gone for own, _ in rows)
 
     def most(units: list[set[str]], holds: Any) -> int:
         lost = (some for n in range(len(units)) for some in combinations(units, n + 1))
@@ -133,21 +135,9 @@ def test_a_cluster_without_a_code_says_nothing_of_one() -> None:
 @pytest.mark.parametrize(
     ("counts", "replicas", "code", "served", "margin"),
     [
-        (
-            (4, 4, 4),
-            3,
-            "4+2",
-            True,
-            "Clients go on if any disk or machine fails; no data is lost even if 2 disks do.",
-        ),
+        ((4, 4, 4), 3, "4+2", True, "Clients go on if any disk or machine fails."),
         ((1, 1, 1), 3, "2+1", False, "Clients go on if any peer fails."),
-        (
-            (4,),
-            3,
-            "2+2",
-            True,
-            "Clients go on if any disk fails, but not if a machine does; no data is lost even if 2 disks do.",
-        ),
+        ((4,), 3, "2+2", True, "Clients go on if any disk fails, but not if a machine does."),
         ((2,) * 5, 5, "3+2", True, "Clients go on if any 2 disks or 1 machine fail."),
     ],
 )
@@ -196,12 +186,11 @@ def test_without_a_machine_nothing_may_fail_and_new_data_is_copies() -> None:
     )
 
 
-def test_what_clients_would_notice_is_told_apart_from_a_loss_of_data() -> None:
+def test_spare_fragments_are_no_margin_while_the_heads_have_none() -> None:
     world = Machines(2, 2, 2, code="4+2")
     world.dead = {"m2-1"}
-    assert world.told()["coding"]["message"].startswith(
-        "Some requests fail if another disk does, but no data is lost."
-    )
+    told = world.told()["coding"]
+    assert told["survives_disks"] == 0 and told["message"].startswith("No further disk may fail.")
 
 
 def test_a_full_disk_turns_the_new_data_of_its_seats_into_copies() -> None:

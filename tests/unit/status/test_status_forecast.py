@@ -138,11 +138,11 @@ def test_a_code_is_refused_if_the_data_would_not_fit_but_never_if_it_needs_less(
 @pytest.mark.parametrize(
     ("shape", "code", "usable_tb", "survives"),
     [
-        ((3, 1, "off"), None, 8, "2 machines"),
+        ((3, 1, "off"), None, 8, "1 machine"),
         ((3, 1, "auto"), "2+1", 16, "1 machine"),
-        ((3, 4, "auto"), "4+2", 64, "1 machine or 2 disks"),
+        ((3, 4, "auto"), "4+2", 64, "1 machine"),
         ((3, 4, "4+1"), "4+1", 76.8, "1 disk, but no machine"),
-        ((1, 8, "auto"), "6+2", 48, "2 disks"),
+        ((1, 8, "auto"), "6+2", 48, "1 disk"),
     ],
 )
 def test_the_terms_of_a_ring(shape: tuple[int, int, str], code: str, usable_tb: float, survives: str) -> None:

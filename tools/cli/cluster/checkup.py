@@ -194,7 +194,8 @@ def coding(cluster: Cluster) -> Iterator[Finding]:
     if "coding" in cluster:
         state = {FINE: OK, ACT: PROBLEM}.get(cluster["coding"]["look"], WARNING)
         message = f"{text.space(cluster, before='')}. {text.coding(cluster)}"
-        yield Finding("code", state, message, "" if state == OK else "see the findings of `health`")
+        after = text.offer(cluster) if state == OK else "see the findings of `health`"
+        yield Finding("code", state, message, after)
 
 
 def _access_keys(client: Client) -> Iterator[Finding]:

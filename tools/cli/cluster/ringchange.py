@@ -110,9 +110,10 @@ def set_replicas(replicas: int, plan: bool) -> None:
 def set_code(code: tuple[str, ...], plan: bool) -> None:
     """Store large chunks as K data and M parity fragments, of which any K restore them, instead of as copies.
 
-    4+2 takes 1.5 times the bytes, needs 6 disks, and survives the loss of 2. `auto` chooses a code for the present
-    disks, once; `off` returns to copies. Stored data is recoded in the background while clients work. The command shows
-    usable space and the losses survived, before and after, and asks first.
+    4+2 takes 1.5 times the bytes and needs 6 disks. It survives the loss of 1 disk with three replicas, and of 2 with
+    five, because metadata needs a majority of its copies. `auto` chooses a code for the present disks, once; `off`
+    returns to copies. Stored data is recoded in the background while clients work. The command shows usable space and
+    the losses survived, before and after, and asks first.
     """
     wanted = " ".join(code)
 

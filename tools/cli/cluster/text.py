@@ -61,6 +61,11 @@ def coding(cluster: Cluster) -> str:
     return cluster["coding"]["message"] if "coding" in cluster else ""
 
 
+def offer(cluster: Cluster) -> str:
+    """The offer of five replicas, with their costs; "" if none is made."""
+    return cluster["coding"].get("offer", "") if "coding" in cluster else ""
+
+
 def space(cluster: Cluster, before: str = "code ") -> str:
     """How much more fits; with a code also what is stored, and the bytes that wait for it. "" if nothing is known."""
     room = cluster["room"]["message"] if "room" in cluster else ""
@@ -155,6 +160,8 @@ def summary(cluster: Cluster) -> Iterator[str]:
         yield whole
     yield from (f"  {coded(one)}" for one in (*cluster["reasons"], *cluster["warnings"]))
     yield from (f"Note: {one['message']}" for one in cluster.get("notes", ()))
+    if offered := offer(cluster):
+        yield f"Note: {offered}"
     if possible := upgrade(cluster):
         yield possible
 
@@ -175,6 +182,8 @@ def everything(cluster: Cluster) -> Iterator[str]:
     yield from (f"Reason: {coded(one)}" for one in cluster["reasons"])
     yield from (f"Warning: {coded(one)}" for one in cluster["warnings"])
     yield from (f"Note: {one['message']}" for one in cluster.get("notes", ()))
+    if offered := offer(cluster):
+        yield f"Note: {offered}"
     yield from (f"To do: {line}" for line in cluster["summary"]["advice"])
     yield f"P{partitions(cluster)[1:]}."
     yield f"Epoch {ring(cluster)}, {cluster['replicas']} replicas."

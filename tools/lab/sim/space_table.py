@@ -10,7 +10,7 @@ from ring.code import CODES_LEVEL
 from ring.epoch import Epoch
 from ring.members import Member
 from ring.placement import place
-from ring.space import choose_code, survives, usable_bytes
+from ring.space import choose_code, survives, usable_bytes, with_five_replicas
 
 TERABYTE = 10**12
 CLUSTERS = (
@@ -30,6 +30,7 @@ HEADINGS = (
     "auto",
     "coded",
     "survives the loss of",
+    "with 5 replicas",
     "a new disk moves",
 )
 
@@ -42,8 +43,6 @@ def space_rows(replicas: int, partition_power: int) -> Iterator[list[str]]:
         plain = _ring(machines, replicas, partition_power)
         code = choose_code(plain) if replicas >= 3 else None
         coded = with_code(plain, code)
-        lost = survives(coded)
-        losses = [_some(lost.zones, "machine")] * (lost.zones > 0) + [_some(lost.peers, "disk")]
         span = f"{sizes[0]}" if sizes[0] == sizes[-1] else f"{sizes[0]} to {sizes[-1]}"
         yield [
             f"{len(machines)} × {len(machines[0])} of {span}",
@@ -51,7 +50,8 @@ def space_rows(replicas: int, partition_power: int) -> Iterator[list[str]]:
             f"{usable_bytes(plain) / TERABYTE:.0f}",
             str(code or "off"),
             f"{usable_bytes(coded) / TERABYTE:.0f}",
-            " or ".join(losses[: 1 if len(sizes) == len(machines) else 2]),
+            str(survives(coded)),
+            str(with_five_replicas(coded) or "-"),
             "-" if code is None else f"{moved_by(coded, _disk(0, len(sizes), ADDED_TB)):.2f}",
         ]
 
@@ -67,10 +67,6 @@ def moved_by(base: Epoch, member: Member) -> float:
         base, after = after, rebalanced(after)
     assert after.seats is not None
     return moved / max(1, after.seats.seats_of(member.id))
-
-
-def _some(count: int, what: str) -> str:
-    return f"{count} {what}{'s' * (count != 1)}"
 
 
 def _disk(machine: int, disk: int, size_tb: int) -> Member:

@@ -11,6 +11,7 @@ import { copyable, dialog, field } from "../ui/dialog.js";
 import { fail, toast } from "../ui/toast.js";
 import { isDown } from "./judged.js";
 import { bytesIn } from "./quota.js";
+import { withCommands } from "./standing.js";
 
 /** @typedef {Record<string, any>} Told */
 /** @typedef {import("../core/dom.js").Child} Child */
@@ -283,7 +284,7 @@ function impact(one, plan) {
     ),
     moving(told) ? (one.final ? fullest(told) : targets(told)) : "",
     moving(told) && !one.final ? h("p", {}, question.replace("?", " meanwhile? "), h("b", {}, answer), ".") : "",
-    afterwards ? h("p", {}, afterwards) : "",
+    afterwards ? h("p", {}, withCommands(() => afterwards)) : "",
     overfull ? h("p", { class: "wrong" }, overfull) : "",
   ];
 }

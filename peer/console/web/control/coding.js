@@ -1,4 +1,4 @@
-/** The erasure code of the cluster: its space, what its bytes survive, and how far the stored data has its form. */
+/** The erasure code of the cluster: its space, which losses it survives, and how far the stored data has its form. */
 
 import { h, show } from "../core/dom.js";
 import { counted, duration, size } from "../core/format.js";
@@ -37,7 +37,7 @@ function margin({ survives_disks: disks, survives_machines: machines, unreadable
   if (disks === null) return { title, look, value: "Not known", more: more || "Fragments may be in other places." };
   if (!disks) return { title, look, value: "No further disk", more };
   const lost = [machines ? counted(machines, "machine") : "", disks > machines ? counted(disks, "disk") : ""];
-  return { title, look, value: lost.filter(Boolean).join(" or "), more: more || "Whichever they are." };
+  return { title, look, value: lost.filter(Boolean).join(" or "), more: more || "No matter which." };
 }
 
 /** @param {Told} coding @returns {Fact} */

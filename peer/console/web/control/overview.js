@@ -18,7 +18,7 @@ import { whole } from "./machines.js";
 import { peerTable } from "./peers.js";
 import { requests } from "./requests.js";
 import { ring } from "./ring.js";
-import { advice, everybody } from "./standing.js";
+import { advice, everybody, withCommands } from "./standing.js";
 
 /** @typedef {Record<string, any>} Told */
 
@@ -50,6 +50,9 @@ function room() {
   return message && !isOld() ? `${message[0].toUpperCase()}${message.slice(1)}.` : "";
 }
 
+/** The offer of five replicas, with their costs. @returns {string} */
+const offer = () => (isOld() ? "" : (states.value.cluster?.coding?.offer ?? ""));
+
 function verdict() {
   const title = derived(titled);
   const answer = (/** @type {string} */ question, /** @type {number} */ at) => {
@@ -80,6 +83,7 @@ function verdict() {
     todo(),
     h("p", { class: "soft advice", hidden: () => !besides() }, besides),
     h("div", { class: () => (isOld() ? "coded old" : "coded") }, coding()),
+    h("p", { class: "soft offer", hidden: () => !offer() }, withCommands(offer)),
     h("div", { class: () => (isOld() ? "coded old" : "coded") }, backups()),
   );
 }
