@@ -8,6 +8,7 @@ Layers, upper ones import lower ones only (tests/repo/test_layers.py keeps it so
     console                      the page for browsers
     status                       what a peer knows and reports of the cluster
     rewind                       objects at an earlier time
+    clusterkey                   which cluster keys a peer uses, and how the key is replaced
     http                         what every HTTP surface shares
     backup                       keeps a copy elsewhere, and takes in what a restore sends
     bucketsettings               the table of the settings of buckets

@@ -27,7 +27,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from ring.code import CODES_LEVEL, LEAST_BYTES, Code, tolerated_losses
-from ring.epoch import Epoch
+from ring.epoch import KEY_PRINT_BYTES, Epoch
 from ring.members import ACTIVE, DRAINING, LEAVING, Member
 from ring.placement import place
 from ring.room import overfull
@@ -266,6 +266,17 @@ def rekeyed(base: Epoch, known: Epoch, access_key: str, secret_key: str) -> Epoc
         raise ChangeRefused("RootKeyChanged", "the root key was changed meanwhile; see `atoll audit`")
     _final(base)
     return replace(base, number=base.number + 1, root_access_key=access_key, root_secret_key=secret_key)
+
+
+def with_cluster_key(base: Epoch, known: Epoch, record: bytes) -> Epoch:
+    """Give the ring this `key_record`. Return `base` if it uses that key. Otherwise refused if `base` is joint, or has
+    another record than `known`, or a member that `known` lacks: that one was not asked whether it has the key."""
+    if base.key_record[:KEY_PRINT_BYTES] == record[:KEY_PRINT_BYTES]:
+        return base
+    _final(base)
+    if base.key_record != known.key_record or any(known.member(one.id) is None for one in base.members):
+        raise ChangeRefused("ChangeUnderWay", "the ring or its key was changed meanwhile; run this again")
+    return replace(base, number=base.number + 1, key_record=record)
 
 
 def rebalanced(base: Epoch) -> Epoch:

@@ -13,6 +13,8 @@ Encoding: a msgpack array that starts with its version. Version 1:
 
 Version 2 is written only for an epoch that has a code or is unsettled. It always has the wanted replicas, then
 [k, m, least bytes, seats] or nil, then unsettled?.
+
+Version 3 is written only after the cluster key was replaced. It has the fields of version 2, then the key's record.
 """
 
 from __future__ import annotations
@@ -42,6 +44,11 @@ MACHINES_LEVEL = 4
 SEEKS_LEVEL = 7
 """The format level of the records, rows and messages that spare a hard disk its seeks."""
 
+CLUSTER_KEY_LEVEL = 8
+"""From this format level on an epoch may have a `key_record`."""
+KEY_PRINT_BYTES = 8
+"""A `key_record` begins with so many bytes that identify its key."""
+
 MAX_EPOCH_BYTES = 64 << 20
 """The largest encoded epoch. The largest tables, of power 16 with 16 replicas, have 2 MiB each; members take the rest."""
 
@@ -50,8 +57,8 @@ MAX_KEY_BYTES = 1024
 
 Kind = Literal["final", "joint"]
 
-_ENCODING, _WITH_SEATS = 1, 2
-_FIELDS = 14
+_ENCODING, _WITH_SEATS, _WITH_KEY = 1, 2, 3
+_FIELDS = {_ENCODING: 14, _WITH_SEATS: 17, _WITH_KEY: 18}
 _CLUSTER_ID = re.compile(r"[0-9a-f]{32}\Z")
 
 
@@ -86,6 +93,8 @@ class Epoch:
     holders are among `everybody`."""
     unsettled: bool = False
     """Whether a member may hold fragments that are misplaced, or lack those of seats that it has gained (SEAT-5)."""
+    key_record: bytes = field(default=b"", repr=False)
+    """Which cluster key is in use, and the former ones, sealed with it. Empty until the key is first replaced."""
     _zones: dict[str | None, str] = field(init=False, repr=False, compare=False, default_factory=dict)
     """The zone of each of `members`, if there are seats."""
     _encoded: list[bytes] = field(init=False, repr=False, compare=False, default_factory=list)
@@ -112,6 +121,10 @@ class Epoch:
             raise ValueError(f"epoch: unsettled is true or false, not {self.unsettled!r}")
         if self.has_fragments and self.format_level < CODES_LEVEL:
             raise ValueError(f"epoch: a code needs format level {CODES_LEVEL}")
+        if type(self.key_record) is not bytes or (self.key_record and self.format_level < CLUSTER_KEY_LEVEL):
+            raise ValueError(
+                f"epoch: the record of a key is bytes, and needs format level {CLUSTER_KEY_LEVEL}"
+            )
         self._check_tables()
         if self.seats is not None:
             self._zones.update((one.id, one.zone) for one in self.members)
@@ -248,7 +261,7 @@ class Epoch:
         """The epoch as msgpack, including the root credentials in plain text."""
         packed: bytes = msgpack.packb(
             (
-                _WITH_SEATS if self.has_fragments else _ENCODING,
+                _WITH_KEY if self.key_record else _WITH_SEATS if self.has_fragments else _ENCODING,
                 self.generation,
                 self.number,
                 self.kind == "joint",
@@ -269,10 +282,11 @@ class Epoch:
 
     def _pack_last(self) -> tuple[Any, ...]:
         seats = self.seats
-        if not self.has_fragments:
+        if not (self.has_fragments or self.key_record):
             return (self.wanted_replicas,) if self.wanted_replicas else ()
         code = seats and (seats.code.k, seats.code.m, seats.least_bytes, seats.encode())
-        return self.wanted_replicas, code, self.unsettled
+        last = self.wanted_replicas, code, self.unsettled
+        return (*last, self.key_record) if self.key_record else last
 
     def _pack_previous(self) -> Any:
         """The field `previous` of the encoding: [table, members], only the table if its members are not known, or None
@@ -318,6 +332,7 @@ def _decode(data: bytes) -> Epoch:
         wanted_replicas=last[0] if last else 0,
         seats=_unpack_seats(last[1]) if len(last) > 1 and last[1] is not None else None,
         unsettled=len(last) > 2 and last[2],
+        key_record=last[3] if len(last) > 3 else b"",
     )
 
 
@@ -400,15 +415,17 @@ def _unpack(data: bytes) -> list[Any]:
         raise ValueError(f"malformed epoch: {error}") from error
     if type(fields) is not list or not fields or type(fields[0]) is not int:
         raise ValueError("malformed epoch: not an array that starts with its version")
-    if fields[0] not in (_ENCODING, _WITH_SEATS):
-        raise ValueError(
-            f"unknown epoch encoding {fields[0]}; this version of Atoll reads up to {_WITH_SEATS}"
-        )
-    expected = _FIELDS if fields[0] == _ENCODING else _FIELDS + 3
-    if len(fields) != expected and not (fields[0] == _ENCODING and len(fields) == _FIELDS + 1 and fields[-1]):
+    if fields[0] not in _FIELDS:
+        raise ValueError(f"unknown epoch encoding {fields[0]}; this version of Atoll reads up to {_WITH_KEY}")
+    expected = _FIELDS[fields[0]]
+    if len(fields) != expected and not (
+        fields[0] == _ENCODING and len(fields) == expected + 1 and fields[-1]
+    ):
         raise ValueError(f"malformed epoch: {len(fields)} fields instead of {expected}")
     if fields[0] == _WITH_SEATS and fields[-2] is None and not fields[-1]:
         raise ValueError(f"malformed epoch: without fragments it has encoding {_ENCODING}")
+    if fields[0] == _WITH_KEY and not fields[-1]:
+        raise ValueError(f"malformed epoch: encoding {_WITH_KEY} without the record of a key")
     return fields
 
 

@@ -224,7 +224,9 @@ class AccessKeys:
             )
             stands = await self._table.change(row, judge) or stands
             self.fresh.forget(row)
-            if before is not None and before.sealed != stands.sealed:
+            if before is not None and self.secret_of(before) == self.secret_of(stands):
+                before = before._replace(sealed=stands.sealed)  # it may have been sealed again meanwhile
+            elif before is not None:
                 await self._remove_made(before)
         if before is None:
             return GivenKeyResult(stands, True, [])

@@ -26,7 +26,7 @@ def machine_secret(sealer: Sealer, now_s: int) -> str:
 
 def is_machine_secret(sealer: Sealer, secret: str, now_s: int) -> bool:
     try:
-        made_s = int.from_bytes(sealer.open(bytes.fromhex(secret), _ABOUT), "big")
+        made_s = int.from_bytes(sealer.open_token(bytes.fromhex(secret), _ABOUT), "big")
     except (ValueError, Corrupt):
         return False
     return -SKEW_S <= now_s - made_s < LIFE_S

@@ -76,7 +76,7 @@ class Passes:
         encoded = text.removeprefix(PREFIX)
         try:
             sealed = base64.urlsafe_b64decode(encoded + "=" * (-len(encoded) % 4))
-            found = Pass(*msgpack.unpackb(self._sealer.open(sealed, ABOUT)))
+            found = Pass(*msgpack.unpackb(self._sealer.open_token(sealed, ABOUT)))
         except (binascii.Error, ValueError, Corrupt):
             raise Denied(
                 "this is no pass of this cluster; sign in again", code="SessionEnded", status=401

@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import hmac
 import os
+from collections.abc import Sequence
 from typing import Final
 
 from cryptography.exceptions import InvalidTag
@@ -17,6 +18,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from peer.errors import Corrupt
+from ring.epoch import KEY_PRINT_BYTES
 
 LABEL: Final = b"atoll: secrets of accounts, AES-256-GCM, 1"
 FORMAT: Final = b"\1"
@@ -28,31 +30,64 @@ def url_text(raw: bytes) -> str:
     return base64.urlsafe_b64encode(raw).decode().rstrip("=")
 
 
+def fingerprint_of(cluster_key: bytes) -> bytes:
+    """A few bytes that identify a cluster key, and reveal nothing else about it."""
+    return _derived(cluster_key, b", fingerprint")[:KEY_PRINT_BYTES]
+
+
+def _derived(cluster_key: bytes, purpose: bytes = b"") -> bytes:
+    return HKDF(hashes.SHA256(), 32, salt=None, info=LABEL + purpose).derive(cluster_key)
+
+
 class Sealer:
     """Seals with AES-256-GCM, under a key that is derived from the cluster key."""
 
     def __init__(self, cluster_key: bytes) -> None:
-        """Derive two keys from the cluster key: one for `seal` and `open`, one for `mark`."""
-        self._cipher = AESGCM(HKDF(hashes.SHA256(), 32, salt=None, info=LABEL).derive(cluster_key))
-        self.marking = HKDF(hashes.SHA256(), 32, salt=None, info=LABEL + b", marks").derive(cluster_key)
+        self.use(cluster_key, ())
+
+    def use(self, cluster_key: bytes, former: Sequence[bytes]) -> None:
+        """Derive the keys for `seal` and `mark` from this cluster key. `former`: those before it, the oldest first."""
+        self.fingerprint = fingerprint_of(cluster_key)
+        self._ciphers = [AESGCM(_derived(key)) for key in (cluster_key, *reversed(former))]
+        self.marking = _derived(cluster_key, b", marks")
+        self.first_marking = _derived(former[0], b", marks") if former else self.marking
+        """For stored marks that name no key of their own. They cannot be made anew, so it never changes."""
 
     def seal(self, secret: bytes, about: bytes) -> bytes:
         """Encrypt a secret. `about` names what it belongs to. `open` needs the same value, so a sealed secret cannot be
         moved to another record."""
         nonce = os.urandom(NONCE_BYTES)
-        return FORMAT + nonce + self._cipher.encrypt(nonce, secret, about)
+        return FORMAT + nonce + self._ciphers[0].encrypt(nonce, secret, about)
 
     def mark(self, code: str, about: bytes, marking: bytes = b"") -> bytes:
         """Return an HMAC of a code, which is stored in place of the code. Without the cluster key, codes cannot be tried
-        against it. `marking`: that of another cluster."""
+        against it. `marking`: that of another cluster or an earlier key; without it the mark ends with the cluster key."""
         return hmac.digest(marking or self.marking, about + b"\0" + code.encode(), "sha256")
 
     def open(self, sealed: bytes, about: bytes) -> bytes:
-        """Decrypt a secret. Raises Corrupt if it was sealed with another key or another `about`, or was changed."""
-        nonce, content = sealed[1 : 1 + NONCE_BYTES], sealed[1 + NONCE_BYTES :]
+        """Decrypt a secret from a row, which a former key may have sealed (CKEY-2). Raises Corrupt if it was sealed with
+        another key or another `about`, or was changed."""
+        return _opened(self._ciphers, sealed, about)
+
+    def open_token(self, sealed: bytes, about: bytes) -> bytes:
+        """As `open`, for what a client sends: whoever has a former key could have made it, so none counts."""
+        return _opened(self._ciphers[:1], sealed, about)
+
+    def resealed(self, sealed: bytes, about: bytes) -> bytes:
+        """The secret, sealed with the key in use; `sealed` itself if it is. Raises as `open`."""
         try:
-            if sealed[:1] != FORMAT or len(content) < 16:
-                raise InvalidTag
-            return self._cipher.decrypt(nonce, content, about)
-        except InvalidTag:
-            raise Corrupt("a sealed secret does not open with this cluster's key") from None
+            self.open_token(sealed, about)
+        except Corrupt:
+            return self.seal(self.open(sealed, about), about)
+        return sealed
+
+
+def _opened(ciphers: Sequence[AESGCM], sealed: bytes, about: bytes) -> bytes:
+    nonce, content = sealed[1 : 1 + NONCE_BYTES], sealed[1 + NONCE_BYTES :]
+    if sealed[:1] == FORMAT and len(content) >= 16:
+        for cipher in ciphers:
+            try:
+                return cipher.decrypt(nonce, content, about)
+            except InvalidTag:
+                continue
+    raise Corrupt("a sealed secret does not open with this cluster's key")

@@ -65,6 +65,8 @@ class Opened(NamedTuple):
     parent: ParentKey | WebIdentity
     person: bytes
     """The user as whom the subject of a web identity signs in; b"" if it had none. The key ends with that user."""
+    sealed_by: bytes
+    """The fingerprint of the cluster key. The temporary key ends with that."""
 
 
 class Issued(NamedTuple):
@@ -174,6 +176,8 @@ class TemporaryKeys:
         # The time of this comparison may reveal the token, which URLs show anyway, and which is nothing without the secret.
         if opened.token != token or self._replica.env.wall_us() >= opened.until_us:
             return None
+        if opened.sealed_by != self._sealer.fingerprint:
+            return None
         if isinstance(opened.parent, ParentKey):
             return holder if self._credentials.known(opened.parent.access_key) == parent else None
         provider = self._providers.known(opened.parent.provider)
@@ -190,18 +194,20 @@ class TemporaryKeys:
             sealed = base64.urlsafe_b64decode(token + "=" * (-len(token) % 4))
             if not hmac.compare_digest(url_text(sealed), token):
                 raise ValueError("another spelling")
-            content = self._sealer.open(sealed, self._about(access_key))
+            content = self._sealer.open_token(sealed, self._about(access_key))
         except (ValueError, Corrupt):
             raise Denied(
                 f"this cluster has not issued this session token with {access_key}: it is cut short or changed, or"
-                " belongs to another key or cluster",
+                " belongs to another key or cluster, or the cluster key was replaced since",
                 code="InvalidToken",
                 status=400,
             ) from None
         secret, until_s, packed, is_web, parent, person = msgpack.unpackb(content, use_list=False)
         policy = None if packed is None else zlib.decompress(packed).decode()
         parent = WebIdentity(*parent) if is_web else ParentKey(*parent)
-        return Opened(access_key, token, secret, until_s * SECOND_US, policy, parent, person)
+        return Opened(
+            access_key, token, secret, until_s * SECOND_US, policy, parent, person, self._sealer.fingerprint
+        )
 
     async def holder(self, opened: Opened) -> Holder:
         """Return the holder of a key whose secret the sender has proved (TEMP-3). Raises Denied if it has ended."""

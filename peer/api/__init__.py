@@ -50,6 +50,7 @@ admin         handlers for changes of the ring and commands to workers
 events        /v1/events
 health        /health, /ready, /metrics, /ca.pem
 rootkey       /v1/root-key
+clusterkey    /v1/cluster/key/rotate
 
 May import `peer.http`, `peer.status` and everything below them.
 """

@@ -9,6 +9,7 @@ from typing import Final, TypeAlias
 
 from peer.backup.service import Backups
 from peer.backup.setup import Setup
+from peer.clusterkey.rotation import Rotation
 from peer.console.lab import Lab
 from peer.console.previews.service import Previews
 from peer.errors import Unavailable
@@ -99,6 +100,7 @@ class ApiContext(context.Context):
     endpoints: Endpoints
     workers: WorkersView
     ring: RingAdmin
+    rotation: Rotation
     events: Events
     lookup: Lookup
     journal: Journal

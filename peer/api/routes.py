@@ -28,7 +28,7 @@ MODULES: Final = """
     buckets settings
     objects versions tags details uploads forms copies bulk rewind archives shares opening
     auth sso providers users tenants policies keys checks applied targets usage audit console
-    cluster admin rootkey backups events
+    cluster admin rootkey clusterkey backups events
     encryption restore dev
 """.split()  # noqa: SIM905
 """The modules of this package that declare routes, in the order of the document."""

@@ -26,7 +26,7 @@ LEVEL: Final = 1
 ROWS_MOST: Final = 1000
 WAS_COMPLETE, WITNESSES, FAILING, LEFT = "was_complete_us", "witnesses", "failing", "left"
 _SPACE_ID: Final = SPACE.to_bytes(8, "big")
-_BACKUP, _PROGRESS, _RESTORED = b"b", b"p", b"r"
+BACKUP, PROGRESS, RESTORED = b"b", b"p", b"r"
 
 
 class Backup(NamedTuple):
@@ -63,11 +63,15 @@ class Secrets(NamedTuple):
     salt: bytes
 
 
+def sealed_about(backup_id: str) -> bytes:
+    return b"backup " + backup_id.encode()
+
+
 def seal(sealer: Sealer, backup_id: str, secrets: Secrets) -> bytes:
     """The field `sealed` of a backup."""
     keys = secrets.credentials
     fields = None if keys is None else (keys.access_key, keys.secret_key, keys.region, keys.ca)
-    return sealer.seal(msgpack.packb((fields, secrets.salt)), b"backup " + backup_id.encode())
+    return sealer.seal(msgpack.packb((fields, secrets.salt)), sealed_about(backup_id))
 
 
 def unseal(sealer: Sealer, backup: Backup) -> Secrets:
@@ -75,7 +79,7 @@ def unseal(sealer: Sealer, backup: Backup) -> Secrets:
 
 
 def open_secrets(sealer: Sealer, backup_id: str, sealed: bytes) -> Secrets:
-    fields, salt = msgpack.unpackb(sealer.open(sealed, b"backup " + backup_id.encode()))
+    fields, salt = msgpack.unpackb(sealer.open(sealed, sealed_about(backup_id)))
     return Secrets(None if fields is None else Credentials(*fields), salt)
 
 
@@ -151,7 +155,7 @@ class Restored(NamedTuple):
 
 def is_backup_row(row: bytes) -> bool:
     """Whether a row of the table SYSTEM holds a `Backup`."""
-    return row.startswith(_SPACE_ID, 3) and row.startswith(_BACKUP, PREFIX_BYTES)
+    return row.startswith(_SPACE_ID, 3) and row.startswith(BACKUP, PREFIX_BYTES)
 
 
 class BackupTable:
@@ -166,15 +170,15 @@ class BackupTable:
     def prefix(self) -> bytes:
         """How the row keys of all `Backup` records begin."""
         space = self._backups.space
-        return space.prefix(space.shard_of(_BACKUP)) + _BACKUP
+        return space.prefix(space.shard_of(BACKUP)) + BACKUP
 
     async def all(self, *, removed: bool = False) -> list[Backup]:
         """The backups, by name; with `removed` also those."""
-        return [one for one in await self._backups.all(_BACKUP, ROWS_MOST) if removed or not one.removed]
+        return [one for one in await self._backups.all(BACKUP, ROWS_MOST) if removed or not one.removed]
 
     async def get(self, name: str) -> Backup | None:
         """The row of this name, even if the backup was removed."""
-        return await self._backups.get(_BACKUP + name.encode())
+        return await self._backups.get(BACKUP + name.encode())
 
     async def find(self, name: str) -> Backup:
         backup = await self.get(name)
@@ -186,17 +190,17 @@ class BackupTable:
 
     async def change(self, name: str, change: Change[Backup]) -> Backup | None:
         """As `Table.change`. Call `Backups.wake` afterwards."""
-        return await self._backups.change(_BACKUP + name.encode(), change)
+        return await self._backups.change(BACKUP + name.encode(), change)
 
     async def progress(self, name: str) -> Progress:
-        return await self._progress.get(_PROGRESS + name.encode()) or Progress()
+        return await self._progress.get(PROGRESS + name.encode()) or Progress()
 
     async def change_progress(self, name: str, change: Callable[[Progress], Progress]) -> Progress:
-        found = await self._progress.change(_PROGRESS + name.encode(), lambda now: change(now or Progress()))
+        found = await self._progress.change(PROGRESS + name.encode(), lambda now: change(now or Progress()))
         return found or Progress()
 
     async def restored(self) -> Restored | None:
-        return await self._restored.get(_RESTORED)
+        return await self._restored.get(RESTORED)
 
     async def change_restored(self, change: Change[Restored]) -> Restored | None:
-        return await self._restored.change(_RESTORED, change)
+        return await self._restored.change(RESTORED, change)

@@ -115,6 +115,17 @@ class ClusterOperations:
         return send("POST", path, what, body, dict[str, Any], trace=having(path, body))
 
     @Operation
+    def rotate_cluster_key(self, *, plan: bool = False, start: str = "") -> Call[dict[str, Any]]:
+        """Put the first key of the peers' key files in use, and seal the stored secrets with it. While the answer has a
+        `next`, call it again with that as `start`. With `plan` the peers only read their files. Raises Conflict if these
+        have no new key, or differ."""
+        path, what = "/v1/cluster/key/rotate", "replace the cluster key"
+        body = {"plan": plan, "start": start}
+        return send(
+            "POST", path, what, body, dict[str, Any], Repeat.SAME_RESULT, silence_s=wire.RING_SILENCE_S
+        )
+
+    @Operation
     def rotate_master(self) -> Call[int]:
         """Encrypt the keys of all buckets with the newest master key. Older master keys are not needed after that.
         Returns the number of keys that were changed. Raises Conflict if a peer that answers lacks the newest master

@@ -9,6 +9,7 @@ import logging
 import os
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import chain
 from typing import Any
 
 from peer.base.system import exists
@@ -29,7 +30,7 @@ from peer.runtime import masterkeys
 from peer.runtime.cluster_file import known_cluster
 from peer.runtime.realenv import LoopEnv
 from peer.runtime.settings import PeerConfig
-from peer.storage.datadir import KEY_FILE, ROOT_FILE, USE_FILE, read_cluster_key
+from peer.storage.datadir import KEY_BYTES, KEY_FILE, ROOT_FILE, USE_FILE, read_cluster_keys
 from ring.changes import Arrival
 from ring.epoch import Epoch
 from ring.wishes import OFF
@@ -53,28 +54,28 @@ async def enter(
     """
     for config in new:
         masterkeys.check(config)
-    key = cluster_key(machine, new, held) or os.urandom(32)
+    keys = cluster_keys(machine, new, held) or [os.urandom(KEY_BYTES)]
     env = LoopEnv(asyncio.get_running_loop())
     before = _identities(new)
     async with contextlib.AsyncExitStack() as stack:
         disks = [stack.enter_context(contextlib.closing(Newcomer(env, config))) for config in new]
         stack.push_async_callback(env.close)
         for disk in disks:
-            disk.refuse_other(key)
+            disk.refuse_other(keys)
         await asyncio.gather(*(disk.keep_id() for disk in disks))
         masters = masterkeys.masters_of(new[0]).fingerprints
         accepted = next((disk.accepted for disk in disks if disk.accepted), None)
         epoch = next((disk.epoch for disk in disks if disk.epoch), None)
         if epoch is None and (machine.join or held):
             me = Candidate(
-                members=tuple(disk.member for disk in disks), terms=_terms(new[0], machine.code, key, masters),
+                members=tuple(disk.member for disk in disks), terms=_terms(new[0], machine.code, keys[-1], masters),
                 accepted=accepted, misfit=partial(misfit, new[0], machine.code),
                 entries=tuple(dict.fromkeys((*((one.advertised_host, one.peer_port) for one in held), *machine.join))),
                 may_found=may_found and not held, keep=partial(_accept, disks),
                 first_epoch=lambda members: first_epoch(new[0], machine.code, named_apart(members)),
                 ports_at=partial(_ports_at, machine),
             )  # fmt: skip
-            search = asyncio.ensure_future(_search(env, machine, me, key, disks, held, say, doubt))
+            search = asyncio.ensure_future(_search(env, machine, me, keys, disks, held, say, doubt))
             while not search.done() and _identities(new) == before:
                 await asyncio.wait([search], timeout=WATCH_S)
             if _identities(new) != before:
@@ -82,7 +83,7 @@ async def enter(
             epoch = search.result()
         elif epoch is None:
             epoch = _alone(disks, machine.code, may_found)
-        await _install(disks, key, epoch, encrypts=bool(masters))
+        await _install(disks, keys, epoch, encrypts=bool(masters))
 
 
 def _identities(new: Sequence[PeerConfig]) -> list[tuple[int, int, bool]]:
@@ -95,15 +96,19 @@ def _identities(new: Sequence[PeerConfig]) -> list[tuple[int, int, bool]]:
         return []
 
 
-def cluster_key(
+def cluster_keys(
     machine: MachineConfig, new: Sequence[PeerConfig], held: Sequence[PeerConfig]
-) -> bytes | None:
-    """The key of the members, or of `--cluster-key-file`, or in a new directory. Raises StartupError if there is none,
+) -> list[bytes]:
+    """The keys of the members, or of `--cluster-key-file`, or in a new directory. Raises StartupError if there is none,
     unless the machine founds alone. Only reads."""
     file = new[0].cluster_key_file
-    for path in (*(one.data / KEY_FILE for one in held), file, *(one.data / KEY_FILE for one in new)):
-        if path is not None and (key := read_cluster_key(path)) is not None:
-            return key
+    # Of all members, as one may have missed a replacement. The longest file has a new key in its right place.
+    files = sorted((read_cluster_keys(one.data / KEY_FILE) for one in held), key=len, reverse=True)
+    if keys := list(dict.fromkeys(chain(*files))):
+        return keys
+    for path in (file, *(one.data / KEY_FILE for one in new)):
+        if path is not None and (keys := read_cluster_keys(path)):
+            return keys
         if path is not None and path == file:
             raise StartupError(
                 f"{file} does not exist; copy DIR/{KEY_FILE} of a running machine there. For a new cluster, make one"
@@ -114,7 +119,7 @@ def cluster_key(
             f"--join needs the cluster's key: give --cluster-key-file FILE with a copy of DIR/{KEY_FILE} of a running"
             " machine. For a new cluster, make one with `openssl rand -hex 32`, and give it to all machines"
         )
-    return None
+    return []
 
 
 def _terms(config: PeerConfig, code: str, key: bytes, masters: Sequence[bytes]) -> dict[str, str]:
@@ -155,7 +160,7 @@ async def _accept(disks: Sequence[Newcomer], epoch: Epoch) -> None:
 
 
 async def _search(
-    env: LoopEnv, machine: MachineConfig, me: Candidate, key: bytes, disks: Sequence[Newcomer],
+    env: LoopEnv, machine: MachineConfig, me: Candidate, keys: Sequence[bytes], disks: Sequence[Newcomer],
     held: Sequence[PeerConfig], say: Callable[[str], None], doubt: str,
 ) -> Epoch:  # fmt: skip
     """An epoch that has some of the disks as members."""
@@ -170,8 +175,8 @@ async def _search(
             return founding.on_message(record, reply)
         return reply((messages.FAILED, "ServiceUnavailable", "this machine has not entered a cluster yet"))
 
-    peers = Peers(lambda: hello, key, answer, lambda _: None)
-    listener = Listener(lambda: hello, key, {"calls": peers})
+    peers = Peers(lambda: hello, lambda: keys, answer, lambda _: None)
+    listener = Listener(lambda: hello, lambda: keys, {"calls": peers})
     if not (held or me.may_found) and machine.state is not None and exists(note := machine.state / NOTE_FILE):
         log.warning(
             "the directories are empty, but %s says that this machine has served a cluster, so it only joins; if its"
@@ -201,12 +206,12 @@ def _ports_at(machine: MachineConfig, entry: Entry) -> int:
     return max(len(machine.paths), PORTS_ASKED if entry[1] == FIRST_PEER_PORT else 0)
 
 
-async def _install(disks: Sequence[Newcomer], key: bytes, epoch: Epoch, *, encrypts: bool) -> None:
+async def _install(disks: Sequence[Newcomer], keys: Sequence[bytes], epoch: Epoch, *, encrypts: bool) -> None:
     """Install the epoch on the disks that are its members."""
     members = [disk for disk in disks if epoch.member(disk.member.id) or disk.epoch is not None]
     founded = epoch.order == (0, 1)
     for disk in members:
-        await disk.install(key, disk.epoch or epoch, encrypts=encrypts and founded)
+        await disk.install(keys, disk.epoch or epoch, encrypts=encrypts and founded)
     log.info(
         "%s cluster %s with %s; the root key is in %s", "founded" if founded else "joined", epoch.cluster_id,
         ", ".join(str(disk.config.data) for disk in members), members[0].config.data / ROOT_FILE,

@@ -19,9 +19,10 @@ from peer.machine.mounts import Place, Stamp, is_alone, place_of
 from peer.machine.roster import Claim, Record, read_record
 from peer.machine.settings import MachineConfig
 from peer.runtime.cluster_file import Known, known_cluster
+from peer.runtime.identity_files import BOTH_KEYS
 from peer.runtime.settings import damaged_message, remembered
 from peer.storage import datadir
-from peer.storage.datadir import DataDir, read_cluster_key, read_json
+from peer.storage.datadir import DataDir, read_cluster_keys, read_json
 
 _UNKNOWN = Known("", ())
 _DISK_ERRNOS = (errno.EIO, errno.ENXIO, errno.ENODEV, errno.EUCLEAN, errno.EBADMSG)
@@ -46,7 +47,7 @@ class Seen:
     member: str = ""
     options: Mapping[str, Any] = field(default_factory=dict)
     known: Known = _UNKNOWN
-    key_digest: bytes = b""
+    key_digests: frozenset[bytes] = frozenset()
     marked: bool = False
     """DIR/failed says that its peer has met an I/O error since the disk was mounted."""
     lost_rows: str = ""
@@ -144,25 +145,25 @@ def _with_member(seen: Seen, path: Path) -> Seen:
     rows = path / "rows"
     return replace(
         seen, member=member, options=options, known=replace(known, book=None),
-        key_digest=_digest(path / datadir.KEY_FILE), marked=_is_marked(seen, path),
+        key_digests=_digests(path / datadir.KEY_FILE), marked=_is_marked(seen, path),
         lost_rows=os.readlink(rows) if rows.is_symlink() and not exists(rows) else "",
         rows=place_of(rows) if rows.is_symlink() else None,
     )  # fmt: skip
 
 
-def _digest(key_file: Path) -> bytes:
-    key = read_cluster_key(key_file)
-    return hashlib.sha256(key).digest() if key else b""
+def _digests(key_file: Path) -> frozenset[bytes]:
+    return frozenset(hashlib.sha256(key).digest() for key in read_cluster_keys(key_file))
 
 
 def _other_key(seen: Seen, path: Path, machine: MachineConfig) -> str:
     file = machine.given.get("cluster_key_file")
     try:
-        given = _digest(file) if file else b""
+        given = _digests(file) if file else frozenset()
     except StartupError as error:
         return str(error)
-    if given and seen.key_digest and given != seen.key_digest:
-        return f"{path} belongs to another cluster than the key in {file}; leave it out, or give its cluster's key"
+    if given and seen.key_digests and given.isdisjoint(seen.key_digests):
+        remedy = f"leave it out, or give its cluster's key. {BOTH_KEYS}"
+        return f"{path} belongs to another cluster than the key in {file}; {remedy}"
     return ""
 
 

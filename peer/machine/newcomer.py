@@ -45,9 +45,9 @@ class Newcomer:
         self.member = member_of(config, me, self.directory.total_bytes)
         self.accepted = Epoch.decode(accepted) if accepted else None
 
-    def refuse_other(self, key: bytes) -> None:
+    def refuse_other(self, keys: Sequence[bytes]) -> None:
         """Raise StartupError if the directory has a ring, but not this cluster key, as when peer.json was removed."""
-        if self.epoch is not None and self.directory.cluster_key() != key:
+        if self.epoch is not None and set(keys).isdisjoint(self.directory.cluster_keys()):
             raise StartupError(
                 f"{self.config.data} has been in cluster {self.epoch.cluster_id}, and its {KEY_FILE} is missing or is not"
                 " this machine's; copy the file from a peer of that cluster, or leave the directory out"
@@ -62,7 +62,7 @@ class Newcomer:
         await self._commit([meta.write(ACCEPTED_KEY, epoch.encode())])
         self.accepted = epoch
 
-    async def install(self, key: bytes, epoch: Epoch, *, encrypts: bool) -> None:
+    async def install(self, keys: Sequence[bytes], epoch: Epoch, *, encrypts: bool) -> None:
         """Make this the directory of a member of `epoch`. With `encrypts`, its peer first turns on encryption for new
         buckets."""
         if error := incompatibility(None, epoch):
@@ -70,7 +70,7 @@ class Newcomer:
         writes = [meta.write(MERGED_KEY, epoch.generation.to_bytes(8, "big")), meta.remove(ACCEPTED_KEY)]
         writes += [meta.write(FOUNDER_KEY, b"")] if encrypts else []
         try:
-            self.directory.write_cluster_key(key)
+            self.directory.write_cluster_keys(keys)
             if self.epoch is None:
                 await durable(self._env, partial(store, self._rows, epoch, writes))
             cluster_file.note_cluster(self.directory, self.member.id, epoch)

@@ -404,7 +404,7 @@ def _check(plan: Plan) -> None:
         masterkeys.check(peer)
         preflight.try_ports(peer, for_clients=False)
     if new and not _peers_of(plan, "member"):
-        entering.cluster_key(plan.machine, new, ())
+        entering.cluster_keys(plan.machine, new, ())
         if plan.may_found and not plan.machine.join and (why := misfit(new[0], plan.machine.code, len(new))):
             raise Invalid(why, code="InvalidArgument")
 

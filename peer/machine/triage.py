@@ -261,8 +261,11 @@ def _unsure(path: Path, doubt: str) -> str:
 
 
 def _of_two_clusters(one: Seen, other: Seen) -> bool:
-    pairs = ((one.known.cluster_id, other.known.cluster_id), (one.key_digest, other.key_digest))
-    return any(mine and theirs and mine != theirs for mine, theirs in pairs)
+    if (
+        one.known.cluster_id and other.known.cluster_id
+    ):  # one of them may have missed a replacement of the key
+        return one.known.cluster_id != other.known.cluster_id
+    return bool(one.key_digests and other.key_digests) and one.key_digests.isdisjoint(other.key_digests)
 
 
 def _is_unchanged(now: Seen, then: Seen) -> bool:

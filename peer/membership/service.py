@@ -148,6 +148,10 @@ class Membership:
         """Make a gossip state machine for `me` that knows no other member, and whose clock starts now."""
         return Swim(me, self._cluster_id, self._config, self._rng, time.monotonic())
 
+    def use_keys(self, keys: Sequence[bytes]) -> None:
+        """Replace `Transport.keys`."""
+        self._datagrams.keyring.replace(keys)
+
     # Life
 
     async def start(self) -> None:

@@ -157,7 +157,7 @@ class Flow:
 
     def _open(self, text: str, browser: str) -> State:
         try:
-            packed = self._accounts.sealer.open(
+            packed = self._accounts.sealer.open_token(
                 base64.urlsafe_b64decode(f"{text}=="), _ABOUT + browser.encode()
             )
         except (ValueError, Corrupt):

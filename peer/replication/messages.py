@@ -21,7 +21,7 @@ from ring.members import Member
 PREPARE, ACCEPT, READ, BALLOT, SCAN, SEEK = 1, 2, 3, 4, 5, 6
 EPOCH_PREPARE, EPOCH_ACCEPT, EPOCH_RELEASE, EPOCH_DECIDED, EPOCH_GET, JOIN = 10, 11, 12, 13, 14, 15
 MERGED, FOUNDING = 16, 17
-BOOTS = 20
+BOOTS, KEYS = 20, 21
 ADD_REF, STORE_CHUNK, ADD_REFS = 30, 31, 32
 ADD_FRAGMENT_REFS, LOCATE, CODED = 33, 34, 35
 INFO, WORKERS, LOG, HOLDS, HISTORY, METRICS = 40, 41, 42, 43, 44, 45
@@ -474,6 +474,12 @@ class Info(NamedTuple):
     tag: f.Tag
 
 
+class Keys(NamedTuple):
+    """Reply: OK, the fields of `peer.clusterkey.rotation.Report`. The replier reads its key files first."""
+
+    tag: f.Tag
+
+
 class Clock(NamedTuple):
     """Reply: OK, the replier's own clock, the time that it trusts | None; `starting`: the sender has heard no clock yet"""
 
@@ -569,7 +575,7 @@ RECORDS: Mapping[int, type[Message]] = {
     COPY_LEAVES: CopyLeaves, COPY_LIST: CopyList, COPY_FETCH: CopyFetch, HINTS: Hints, HINTED: Hinted,
     HINT_KEEP: HintKeep, REPAIR: Repair, PURGE_PROMISE: PurgePromise, PURGE: Purge, FLOORS: Floors,
     NAMED: Named, ATTEMPTS: Attempts, DROP: Drop, REFERENCES: References, HELD: Held, USAGE: Usage, HISTORY: History,
-    METRICS: Metrics, CLOCK: Clock, AUDIT: Audit,
+    METRICS: Metrics, CLOCK: Clock, AUDIT: Audit, KEYS: Keys,
     BACKUP_PULL: BackupPull, BACKUP_SYNC: BackupSync, BACKUP_WAKE: BackupWake, BACKUP_SET: BackupSet,
     FOUNDING: Founding, ADD_FRAGMENT_REFS: AddFragmentRefs, LOCATE: Locate, CODED: Coded,
 }  # fmt: skip
@@ -577,7 +583,7 @@ RECORDS: Mapping[int, type[Message]] = {
 
 GROW = {
     EPOCH_RELEASE, EPOCH_DECIDED, EPOCH_GET, MERGED, INFO, HOLDS, COPY_FETCH, HINT_KEEP, PURGE, FLOORS, NAMED, ATTEMPTS,
-    DROP, REFERENCES, HELD, USAGE, HISTORY, FOUNDING, METRICS, LOCATE, CODED, CLOCK, AUDIT,
+    DROP, REFERENCES, HELD, USAGE, HISTORY, FOUNDING, METRICS, LOCATE, CODED, CLOCK, AUDIT, KEYS,
     BACKUP_PULL, BACKUP_SYNC, BACKUP_WAKE,
 }  # fmt: skip
 """Operations to which a later version may add fields: unknown ones at the end are ignored. Other operations are refused

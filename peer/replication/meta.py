@@ -45,6 +45,7 @@ _WHAT = {
     b"adopting": "whether its segments are being read for chunks",
     b"segments/newest": "the highest id of a segment",
     b"clock": "the time that it trusts",
+    b"cluster key": "which cluster key is in use",
     b"index": "whether its index of keys is complete",
     b"scrub": "how far everything was checked",
     b"scrub/ended": "when everything was last checked",

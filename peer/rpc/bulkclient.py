@@ -34,7 +34,7 @@ from peer.base.requestid import CURRENT
 from peer.errors import AtollError, ProtocolError, Unavailable
 from peer.rpc import frames
 from peer.rpc.bulksocket import FRAGMENT_KINDS, LEND, LONGEST_S, BulkSocket, limit_io
-from peer.rpc.hello import Hello, dial
+from peer.rpc.hello import Hello, Keys, dial
 from peer.rpc.resolver import resolve_blocking
 from peer.rpc.sockets import hung_up, run_steps_blocking, tune, unreachable
 from peer.rpc.stats import Stats
@@ -141,18 +141,18 @@ class BulkClient:
     a member's peer port, or None if it is not known."""
 
     def __init__(
-        self, hello: Callable[[], Hello], key: bytes, address_of: Callable[[str], tuple[str, int] | None], *,
+        self, hello: Callable[[], Hello], keys: Keys, address_of: Callable[[str], tuple[str, int] | None], *,
         threads: int = THREADS, per_member: int = PER_MEMBER, chunk_bytes: int = DEFAULT_CHUNK_BYTES,
         stats: Stats | None = None,
     ) -> None:  # fmt: skip
-        """`hello()` returns this peer's hello, and `key` is the cluster key. Threads and connections are made on demand."""
+        """`hello()` returns this peer's hello. Threads and connections are made on demand."""
         self.stats = stats or Stats()
         self.seals = BufferPool(SEALS, name="seal", chunk_bytes=chunk_bytes)
         self._opened = BufferPool(OPENED, name="opened", chunk_bytes=chunk_bytes)
         self.fragments = BufferPool(FRAGMENT_THREADS, name="sealed fragment", chunk_bytes=chunk_bytes)
         """One for each thread, so that a peer that hangs keeps none from the others."""
         self._hello = hello
-        self._key = key
+        self._keys = keys
         self._address_of = address_of
         self._most_threads = threads
         self._per_member = per_member
@@ -242,7 +242,7 @@ class BulkClient:
         route.waiting -= 1
         while route.idle and job.connection is None:
             connection = route.idle.pop()
-            if connection.stale():
+            if connection.key != self._keys()[0] or connection.stale():
                 connection.close()
             else:
                 job.connection = connection
@@ -454,7 +454,7 @@ class BulkClient:
         try:
             sock = self._connect(job, address)
             tune(sock)
-            steps = dial(self._key, self._hello(), "bulk", job.route.id, where)
+            steps = dial(self._keys()[0], self._hello(), "bulk", job.route.id, where)
             return BulkSocket(sock, run_steps_blocking(sock, steps))
         except BaseException as e:
             with self._lock:

@@ -11,7 +11,7 @@ import asyncio
 import logging
 import socket
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final
 
@@ -173,6 +173,13 @@ class BulkServer:
             caught(f"a bulk request from peer {sender} failed", e)
             error = Unavailable("the peer failed while handling the transfer")
             return (False, frames.describe(error)), None
+
+    def keep_only(self, keys: Sequence[bytes]) -> None:
+        """End the connections that were opened with any other cluster key."""
+        with self._lock:
+            others = [connection for connection in self._open if connection.key not in keys]
+        for connection in others:
+            connection.shut()
 
     async def close(self) -> None:
         """End every connection, refuse further ones, and wait up to JOIN_S for each thread. Idempotent."""

@@ -68,6 +68,7 @@ class BulkSocket:
         "_session",
         "_sock",
         "_whole_s",
+        "key",
         "peer_id",
         "received",
         "request_id",
@@ -83,6 +84,7 @@ class BulkSocket:
         self._limit_s = self._whole_s = 0.0
         self._is_plain = False  # the payload that comes next
         self._lock = threading.Lock()
+        self.key = session.key
         self.peer_id = session.theirs.member_id
         self.where = session.where
         self.request_id = ""  # the client's request for which the last received transfer was made

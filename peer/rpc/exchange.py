@@ -15,7 +15,7 @@ from peer.base.addresses import address_text
 from peer.base.failures import caught
 from peer.errors import AtollError, Invalid, ProtocolError, Refused, Unavailable
 from peer.rpc import frames
-from peer.rpc.hello import Hello, Session
+from peer.rpc.hello import Hello, Keys, Session
 from peer.rpc.noise import TAG_BYTES
 from peer.rpc.sockets import connect, receive_exactly, unreachable
 from peer.rpc.stats import Stats
@@ -33,15 +33,15 @@ class Exchange:
     def __init__(
         self,
         hello: Callable[[], Hello],
-        key: bytes,
+        keys: Keys,
         handler: Callable[[bytes], Awaitable[bytes]],
         *,
         stats: Stats | None = None,
     ) -> None:
-        """`hello()` returns this peer's hello, and `key` is the cluster key."""
+        """`hello()` returns this peer's hello."""
         self.stats = stats or Stats()
         self._hello = hello
-        self._key = key
+        self._keys = keys
         self._handler = handler
         self._serving: set[asyncio.Task[None]] = set()
         self._closing = False
@@ -56,7 +56,12 @@ class Exchange:
         try:
             async with asyncio.timeout(deadline_s):
                 sock, session = await connect(
-                    address, key=self._key, hello=self._hello, kind="gossip", wanted="", timeout_s=deadline_s
+                    address,
+                    keys=self._keys(),
+                    hello=self._hello,
+                    kind="gossip",
+                    wanted="",
+                    timeout_s=deadline_s,
                 )
                 with sock:
                     await _write(sock, session, payload)

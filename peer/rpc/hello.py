@@ -15,8 +15,9 @@ message 1 can be replayed.
 from __future__ import annotations
 
 import string
-from collections.abc import Callable, Generator
-from dataclasses import dataclass
+from collections.abc import Callable, Generator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 import msgpack
@@ -32,7 +33,7 @@ KINDS: Final = ("calls", "bulk", "gossip")
 MEMBER_ID_DIGITS: Final = 16
 RING_NUMBER_BYTES: Final = 8
 RING_BYTES: Final = 12
-WIRE_LEVEL: Final = 8
+WIRE_LEVEL: Final = 9
 """The highest level of the peer port's protocol that this version reads. From level REQUEST_IDS on, requests may carry
 the id of a client's request. From 3 on, a peer can be in a ring of the format level one lower, and reads all messages of
 that level. A peer sends only what the receiver's level includes, and refuses peers below `Hello.least_level`."""
@@ -40,6 +41,8 @@ REQUEST_IDS: Final = 2
 OUTDATED: Final = "OldVersion"
 
 Steps = Generator[bytes | int, bytes, "Session"]
+Keys = Callable[[], Sequence[bytes]]
+"""Returns the cluster keys that a process accepts now, in the order in which it dials with them. Any thread may call it."""
 _HEX: Final = frozenset(string.hexdigits.lower())
 
 
@@ -73,6 +76,7 @@ class Session:
     send: Cipher
     receive: Cipher
     where: str  # the other side's address, for messages
+    key: bytes = field(repr=False)  # the cluster key that both sides have proved
 
     @property
     def takes_request_ids(self) -> bool:
@@ -118,11 +122,11 @@ def dial(key: bytes, mine: Hello, kind: str, wanted: str, where: str) -> Steps:
     theirs = _parse(fields[1:])
     if refused := refusal_of(mine, theirs, wanted):
         raise Refused(f"we refuse the peer at {where}: {refused}", code=refused.code)
-    return Session(kind, mine, theirs, True, send, receive, where)
+    return Session(kind, mine, theirs, True, send, receive, where, key)
 
 
 def answer(
-    key: bytes,
+    keys: Sequence[bytes],
     hello: Callable[[], Hello],
     refuse: Callable[[str, Hello], AtollError | None],
     where: str,
@@ -132,13 +136,15 @@ def answer(
 
     Raises WrongKeyError, ProtocolError, or the reason for a refusal. A refusal is sent to the dialler first.
     """
-    handshake = Handshake(initiator=False, key=key, prologue=PROLOGUE)
     first = yield from _read(_length((yield 2), where, FIRST_MESSAGE_BYTES))
-    try:
-        handshake.read_first(first)
-    except SealError:
+    for key in keys:
+        handshake = Handshake(initiator=False, key=key, prologue=PROLOGUE)
+        with suppress(SealError):
+            handshake.read_first(first)
+            break
+    else:
         yield _framed(b"")
-        raise WrongKeyError(f"{where} does not hold our cluster key") from None
+        raise WrongKeyError(f"{where} does not hold our cluster key")
     yield _framed(handshake.write_second())
     send, receive = handshake.split()
     sealed = yield from _read(_length((yield 2), where, MAX_HELLO_BYTES))
@@ -154,7 +160,7 @@ def answer(
         yield _framed(send.seal(_pack((False, frames.describe(refused)))))
         raise refused
     yield _framed(send.seal(_pack((True, *mine.packed()))))
-    return Session(kind, mine, theirs, False, send, receive, where)
+    return Session(kind, mine, theirs, False, send, receive, where, key)
 
 
 def refusal_of(dialler: Hello, listener: Hello, wanted: str) -> Refused | None:

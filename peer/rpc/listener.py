@@ -19,7 +19,7 @@ from peer.base.accepting import accept
 from peer.base.addresses import address_text
 from peer.errors import AtollError, Refused, StartupError
 from peer.jobs.loops import supervised
-from peer.rpc.hello import Hello, Session, WrongKeyError, answer
+from peer.rpc.hello import Hello, Keys, Session, WrongKeyError, answer
 from peer.rpc.sockets import run_steps, tune
 from peer.rpc.stats import Stats
 
@@ -49,15 +49,15 @@ class Listener:
     def __init__(
         self,
         hello: Callable[[], Hello],
-        key: bytes,
+        keys: Keys,
         services: Mapping[str, Service],
         *,
         stats: Stats | None = None,
     ) -> None:
-        """`hello()` returns this peer's hello, and `key` is the cluster key. The port is not opened before `start`."""
+        """`hello()` returns this peer's hello. The port is not opened before `start`."""
         self.stats = stats or Stats()
         self._hello = hello
-        self._key = key
+        self._keys = keys
         self._services = services
         self._socket: socket.socket | None = None
         self._accepting: asyncio.Task[None] | None = None
@@ -128,7 +128,8 @@ class Listener:
         try:
             async with asyncio.timeout(STRANGER_TIMEOUT_S):
                 tune(sock)
-                return await run_steps(sock, answer(self._key, self._hello, self._refusal_of, where))
+                session = await run_steps(sock, answer(self._keys(), self._hello, self._refusal_of, where))
+                return session if session.key in self._keys() else None  # it may have been replaced meanwhile
         except TimeoutError:
             self.stats.strangers_timed_out += 1
         except WrongKeyError as e:

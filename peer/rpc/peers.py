@@ -15,7 +15,7 @@ import contextvars
 import random
 import socket
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from peer.base.backoff import Backoff
@@ -23,7 +23,7 @@ from peer.base.failures import caught
 from peer.base.requestid import CURRENT
 from peer.errors import AtollError, ProtocolError, Refused, Unavailable
 from peer.rpc.frames import again
-from peer.rpc.hello import OUTDATED, Hello, Session, outdated
+from peer.rpc.hello import OUTDATED, Hello, Keys, Session, outdated
 from peer.rpc.link import Done, Handle, Link, Message, Waiter, fail, finish
 from peer.rpc.sockets import NotListening, connect
 from peer.rpc.stats import Stats
@@ -61,19 +61,19 @@ class Peers:
     def __init__(
         self,
         hello: Callable[[], Hello],
-        key: bytes,
+        keys: Keys,
         handle: Handle,
         address_of: Callable[[str], tuple[str, int] | None],
         *,
         stats: Stats | None = None,
         jitter: Callable[[], float] = random.random,
     ) -> None:
-        """`hello()` returns this peer's hello, and `key` is the cluster key. `jitter()`, from 0 to 1, varies the
+        """`hello()` returns this peer's hello. `jitter()`, from 0 to 1, varies the
         back-off."""
         self.handle = handle
         self.stats = stats or Stats()
         self._hello = hello
-        self._key = key
+        self._keys = keys
         self._address_of = address_of
         self._jitter = jitter
         self._loop = asyncio.get_running_loop()
@@ -203,7 +203,12 @@ class Peers:
         self.stats.dials += 1
         try:
             sock, session = await connect(
-                address, key=self._key, hello=self._hello, kind="calls", wanted=wanted, timeout_s=timeout_s
+                address,
+                keys=self._keys(),
+                hello=self._hello,
+                kind="calls",
+                wanted=wanted,
+                timeout_s=timeout_s,
             )
             return await self._adopt(sock, session, address)
         except AtollError:
@@ -238,10 +243,23 @@ class Peers:
         return link
 
     def part_with_outdated(self) -> None:
-        """Cut the links with peers below this peer's `Hello.least_level`. Call it when that level has risen."""
+        """Cut the links with peers below this peer's `Hello.least_level`, and those whose key is no longer accepted. Call
+        it when either has changed."""
         least_level = self._hello().least_level
         for link in [link for link in self._links if link.session.theirs.wire_level < least_level]:
             link.abort(outdated(f"peer {link.peer_id or link.session.where}"))
+        keys = self._keys()
+        for link in [link for link in self._links if link.session.key not in keys]:
+            link.abort(
+                Unavailable(f"the cluster key of the connection with {link.session.where} was replaced")
+            )
+
+    def retire_links(self, keys: Sequence[bytes]) -> None:
+        """Let the calls end that are under way on links with these keys, and dial anew for further ones."""
+        for route in self._routes.values():
+            for link in [link for link in route.links if link.session.key in keys]:
+                link.retire()
+            self._choose(route)
 
     @staticmethod
     def _is_anonymous(link: Link) -> bool:

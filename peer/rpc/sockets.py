@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from peer.base import system
 from peer.base.addresses import address_text
-from peer.errors import AtollError, ProtocolError, Unavailable
+from peer.errors import AtollError, ProtocolError, Refused, Unavailable
 from peer.rpc.hello import Hello, Session, Steps, dial
 from peer.rpc.resolver import resolve
 
@@ -112,27 +112,37 @@ def run_steps_blocking(sock: socket.socket, steps: Steps) -> Session:
 async def connect(
     address: tuple[str, int],
     *,
-    key: bytes,
+    keys: Sequence[bytes],
     hello: Callable[[], Hello],
     kind: str,
     wanted: str,
     timeout_s: float,
 ) -> tuple[socket.socket, Session]:
     """Dial `address`, and open a connection of `kind` (`hello.KINDS`) to the member `wanted`, or to any if it is "".
-    The caller must close the socket. Names are resolved at each call.
+    The caller must close the socket. Names are resolved at each call. If a key is refused, the next of `keys` is tried.
 
     Raises Refused, ProtocolError or Unavailable. `timeout_s` covers look-up, connection and handshake.
     """
     where = address_text(*address)
+
+    async def open_with(key: bytes) -> tuple[socket.socket, Session]:
+        sock = await _connect(address, where)
+        try:
+            tune(sock)
+            return sock, await run_steps(sock, dial(key, hello(), kind, wanted, where))
+        except BaseException:
+            sock.close()
+            raise
+
     try:
         async with asyncio.timeout(timeout_s):
-            sock = await _connect(address, where)
-            try:
-                tune(sock)
-                return sock, await run_steps(sock, dial(key, hello(), kind, wanted, where))
-            except BaseException:
-                sock.close()
-                raise
+            for key in keys[:-1]:
+                try:
+                    return await open_with(key)
+                except Refused as e:
+                    if e.code != "WrongKey":
+                        raise
+            return await open_with(keys[-1])
     except AtollError:
         raise
     except TimeoutError:

@@ -10,7 +10,6 @@ from functools import partial
 from peer import __version__
 from peer.access.notice import Widened
 from peer.accounts.quotas.usage import lacks_of
-from peer.accounts.sealing import Sealer
 from peer.accounts.service import AccountOptions, Accounts
 from peer.accounts.signin.passwords import Argon2
 from peer.accounts.sweep import Sweep, rules
@@ -22,6 +21,8 @@ from peer.backup.setup import Setup
 from peer.base import erasure, logs
 from peer.base.buffers import BufferPool
 from peer.base.machine import API, S3, Fitness, Shared
+from peer.clusterkey.held import NOTE, ClusterKeys
+from peer.clusterkey.rotation import Rotation
 from peer.console.lab import Lab
 from peer.errors import AtollError, Unavailable
 from peer.http.accounting import AllPorts, Requests
@@ -59,7 +60,7 @@ from peer.runtime.changes import Changes
 from peer.runtime.cluster_file import address_book
 from peer.runtime.dispatch import answer
 from peer.runtime.faults import dev_socket
-from peer.runtime.identity_files import cluster_key
+from peer.runtime.identity_files import cluster_keys
 from peer.runtime.mail import carrier_of, hook_of
 from peer.runtime.masterkeys import masters_of
 from peer.runtime.network import Network
@@ -85,6 +86,7 @@ from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.datadir import DataDir
 from peer.storage.segments import Limits
 from peer.storage.sqlite import SqliteRows
+from ring.epoch import Epoch
 
 CLIENT_BUFFERS, REPLICA_BUFFERS, SERVE_BUFFERS = 24, 12, 4
 
@@ -108,7 +110,7 @@ class Assembly:
         """`end(why)` is called on the loop when the peer has to end by itself. `damaged(why)` is called when the
         metadata database turns out to be damaged, in any thread and perhaps repeatedly.
 
-        May write DIR/cluster.key (`cluster_key`). Raises Corrupt, Forgot, Full or StartupError if the directory or an
+        May write DIR/cluster.key (`cluster_keys`). Raises Corrupt, Forgot, Full or StartupError if the directory or an
         option cannot be used; then nothing is left open.
         """
         self._config = config
@@ -117,7 +119,7 @@ class Assembly:
         self._end = end
         self._shared = shared
         self.running = Running()
-        self.key = cluster_key(config, directory)
+        cluster_keys(config, directory)
         self.env = LoopEnv(loop)
         self.changes = Changes(directory)
         self.vitals = Vitals(directory.rows_path, directory.segments_path, self.changes)
@@ -127,6 +129,9 @@ class Assembly:
         try:
             self.me = self._member_id()
             logs.PEER.name, logs.PEER.id = config.name or self.me[:8], self.me
+            self.cluster_keys = ClusterKeys(
+                loop, directory, config.cluster_key_file, meta.load(self.rows, NOTE)
+            )
             self._storage()
             self._replication()
             self._peer_port()
@@ -162,9 +167,10 @@ class Assembly:
         self.book.seeds = config.join or self.book.seeds
         self.network = Network(self.book, self.running)
         hints = Hints(self.env, self.rows, config.capacity_bytes or self._directory.total_bytes)
-        listeners = Listeners(self.changes.epoch, self._end, hints.missed, self.changes.level)
+        listeners = Listeners(self._on_epoch, self._end, hints.missed, self.changes.level)
         self.replica = Replica(self.env, self.network, self.rows, self.me, listeners)
         epochs = self.replica.epochs
+        self.cluster_keys.follow(epochs.current)
         self.files.may_sum = lambda: epochs.current is not None and epochs.current.format_level >= SEEKS_LEVEL
         self.replica.throttle.disk_waits = lambda: (
             self.vitals.rows.waited_for or self.vitals.segments.waited_for
@@ -172,7 +178,9 @@ class Assembly:
         self.timekeeper = Timekeeper(self.replica, self.rows)
         self.stats = Stats()
         hello, address_of = self.network.hello, self.network.address_of
-        self.peers = Peers(hello, self.key, partial(answer, self.replica), address_of, stats=self.stats)
+        self.peers = Peers(
+            hello, self.cluster_keys.accepted, partial(answer, self.replica), address_of, stats=self.stats
+        )
         self.network.connect(self.replica, self.peers)
         self.replica.serve(messages.Join, self._on_join, votes=False)
         epoch = self.replica.epochs.current
@@ -184,7 +192,9 @@ class Assembly:
         self.client_pool = BufferPool(CLIENT_BUFFERS, name="client", chunk_bytes=size)
         self.replica_pool = BufferPool(REPLICA_BUFFERS, name="replica", chunk_bytes=size)
         self.serve_pool = BufferPool(SERVE_BUFFERS, name="serve", chunk_bytes=size)
-        self.bulk = BulkClient(hello, self.key, address_of, chunk_bytes=size, stats=self.stats)
+        self.bulk = BulkClient(
+            hello, self.cluster_keys.accepted, address_of, chunk_bytes=size, stats=self.stats
+        )
         self.store = ChunkStore(self.env, self.rows, self.disk, self.replica, self.replica_pool, hints)
         siblings = tuple if self._shared is None else self._shared.board.members
         self.chunks = Chunks(
@@ -211,6 +221,12 @@ class Assembly:
             self.replica, self.chunks, storage, NAMING, self.network.is_known_alive, self._end, options
         )
 
+    def _on_epoch(self, epoch: Epoch) -> None:
+        self.cluster_keys.follow(epoch)
+        self.changes.epoch(epoch)
+        if error := self.cluster_keys.missing():
+            self._end(error)
+
     def _on_join(self, message: messages.Join, reply: Reply) -> None:
         """Answer a JOIN message in a task, because an admission takes several calls to other peers. Raises Unavailable
         if this peer is in no ring yet."""
@@ -227,13 +243,15 @@ class Assembly:
         """Build the listener for other peers, and its services. It does not listen yet."""
         service = BulkService(self._loop, self.replica, self.store, self.files, self.serve_pool)
         self.bulk_server = BulkServer(service.handle, self.replica_pool, stats=self.stats, lend=service.lend)
-        self.exchange = Exchange(self.network.hello, self.key, self.network.on_exchange, stats=self.stats)
+        self.exchange = Exchange(
+            self.network.hello, self.cluster_keys.accepted, self.network.on_exchange, stats=self.stats
+        )
         services: dict[str, Service] = {
             "calls": self.peers,
             "bulk": self.bulk_server,
             "gossip": self.exchange,
         }
-        self.listener = Listener(self.network.hello, self.key, services, stats=self.stats)
+        self.listener = Listener(self.network.hello, self.cluster_keys.accepted, services, stats=self.stats)
 
     def _status(self) -> None:
         """Build the parts that report on this peer and the cluster, and connect `changes`."""
@@ -305,7 +323,7 @@ class Assembly:
             public_url=config.links_url,
         )
         self.accounts = Accounts(
-            self.replica, Sealer(self.key), self.hasher, options, carrier=carrier_of(config, self.journal),
+            self.replica, self.cluster_keys.sealer, self.hasher, options, carrier=carrier_of(config, self.journal),
             hook=hook_of(config), lacks=partial(lacks_of, self.healing),
         )  # fmt: skip
         if sources.board is not None:
@@ -348,6 +366,7 @@ class Assembly:
             endpoints=Endpoints(self.env, self.cluster),
             workers=self.workers,
             ring=RingAdmin(self.replica, self.cluster),
+            rotation=Rotation(self.replica, self.cluster_keys, self.cluster.lives),
             events=self.events,
             lookup=Lookup(self.replica, objects, self.cluster.snapshot),
             journal=self.journal,

@@ -19,13 +19,14 @@ import fcntl
 import io
 import os
 from collections.abc import Iterator, Sequence
+from itertools import combinations
 from pathlib import Path
 
 from peer.base.system import exists, is_dir
 from peer.errors import StartupError
 from peer.runtime.run import found
 from peer.runtime.settings import PeerConfig, is_initialised
-from peer.storage.datadir import KEY_FILE, ROOT_FILE, read_cluster_key
+from peer.storage.datadir import KEY_FILE, ROOT_FILE, read_cluster_keys
 from peer.storage.durable import write_file
 
 KEY_FILES = (ROOT_FILE, "ca.pem", KEY_FILE)
@@ -46,19 +47,19 @@ def found_once(config: PeerConfig, secrets: Path, others: Sequence[Path]) -> str
         if not is_dir(path):
             raise StartupError(f"{path} does not exist; mount it first, or a second cluster might be founded")
     with _locked(secrets):
-        kept = read_cluster_key(secrets / KEY_FILE)
+        kept = read_cluster_keys(secrets / KEY_FILE)
         used = [path for path in (config.data, *others) if _was_used(path, path == config.data)]
-        keys = {path: read_cluster_key(path / KEY_FILE) for path in used}
-        if kept is not None:
+        keys = {path: read_cluster_keys(path / KEY_FILE) for path in used}
+        if kept:
             keys[secrets] = kept
-        if gone := [path for path, key in keys.items() if key is None]:
+        if gone := [path for path, key in keys.items() if not key]:
             raise StartupError(f"{gone[0] / KEY_FILE} is missing; copy it from another peer's directory")
-        if len(set(keys.values())) > 1:
+        if any(set(one).isdisjoint(other) for one, other in combinations(keys.values(), 2)):
             names = ", ".join(map(str, keys))
             raise StartupError(
                 f"{names} belong to different clusters; nothing was done. Name only directories of one cluster"
             )
-        if kept is not None:
+        if kept:
             return f"nothing to do: the cluster exists already, as {secrets / KEY_FILE} is there"
         if used:
             _copy_keys(used[0], secrets)

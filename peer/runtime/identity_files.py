@@ -11,36 +11,38 @@ from peer.base.system import exists
 from peer.errors import StartupError
 from peer.runtime import advertise
 from peer.runtime.settings import PEER_FILE, PeerConfig
-from peer.storage.datadir import CLUSTER_FILE, KEY_FILE, ROOT_FILE, DataDir, read_cluster_key
+from peer.storage.datadir import CLUSTER_FILE, KEY_BYTES, KEY_FILE, ROOT_FILE, DataDir, read_cluster_keys
 from ring.epoch import Epoch
 
 log = logging.getLogger(__name__)
 
+BOTH_KEYS = "If the key was replaced, write both into that file, the new one above the old one"
 
-def cluster_key(config: PeerConfig, directory: DataDir) -> bytes:
-    """Return the cluster key, and store it in DIR/cluster.key if it is new there.
+
+def cluster_keys(config: PeerConfig, directory: DataDir) -> list[bytes]:
+    """Return the keys of both key files, and write DIR/cluster.key if the peer is new. `ClusterKeys` keeps it from then on.
 
     Until the peer has entered a ring, the key of `--cluster-key-file` replaces the directory's, which a refused start
     may have left. If neither exists, `--found` makes a random key, unless a peer was in a ring with this directory.
 
     Raises StartupError if there is no key, if a key file is damaged, or if the named file is missing. After the peer
-    has entered a ring, it also does so if the two keys differ.
+    has entered a ring, it also does so if the two files have no key in common.
     """
-    kept = directory.cluster_key()
-    given = read_cluster_key(config.cluster_key_file) if config.cluster_key_file is not None else None
-    if config.cluster_key_file is not None and given is None:
+    kept = directory.cluster_keys()
+    given = read_cluster_keys(config.cluster_key_file) if config.cluster_key_file is not None else []
+    if config.cluster_key_file is not None and not given:
         raise StartupError(
             f"{config.cluster_key_file} does not exist; copy DIR/cluster.key of a running peer there"
         )
     entered = directory.read_json(PEER_FILE) is not None
-    if kept is not None and (entered or given is None):
-        if given is not None and given != kept:
+    if kept and (entered or not given):
+        if given and set(given).isdisjoint(kept):
             raise StartupError(
-                f"{config.cluster_key_file} is the key of another cluster than that of {directory.path}"
+                f"{config.cluster_key_file} is the key of another cluster than that of {directory.path}. {BOTH_KEYS}"
             )
-        return kept
-    key = given
-    if key is None:
+        return list(dict.fromkeys((*given, *kept)))
+    keys = given
+    if not keys:
         if entered or exists(directory.path / CLUSTER_FILE):
             raise StartupError(
                 f"{directory.path / KEY_FILE} is missing, although a peer has run there; copy it from another peer's"
@@ -51,9 +53,9 @@ def cluster_key(config: PeerConfig, directory: DataDir) -> bytes:
                 f"joining needs the cluster's key: give --cluster-key-file F with a copy of DIR/cluster.key of a"
                 f" running peer, or put it into {directory.path}"
             )
-        key = os.urandom(32)
-    directory.write_cluster_key(key)
-    return key
+        keys = [os.urandom(KEY_BYTES)]
+    directory.write_cluster_keys(keys)
+    return keys
 
 
 def write_files(directory: DataDir, config: PeerConfig, me: str, epoch: Epoch) -> None:

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from typing import TypeVar
 
 from peer import __version__
 from peer.accounts.signin.first import make_first
 from peer.base.addresses import address_text
 from peer.base.machine import Shared
+from peer.clusterkey.held import NOTE
 from peer.errors import AtollError, Full, ReadOnly, StartupError
 from peer.membership.service import Membership, Transport
 from peer.objects.callers import as_system
@@ -42,9 +45,15 @@ from ring.epoch import Epoch
 
 log = logging.getLogger("atoll.peer")
 
+T = TypeVar("T")
+
 SAFE_EVERY_S = 1.0
 LAST_WRITE_S = 15.0
 """Long enough for a disk to spin up."""
+
+
+def _keys_of(epoch: Epoch) -> tuple[str, bytes]:
+    return epoch.root_secret_key, epoch.key_record
 
 
 class Peer:
@@ -74,6 +83,7 @@ class Peer:
         self._running = self._parts.running
         self._replica = self._parts.replica
         self.me = self._parts.me
+        self._parts.cluster_keys.on_change = self._use_keys
 
     def waits_for(self) -> list[str]:
         """A list with the first thing that this peer waits for before it can serve, in words; empty if it serves."""
@@ -104,7 +114,7 @@ class Peer:
         newest = None if before is None else await self._check_membership(before)
         await self._enter_ring()
         await self._replica.begin()
-        if newest is not None and newest.root_secret_key != self._replica.epoch.root_secret_key:
+        if newest is not None and _keys_of(newest) != _keys_of(self._replica.epoch):
             with suppress(Full, ReadOnly):  # a full disk still serves reads
                 await self._replica.epochs.install(newest)  # before the ports open to the former key (ROOT-1)
         if not marked:
@@ -114,6 +124,8 @@ class Peer:
             await parts.keys.set_policy(True)
         if before is not None:
             await join.check_seeds(config, before.cluster_id, parts.peers)
+        if error := parts.cluster_keys.missing():
+            raise error
         write_files(self._directory, config, self.me, self._replica.epoch)
         if parts.api_port is not None and self._directory.read_json(ROOT_FILE) is None:
             write_root_key(self._directory, self._replica.epoch)  # every disk of `atoll serve` has it
@@ -170,15 +182,30 @@ class Peer:
         """If the options ask for TLS, load or issue the certificate, start the task that reloads it, and set the TLS
         flag for gossip. Raises StartupError if the certificate is unusable."""
         parts = self._parts
-        cluster_id = self._replica.epoch.cluster_id
-        secret = b"" if parts.sources.board is None else parts.sources.board.secret
-        found = tls_options.certificates(
-            self._config, parts.key, cluster_id, self._directory.path, secret, lambda: parts.env.wall_us() / 1e6
-        )  # fmt: skip
+        found = self._with_tls_options(tls_options.certificates)
         if found is not None:
             self._running.certificates = found
             parts.vitals.flag([(TLS, True)])
             parts.env.spawn_loop(found.watch, "certificates")
+
+    def _with_tls_options(self, make: Callable[..., T]) -> T:
+        parts, keys = self._parts, self._parts.cluster_keys
+        secret = b"" if parts.sources.board is None else parts.sources.board.secret
+        return make(
+            self._config, [keys.in_use, *keys.new], self._replica.epoch.cluster_id, self._directory.path, secret,
+            lambda: parts.env.wall_us() / 1e6,
+        )  # fmt: skip
+
+    def _use_keys(self) -> None:
+        """Pass changed cluster keys to the connections, gossip and the authority of `--tls auto`."""
+        parts, keys, running = self._parts, self._parts.cluster_keys, self._running
+        parts.peers.retire_links(keys.former)
+        parts.peers.part_with_outdated()
+        parts.bulk_server.keep_only(keys.accepted())
+        if running.membership is not None:
+            running.membership.use_keys(keys.accepted())
+        if running.certificates is not None and running.certificates.authority is not None:
+            running.certificates.take_from(self._with_tls_options(tls_options.issued))
 
     async def _start_gossip(self) -> None:
         """Start gossip with this peer's record, and contact the seeds in the background. Raises StartupError if the UDP
@@ -186,8 +213,9 @@ class Peer:
         config, parts = self._config, self._parts
         epoch, boot = self._replica.epoch, self._replica.identity.boot
         record = join.record_of(config, self.me, self._name, boot, epoch.order, parts.vitals.flags)
+        transport = Transport(epoch.cluster_id, parts.cluster_keys.accepted(), config.host, parts.exchange)
         membership = self._running.membership = Membership(
-            record, Transport(epoch.cluster_id, [parts.key], config.host, parts.exchange), on_change=parts.changes.member,
+            record, transport, on_change=parts.changes.member,
             rng=parts.env.rng, on_superseded=self._superseded, book=parts.book,
         )  # fmt: skip
         await membership.start()
@@ -222,7 +250,16 @@ class Peer:
             return self._end(error)
         log.info("identity confirmed: start %d", self._replica.identity.boot)
         self._parts.env.spawn(self._start_workers(), "start of workers")  # once, even if it fails
-        return None
+        return await self._note_key()
+
+    async def _note_key(self) -> None:
+        """Remember the key with which a majority has admitted this peer, so that a line that is added to its file in the
+        wrong place, or in place of it, is not taken for the key in use."""
+        parts = self._parts
+        if not self._replica.epoch.key_record and meta.load(parts.rows, NOTE) is None:
+            write = meta.write(NOTE, parts.cluster_keys.sealer.fingerprint)
+            with suppress(AtollError):  # the next start tries again
+                await durable(parts.env, partial(parts.rows.commit, [write]))
 
     async def _start_workers(self) -> None:
         """Start the background work that needs a vote, including the creation of `first_user`."""

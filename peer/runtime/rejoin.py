@@ -119,12 +119,12 @@ def check_owner(directory: DataDir, member_id: str) -> None:
 
 
 async def come_back(
-    config: PeerConfig, directory: DataDir, key: bytes, why: AtollError, *, keep: bool = False
+    config: PeerConfig, directory: DataDir, keys: list[bytes], why: AtollError, *, keep: bool = False
 ) -> None:
     """Ask to be admitted under a new id, for as long as it takes, then prepare the directory for a start under that id.
     The task may be cancelled at any time; a later call continues from there.
 
-    `key` is the cluster key, and `why` the reason for the return. With `keep`, the former database is kept after the
+    `keys` are the cluster keys, and `why` the reason for the return. With `keep`, the former database is kept after the
     return. Raises StartupError if a seed refuses this peer, if no address is known, or if a JSON file of the directory
     is damaged. Raises Invalid if the only known address is this peer's own.
     """
@@ -143,7 +143,9 @@ async def come_back(
     member = member_of(asked, back.id, directory.total_bytes)
     if known.weight:
         member = replace(member, zone=known.zone, weight=known.weight)
-    peers = Peers(lambda: Hello(known.cluster_id, "", 0, WIRE_LEVEL, 0), key, _answer_nothing, lambda _: None)
+    peers = Peers(
+        lambda: Hello(known.cluster_id, "", 0, WIRE_LEVEL, 0), lambda: keys, _answer_nothing, lambda _: None
+    )
     try:
         epoch = await _admitted(asked, member, peers, back.former)
     finally:

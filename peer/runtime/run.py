@@ -234,8 +234,8 @@ async def _come_back(config: PeerConfig, directory: DataDir, why: AtollError, st
     set first. Raises as `rejoin.come_back`."""
     if isinstance(why, LeftOut):
         cluster_file.note_cluster(directory, "", why.epoch)
-    key = identity_files.cluster_key(config, directory)
-    return await _unless(stop, rejoin.come_back(config, directory, key, why, keep=_overrules(why)))
+    keys = identity_files.cluster_keys(config, directory)
+    return await _unless(stop, rejoin.come_back(config, directory, keys, why, keep=_overrules(why)))
 
 
 def _overrules(why: AtollError) -> bool:

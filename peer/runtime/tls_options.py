@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import socket
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -31,7 +31,7 @@ def check(config: PeerConfig) -> None:
 
 def certificates(
     config: PeerConfig,
-    cluster_key: bytes,
+    cluster_keys: Sequence[bytes],
     cluster_id: str,
     directory: Path,
     machine_secret: bytes = b"",
@@ -48,9 +48,18 @@ def certificates(
         return Certificates(Files(config.tls_cert, config.tls_key), clock)
     if not config.tls:
         return None
+    return Certificates(issued(config, cluster_keys, cluster_id, directory, machine_secret, clock), clock)
+
+
+def issued(
+    config: PeerConfig, cluster_keys: Sequence[bytes], cluster_id: str, directory: Path, machine_secret: bytes,
+    clock: Callable[[], float],
+) -> Issued:  # fmt: skip
+    """The certificates of the first key's authority. DIR/ca.pem gets the authorities of all keys, so that clients can
+    trust a new one before it is in use."""
     from peer.tls.authority import LIFE, Authority  # X.509 takes 2 MiB, which a peer without TLS saves
 
-    authority = Authority(cluster_key, cluster_id)
+    authority, *coming = (Authority(key, cluster_id) for key in cluster_keys)
     every_s = RENEWED_AT * LIFE.total_seconds()
 
     def issue(now_s: float) -> Pair:
@@ -58,15 +67,14 @@ def certificates(
         names = names_of(replace(config, name=config.zone) if machine_secret else config)
         return authority.issue(names, now_s // every_s * every_s, secret=machine_secret)
 
-    found = Certificates(Issued(issue, authority.pem, every_s, clock), clock)
-    path = directory / CA_FILE
+    path, pem = directory / CA_FILE, b"".join(one.pem for one in (authority, *coming))
     try:
-        if not exists(path) or path.read_bytes() != authority.pem:
-            write_file(path, authority.pem)
+        if not exists(path) or path.read_bytes() != pem:
+            write_file(path, pem)
     except OSError as error:  # such as a full disk; the peer serves TLS all the same
         log.warning("%s cannot be written: %s", path, error.strerror)
     log.info("clients trust this cluster with %s, fingerprint SHA-256 %s", path, authority.fingerprint)
-    return found
+    return Issued(issue, authority.pem, every_s, clock)
 
 
 def names_of(config: PeerConfig) -> list[str]:

@@ -11,7 +11,7 @@ import json
 import logging
 import os
 import resource
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -30,6 +30,7 @@ MIB = 1 << 20
 PID_FILE = "peer.pid"
 PEER_FILE = "peer.json"
 KEY_FILE = "cluster.key"
+KEY_BYTES, KEYS_MOST = 32, 16
 ROOT_FILE = "root.json"
 CLUSTER_FILE = "cluster.json"
 RETURN_FILE = "return.json"
@@ -202,14 +203,13 @@ class DataDir:
         unreadable."""
         return read_json(self.path / name)
 
-    def write_cluster_key(self, key: bytes) -> None:
-        """Keep the cluster's 32-byte key in DIR/cluster.key, as hex digits, durably. Raises OSError, as `write_file`."""
-        write_file(self.path / KEY_FILE, key.hex().encode() + b"\n")
+    def write_cluster_keys(self, keys: Sequence[bytes]) -> None:
+        """Keep these keys in DIR/cluster.key, durably. Raises OSError, as `write_file`."""
+        write_file(self.path / KEY_FILE, "".join(f"{key.hex()}\n" for key in keys).encode())
 
-    def cluster_key(self) -> bytes | None:
-        """The key in DIR/cluster.key, None if there is no such file. Raises StartupError if it is unreadable or holds
-        no key."""
-        return read_cluster_key(self.path / KEY_FILE)
+    def cluster_keys(self) -> list[bytes]:
+        """The keys in DIR/cluster.key, as `read_cluster_keys`."""
+        return read_cluster_keys(self.path / KEY_FILE)
 
     def close(self) -> None:
         """Remove `peer.pid` and release the lock. A failed removal is only logged. Idempotent."""
@@ -239,24 +239,28 @@ def _refuse_failing_disk(path: Path, error: Exception) -> None:
         raise StartupError(f"{path} cannot be read: {error.strerror}; {_REMEDIES[errno.EIO]}") from error
 
 
-def read_cluster_key(path: Path) -> bytes | None:
-    """The 32-byte key in a file of 64 hex digits, None if there is no file. Raises StartupError if it is unreadable or
-    holds anything else."""
+def read_cluster_keys(path: Path) -> list[bytes]:
+    """The keys in a file with 64 hex digits in each line, the newest first; [] if there is no file. `#` begins a comment.
+    Raises StartupError if the file is unreadable or holds anything else."""
     try:
-        key = bytes.fromhex(read_text(path))
+        lines = [line.partition("#")[0] for line in read_text(path).splitlines()]
+        keys = [bytes.fromhex(line) for line in lines if line.strip()]
     except FileNotFoundError:
-        return None
+        return []
     except (OSError, ValueError, Invalid) as error:
         _refuse_failing_disk(path, error)
         why = "it has characters that are not hex digits" if type(error) is ValueError else error
         raise StartupError(
             f"{path} is not a readable cluster key: {why}; copy DIR/cluster.key of a running peer there"
         ) from error
-    if len(key) != 32:
+    if sum(map(len, keys)) == KEY_BYTES:  # one key may be wrapped, as by `xxd -p`
+        return [b"".join(keys)]
+    if not 0 < len(keys) <= KEYS_MOST or any(len(key) != KEY_BYTES for key in keys):
         raise StartupError(
-            f"{path} is not a cluster key of 64 hex digits; copy DIR/cluster.key of a running peer there"
+            f"{path} is not a cluster key of 64 hex digits, or a few such lines; copy DIR/cluster.key of a running peer"
+            " there"
         )
-    return key
+    return list(dict.fromkeys(keys))
 
 
 def _lock(path: Path) -> int:

@@ -164,6 +164,11 @@ class Certificates:
             "connections": dict(self.counts),
         }
 
+    def take_from(self, source: Source) -> None:
+        """Have `watch` load from another source, at once."""
+        self._source = source
+        self._again.set()
+
     async def watch(self) -> NoReturn:
         """Call `reload` in a thread every LOOK_S, and at once on SIGHUP, whose handler this installs. Runs until
         cancelled; SIGHUP is ignored from then on."""

@@ -110,10 +110,15 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     ),
     **dict.fromkeys(JUDGES, (*FOR_CLIENTS, "peer.base.remedies")),
     "peer.rewind": peer_rooms("rewind", "http.context", "access", "objects", "replication.replica"),
+    "peer.clusterkey": (
+        *peer_rooms("clusterkey", "backup", "accounts", "objects", "replication", "storage"),
+        "ring",
+    ),
     "peer.console": peer_rooms("console"),
     "peer.api": (
         *peer_rooms(
             "api",
+            "clusterkey",
             "rewind",
             "http",
             "backup",

@@ -96,7 +96,7 @@ def context_of(replica: Any, objects: Any, limits: HttpLimits) -> ApiContext:
     return ApiContext(
         objects=objects, replica=replica, targets=absent, endpoints=absent, limits=limits,
         accounts=SimpleNamespace(credentials=credentials),  # type: ignore[arg-type]
-        cluster=absent, workers=absent, ring=absent, events=absent,
+        cluster=absent, workers=absent, ring=absent, rotation=absent, events=absent,
         lookup=absent, journal=absent, cluster_journal=absent, history=absent, metrics=absent,
         backups=absent, backup_setup=absent,
     )  # fmt: skip

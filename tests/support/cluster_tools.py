@@ -9,6 +9,7 @@ import subprocess
 import sysconfig
 from collections.abc import Callable, Iterable
 from pathlib import Path
+from typing import Any
 
 from blake3 import blake3
 
@@ -85,6 +86,21 @@ def exists(client: Client, bucket: str, key: str) -> bool:
     except NotFound:
         return False
     return True
+
+
+def temporary_client(world: ClusterWorld, keys: tuple[str, str]) -> Any:
+    """An S3 client with a temporary key of `keys`, which has worked once."""
+    import boto3  # slow to import, and few tests need it
+
+    place = {"endpoint_url": world.place(0).s3_url, "region_name": "us-east-1"}
+    sts = boto3.client("sts", aws_access_key_id=keys[0], aws_secret_access_key=keys[1], **place)
+    got = sts.assume_role(RoleArn="arn:aws:iam::0:role/any", RoleSessionName="test")["Credentials"]
+    s3 = boto3.client(
+        "s3", aws_access_key_id=got["AccessKeyId"], aws_secret_access_key=got["SecretAccessKey"],
+        aws_session_token=got["SessionToken"], **place,
+    )  # fmt: skip
+    s3.list_buckets()
+    return s3
 
 
 class Paced(Background):

@@ -32,6 +32,8 @@ BEFORE_ESCAPES = "524f6986618d230b8add9d9d892d0b19390240d2"
 """Version 0.12.0, the last one whose backups escape no names for SeaweedFS."""
 BEFORE_SEEKS = "f5bb2420983b40057367059511e92d9a7e9c772d"
 """Version 0.13.0, the last one of format level 6."""
+BEFORE_ROTATION = "ff4854bc01db7d377cfd03554db1804380e61b0e"
+"""Version 0.14.0, the last one of format level 7."""
 BEFORE_RELEASE = "ccb484d3d04211d1cbdab27499bd5e0459b2eca8"
 """A version before the first release. It heals data, but has no TLS, journals or views."""
 VERSION = re.compile(r'^__version__ = "([^"]+)"$', re.MULTILINE)

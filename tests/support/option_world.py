@@ -345,6 +345,8 @@ def _answer(path: str, body: bytes | None) -> dict[str, Any]:
         return {"partition": 1, "owners": [tui_canned.node(1)]}
     if route.startswith("/v1/cluster/nodes/") and route.count("/") > 4:
         return RECORD
+    if route == "/v1/cluster/key/rotate":
+        return {"key": "0f", "new": True, "away": [], "resealed": 1, "unreadable": 0, "next": None}
     if route.startswith("/v1/cluster/ring"):
         return tui_canned.ring() | {"epoch": {"generation": 1, "number": 3, "kind": "joint"}}
     if route.startswith("/v1/cluster"):

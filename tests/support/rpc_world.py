@@ -46,28 +46,32 @@ class Peer:
         level: int = WIRE_LEVEL,
     ) -> None:
         self.id = "" if stranger else member(n)
-        self.key = key
+        self.keys = [key]
         self.hello = Hello(cluster, self.id, boot, level, power)
         self.stats = Stats()
         self.book: dict[str, tuple[str, int]] = {}
         self.requests: list[tuple[str, list[Any]]] = []
         self.for_requests: list[str] = []  # the client request ids that came with calls and transfers
         self.held: list[Callable[[Any], None]] = []
-        self.peers = Peers(lambda: self.hello, key, self.handle, lambda m: self.book.get(m), stats=self.stats)
-        self.bulk = BulkClient(lambda: self.hello, key, lambda m: self.book.get(m), stats=self.stats)
+        self.peers = Peers(
+            lambda: self.hello, lambda: self.keys, self.handle, lambda m: self.book.get(m), stats=self.stats
+        )
+        self.bulk = BulkClient(
+            lambda: self.hello, lambda: self.keys, lambda m: self.book.get(m), stats=self.stats
+        )
         self.replica_buffers = BufferPool(4, name="replica")
         self.stored: list[bytes] = []
         self.bulk_server = BulkServer(self.serve, self.replica_buffers, stats=self.stats)
         self.gate = threading.Event()
         self.hanging = 0
         self.sending = Lease(memoryview(b""))  # the payload of the latest answer
-        self.exchange = Exchange(lambda: self.hello, key, self.gossip, stats=self.stats)
+        self.exchange = Exchange(lambda: self.hello, lambda: self.keys, self.gossip, stats=self.stats)
         self.services: dict[str, Service] = {
             "calls": self.peers,
             "gossip": self.exchange,
             "bulk": self.bulk_server,
         }
-        self.listener = Listener(lambda: self.hello, key, self.services, stats=self.stats)
+        self.listener = Listener(lambda: self.hello, lambda: self.keys, self.services, stats=self.stats)
         self.address = ("127.0.0.1", free_port())
 
     async def start(self) -> None:

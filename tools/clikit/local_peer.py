@@ -12,15 +12,15 @@ from peer.base.addresses import address_text
 from peer.client.sync import Client
 from peer.errors import Invalid
 from peer.runtime import settings
-from peer.storage.datadir import KEY_FILE, read_cluster_key
+from peer.storage.datadir import KEY_FILE, read_cluster_keys
 
 
 def machine_pass(data: Path) -> tuple[str, str]:
     """A new pass, as access key and secret."""
-    key = read_cluster_key(data / KEY_FILE)
-    if key is None:
+    keys = read_cluster_keys(data / KEY_FILE)
+    if not keys:
         raise Invalid(f"{data / KEY_FILE} is missing; give the data directory of a running peer")
-    return MACHINE, machine_secret(Sealer(key), int(time.time()))
+    return MACHINE, machine_secret(Sealer(keys[-1]), int(time.time()))  # lines above it are not in use yet
 
 
 def local_url(peer: settings.PeerConfig) -> str:

@@ -220,8 +220,7 @@ class Factors:
             "".join(secrets.choice(_LETTERS) for _ in range(RECOVERY_CHARACTERS))
             for _ in range(RECOVERY_CODES)
         ]
-        proof = Proof(user.id, RECOVERY, b"")
-        await self._proofs.put(proof._replace(marks=tuple(self._proofs.mark(proof, code) for code in codes)))
+        await self._proofs.put(self._proofs.with_code(Proof(user.id, RECOVERY, b""), *codes))
         return [f"{code[:5]}-{code[5:]}" for code in codes]
 
     def _check_kind(self, user: User, kind: str) -> None:

@@ -17,7 +17,7 @@ import hmac
 import secrets
 from typing import Final
 
-from peer.accounts.records import ACTIVE, Proof, User
+from peer.accounts.records import ACTIVE, Proof, User, updated
 from peer.accounts.sealing import Sealer
 from peer.accounts.tables import Tables
 from peer.base.times import SECOND_US
@@ -31,7 +31,7 @@ address, a link that signs in."""
 APP, RECOVERY = "app", "recovery"
 """Kinds that stay: the secret shared with an authenticator app, and the recovery codes."""
 MARKING: Final = "marking"
-"""In `Proof.more` of restored recovery codes: the key of their HMACs, sealed."""
+"""In `Proof.more` of codes that were restored, or made under a later cluster key: the key of their HMACs, sealed."""
 TICKET_BYTES: Final = 20
 TRIES: Final = 5
 """Codes that may be tried for one row."""
@@ -58,9 +58,12 @@ class Proofs:
         await self.put(self.with_code(proof, code) if code else proof)
         return base64.b32encode(secret).decode().lower()
 
-    def with_code(self, proof: Proof, code: str) -> Proof:
-        """Return a copy of the row that accepts only this code. Nothing is stored."""
-        return proof._replace(marks=(self.mark(proof, code),))
+    def with_code(self, proof: Proof, *codes: str) -> Proof:
+        """Return a copy of the row that accepts only these codes. Nothing is stored."""
+        sealer = self._sealer
+        if sealer.marking != sealer.first_marking:
+            proof = updated(proof, {MARKING: sealer.seal(sealer.marking, proof.key)})
+        return proof._replace(marks=tuple(self.mark(proof, code) for code in codes))
 
     def mark(self, proof: Proof, code: str) -> bytes:
         """Return the HMAC that stands for this code in this row (PROOF-2). Nothing is stored."""
@@ -106,7 +109,7 @@ class Proofs:
         """Replace the codes of the stored row by this one. Its tries and its expiry stay. Raises Denied if the row is
         gone."""
         await self._table.change(
-            proof.key, lambda now: expired() if now is None else now._replace(marks=(self.mark(now, code),))
+            proof.key, lambda now: expired() if now is None else self.with_code(now, code)
         )
 
     async def count(self, proof: Proof) -> Proof:
@@ -162,7 +165,7 @@ class Proofs:
 def marking_of(proof: Proof, sealer: Sealer) -> bytes:
     """The key of a row's HMACs."""
     sealed = (proof.more or {}).get(MARKING)
-    return sealer.marking if sealed is None else sealer.open(sealed, proof.key)
+    return sealer.first_marking if sealed is None else sealer.open(sealed, proof.key)
 
 
 def expired() -> Denied:

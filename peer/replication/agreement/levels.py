@@ -15,6 +15,7 @@ stored or sent that needs a higher level than the epoch's.
       over the limits |
 | 7 | records with sums of their blocks, and messages for ranges and for the index of keys: earlier software takes such
       records for lost, and does not keep the index |
+| 8 | another cluster key: earlier software does not read such an epoch, and opens no secret that a former key has sealed |
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ NEEDS: Final = {
     5: Needs(database=7, wire=6),
     6: Needs(database=8, wire=7),
     7: Needs(database=9, wire=8),
+    8: Needs(database=10, wire=9),
 }
 READS: Final = max(NEEDS)
 """The highest level that this software reads. New clusters have it."""

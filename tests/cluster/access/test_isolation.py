@@ -87,6 +87,7 @@ TABLE: dict[str, tuple[Try, ...]] = {
             *("GET /v1/cluster/nodes/{node}", "GET /v1/cluster/ring", "GET /v1/cluster/views", "GET /v1/cluster/log"),
             "GET /v1/cluster/history",
             *("GET /v1/cluster/encryption", "POST /v1/cluster/encryption", "POST /v1/cluster/encryption/rotate"),
+            "POST /v1/cluster/key/rotate",
             *("GET /v1/cluster/epochs", "GET /v1/cluster/workers", "POST /v1/cluster/workers/{worker}/{verb}"),
             "GET /v1/cluster/damaged",
             *(f"POST /v1/cluster/nodes/{{node}}/{verb}" for verb in ("drain", "undrain", "remove", "set")),

@@ -6,7 +6,6 @@ import json
 import subprocess
 import sys
 from pathlib import Path
-from typing import Any
 from unittest.mock import Mock
 from urllib.error import HTTPError
 from urllib.parse import urlsplit
@@ -22,6 +21,7 @@ from peer.client.profile import read_profiles
 from peer.errors import AtollError, Conflict, Denied, UnknownOutcome
 from tests.support import forked
 from tests.support.cli_runner import Atoll
+from tests.support.cluster_tools import temporary_client
 from tests.support.cluster_world import PATIENCE_S, ClusterWorld
 from tests.support.losing_relay import losing_relay
 from tests.support.machine_world import ACCESS, SECRET, MachineWorld
@@ -56,19 +56,6 @@ def status(world: ClusterWorld, keys: Keys, peer: int = 0) -> int:
     return world.call(
         "GET", "/v1/cluster/ring", headers={"Authorization": f"Bearer {':'.join(keys)}"}, peer=peer
     ).status
-
-
-def temporary_client(world: ClusterWorld, keys: Keys) -> Any:
-    """An S3 client with a temporary key of `keys`, which has worked once."""
-    place = {"endpoint_url": world.place(0).s3_url, "region_name": "us-east-1"}
-    sts = boto3.client("sts", aws_access_key_id=keys[0], aws_secret_access_key=keys[1], **place)
-    got = sts.assume_role(RoleArn="arn:aws:iam::0:role/any", RoleSessionName="test")["Credentials"]
-    s3 = boto3.client(
-        "s3", aws_access_key_id=got["AccessKeyId"], aws_secret_access_key=got["SecretAccessKey"],
-        aws_session_token=got["SessionToken"], **place,
-    )  # fmt: skip
-    s3.list_buckets()
-    return s3
 
 
 def test_the_root_key_is_replaced_switched_off_and_recovered(

@@ -494,6 +494,16 @@ def test_what_cannot_be_undone_is_sent_again_and_the_switch_for_encryption_is_no
     assert c.content() == {"k": b"1", "l": b"2"}
 
 
+@writes("rotate_cluster_key")
+def test_a_replacement_of_the_cluster_key_is_sent_again(c: Stage, own: tuple[ClusterWorld, Relay]) -> None:
+    wait_until(lambda: c.other.ring()["epoch"]["kind"] == "final", "the second peer has joined")
+    new = secrets.token_hex(32)
+    for file in (own[0].place(peer).directory / "cluster.key" for peer in range(2)):
+        file.write_text(f"{new}\n{file.read_text()}")
+    assert c.lose("rotate_cluster_key")["next"] is None
+    assert file.read_text().split() == [new]
+
+
 @writes("set_root_key", "switch_root_key_off")
 def test_a_change_of_the_root_key_is_not_sent_again(c: Stage, own: tuple[ClusterWorld, Relay]) -> None:
     world = own[0]

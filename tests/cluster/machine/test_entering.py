@@ -100,7 +100,7 @@ def test_an_interrupted_founding_is_completed_and_not_repeated(
     """Goal: after a crash before any write of the first disk, the next start ends with one ring and one key. A crash
     after them leaves a member, through which the others find their epoch."""
     writers: list[tuple[Any, str]] = [
-        (DataDir, "write_cluster_key"),
+        (DataDir, "write_cluster_keys"),
         (newcomer, "store"),
         (DataDir, "write_json"),
     ]

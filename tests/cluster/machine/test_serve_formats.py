@@ -8,7 +8,7 @@ tests/data/level-5.tar.xz has the three disks of a machine with the code 2+1, wi
 tests/data/level-6.tar.xz is one disk of 0.12.0. LIMITED was applied to it, "ann/a" and "bob/a" were put, and the root key
 was replaced by "second" with the secret GIVEN.
 
-`tests.support.level_fixture` describes and makes tests/data/level-7.tar.xz.
+`tests.support.level_fixture` describes and makes tests/data/level-7.tar.xz, and `tests.support.key_fixture` level-8.tar.xz.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from peer.errors import Denied
 from peer.storage.offline import OfflineSegments
 from peer.storage.records import sums_fit
 from tests import FIXTURES
-from tests.support import level_fixture
+from tests.support import key_fixture, level_fixture
 from tests.support.cluster_tools import listing
 from tests.support.cluster_world import PATIENCE_S
 from tests.support.machine_world import MachineWorld
@@ -132,3 +132,17 @@ def test_disks_of_format_level_7_have_fitting_sums_and_list_their_keys(tmp_path:
                     client.get("kept", key, span=(70_000, 80_000)).read()
                     == level_fixture.OBJECTS[key][70_000:80_000]
                 )
+
+
+def test_a_disk_of_format_level_8_opens_what_its_former_keys_have_sealed_and_marked(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, disks=1, start=False) as world:
+        machine = world.machines[0]
+        with tarfile.open(key_fixture.FIXTURE) as archive:
+            archive.extractall(machine.disks[0], filter="data")
+        machine.start().wait_ready()
+        for access, secret in key_fixture.KEYS.items():
+            with Client(machine.url, access_key=access, secret_key=secret, patience_s=PATIENCE_S) as ann:
+                assert not ann.buckets()
+        with world.client() as client:
+            assert client.note_applied(*key_fixture.APPLIED) == []
+            assert client.rotate_cluster_key()["resealed"] == len(key_fixture.KEYS)

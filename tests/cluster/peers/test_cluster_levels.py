@@ -18,6 +18,7 @@ from tests.support.earlier import (
     BEFORE_CODES,
     BEFORE_IDENTITY,
     BEFORE_INVENTORIES,
+    BEFORE_ROTATION,
     BEFORE_SEEKS,
     BEFORE_SERVE,
     RELEASED,
@@ -43,8 +44,9 @@ def database_format(world: ClusterWorld, peer: int) -> int:
         pytest.param(BEFORE_IDENTITY, 5, marks=pytest.mark.slow),
         pytest.param(BEFORE_INVENTORIES, 6, marks=pytest.mark.slow),
         pytest.param(BEFORE_SEEKS, 6, marks=pytest.mark.slow),
+        pytest.param(BEFORE_ROTATION, 7, marks=pytest.mark.slow),
     ],
-    ids=["0.2.0", "0.8.0", "0.9.0", "0.11.0", "0.12.0", "0.13.0"],
+    ids=["0.2.0", "0.8.0", "0.9.0", "0.11.0", "0.12.0", "0.13.0", "0.14.0"],
 )
 def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(
     tmp_path: Path, commit: str, level: int
@@ -85,6 +87,8 @@ def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(
         if level < IDENTITY_LEVEL:
             early = world.atoll("key", "root", "--replace", "--yes")
             assert early.returncode != 0 and "`atoll ring upgrade`" in early.stderr and not early.stdout
+        kept = world.atoll("ring", "rotate-key", "--yes")
+        assert kept.returncode != 0 and "`atoll ring upgrade`" in kept.stderr and not kept.stdout
         assert world.atoll("ring", "upgrade", "--yes").returncode == 0
         for peer in range(3):
             wait_until(lambda peer=peer: database_format(world, peer) == newest, "its database is upgraded")  # type: ignore[misc]

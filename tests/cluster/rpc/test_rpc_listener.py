@@ -44,7 +44,7 @@ async def raw(peer: Peer, data: bytes) -> bytes:
 
 
 async def open_as(peer: Peer, kind: str, to: Peer) -> tuple[socket.socket, Session]:
-    return await connect(to.address, key=KEY, hello=lambda: peer.hello, kind=kind, wanted="", timeout_s=5)
+    return await connect(to.address, keys=[KEY], hello=lambda: peer.hello, kind=kind, wanted="", timeout_s=5)
 
 
 def test_connections_with_a_wrong_protocol_or_key_are_closed_and_counted(run: Run) -> None:

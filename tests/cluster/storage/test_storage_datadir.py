@@ -32,11 +32,11 @@ def test_a_new_directory_has_its_layout_private_modes_and_a_pid_file(tmp_path: P
     assert sorted(p.name for p in path.iterdir()) == ["peer.pid", "rows", "segments"]
     assert (path / "peer.pid").read_text() == f"{os.getpid()}\n"
     directory.write_json("root.json", {"access_key": "A", "secret_key": "S"})
-    directory.write_cluster_key(bytes(range(32)))
+    directory.write_cluster_keys([bytes(range(32))])
     for name in ("root.json", "cluster.key"):
         assert (path / name).stat().st_mode & 0o777 == 0o600
     assert directory.read_json("root.json") == {"access_key": "A", "secret_key": "S"}
-    assert directory.cluster_key() == bytes(range(32))
+    assert directory.cluster_keys() == [bytes(range(32))]
     assert directory.read_json("peer.json") is None
     directory.close()
     directory.close()
@@ -150,10 +150,10 @@ def test_a_damaged_peer_file_or_cluster_key_raises_startup_error(tmp_path: Path)
     (tmp_path / "peer.json").write_text("{half")
     with pytest.raises(StartupError, match=r"peer\.json"):
         directory.read_json("peer.json")
-    for content in ("xyz", "00" * 31):
+    for content in ("xyz", "00" * 31, "", "00" * 64, "00" * 32 + "\n00", ("00" * 32 + "\n") * 17):
         (tmp_path / "cluster.key").write_text(content)
         with pytest.raises(StartupError, match="key"):
-            directory.cluster_key()
+            directory.cluster_keys()
     directory.close()
 
 

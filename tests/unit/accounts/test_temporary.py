@@ -163,7 +163,7 @@ OF_IDENTITY = (
 def test_tokens_of_the_first_format_open() -> None:
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
         keys, access_key = accounts_of(a).temporary, "ATMP" + "A" * 24
-        assert keys.open(access_key, OF_KEY)[2:] == (
+        assert keys.open(access_key, OF_KEY)[2:7] == (
             "secret",
             9_000_000,
             POLICY,
@@ -171,6 +171,6 @@ def test_tokens_of_the_first_format_open() -> None:
             b"",
         )
         identity = WebIdentity("ci", b"mark", "subject", "name", b"tenant", ("readonly",))
-        assert keys.open(access_key, OF_IDENTITY)[2:] == ("secret", 9_000_000, None, identity, b"person")
+        assert keys.open(access_key, OF_IDENTITY)[2:7] == ("secret", 9_000_000, None, identity, b"person")
 
     simulate(scenario)

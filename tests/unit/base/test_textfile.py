@@ -12,7 +12,7 @@ from peer.base.textfile import read_text, text_of
 from peer.client.profile import load_profile
 from peer.client.trust import trust
 from peer.errors import Invalid, StartupError
-from peer.storage.datadir import read_cluster_key
+from peer.storage.datadir import read_cluster_keys
 from peer.tls.authority import Authority
 from peer.tls.certificates import Certificates, Files
 from tests.support.cli_runner import Atoll, started_peers
@@ -49,7 +49,7 @@ def test_every_reader_accepts_byte_order_marks_and_windows_line_ends(
     secret = file("secret", "S2\n")
     assert atoll(*at, "--access-key", "AK", "--secret-key-file", str(secret)).code == 0
     assert load_profile().secret_key == "S2"
-    assert read_cluster_key(file("cluster.key", KEY + "\n")) == bytes.fromhex(KEY)
+    assert read_cluster_keys(file("cluster.key", KEY + "\n")) == [bytes.fromhex(KEY)]
     profiles = file("config.toml", '[profiles.x]\nendpoints = ["http://127.0.0.1:1"]\n')
     assert load_profile(path=profiles).name == "x"
     authority = Authority(bytes(32), "cluster")
@@ -93,7 +93,7 @@ def test_every_reader_refuses_utf16_and_names_the_encoding(
         refused = atoll(*words)
         assert refused.code == 2 and "UTF-16" in refused.err and str(odd) in refused.err, words
     with pytest.raises(StartupError, match="UTF-16"):
-        read_cluster_key(odd)
+        read_cluster_keys(odd)
     with pytest.raises(StartupError, match="UTF-16"):
         Certificates(Files(odd, odd))
     (tmp_path / "config.toml").write_bytes(odd.read_bytes())

@@ -156,7 +156,7 @@ def test_only_the_peers_of_one_machine_show_the_same_certificate(
     leaves = []
     for name, secret in zip(("one", "two"), secrets, strict=True):
         config = PeerConfig(data=tmp_path, name=name, zone="nas", tls="auto")
-        found = tls_options.certificates(config, bytes(32), "c" * 32, tmp_path, secret)
+        found = tls_options.certificates(config, [bytes(32)], "c" * 32, tmp_path, secret)
         assert found is not None and found.info()["expires_in_s"] > 29 * 86400
         leaves.append(found._leaf)
     assert (leaves[0] == leaves[1]) == (leaves[0].public_key() == leaves[1].public_key()) == same

@@ -11,7 +11,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ring.epoch import VOTERS, Epoch, choose_voters
+from ring import changes
+from ring.epoch import CLUSTER_KEY_LEVEL, VOTERS, Epoch, choose_voters
 from ring.members import Member
 from ring.placement import place
 from ring.table import Table
@@ -163,11 +164,32 @@ def test_odd_fields_decode_or_raise_value_error(kind: str, field: int, inner: in
     assert Epoch.decode(one.encode()) == one
 
 
+def test_the_record_of_the_cluster_key_outlasts_encoding_and_changes_of_the_ring() -> None:
+    base = epoch(format_level=CLUSTER_KEY_LEVEL)
+    keyed = changes.with_cluster_key(base, base, b"print of" + b"the rest")
+    assert Epoch.decode(keyed.encode()) == keyed and keyed.encode()[:3] == b"\xdc\0\x12"
+    assert changes.with_cluster_key(keyed, base, b"print of" + b"another nonce") is keyed
+    joint = changes.joint_of(keyed, changes.with_replicas(keyed, 1))
+    for later in (
+        joint,
+        changes.completed(joint),
+        changes.aborted(joint),
+        changes.rekeyed(keyed, keyed, "a", "b"),
+    ):
+        assert later.key_record == keyed.key_record
+    unasked = dataclasses.replace(base, members=(*base.members, member(7)))
+    for now, known in ((keyed, base), (joint, joint), (unasked, base)):
+        with pytest.raises(changes.ChangeRefused):
+            changes.with_cluster_key(now, known, b"a third key")
+    with pytest.raises(ValueError, match="needs format level"):
+        dataclasses.replace(keyed, format_level=CLUSTER_KEY_LEVEL - 1)
+
+
 def test_a_newer_encoding_and_unsorted_members_are_refused_with_the_reason() -> None:
     """Goal: an epoch in a newer encoding is refused, and the error names that encoding and the one that this version reads.
     An epoch whose members are not sorted is refused, too."""
-    with pytest.raises(ValueError, match="unknown epoch encoding 3; this version of Atoll reads up to 2"):
-        Epoch.decode(b"\x9e\x03" + YESTERDAY["final"][2:])
+    with pytest.raises(ValueError, match="unknown epoch encoding 4; this version of Atoll reads up to 3"):
+        Epoch.decode(b"\x9e\x04" + YESTERDAY["final"][2:])
     with pytest.raises(ValueError, match="distinct and ascending"):
         fields = msgpack.unpackb(YESTERDAY["final"])
         fields[5].reverse()

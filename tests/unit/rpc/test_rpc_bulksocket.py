@@ -39,7 +39,7 @@ def test_a_transfer_to_a_slow_receiver_ends_at_its_limit(monkeypatch: pytest.Mon
     cipher = SimpleNamespace(
         seal=lambda packed: b"s" * len(packed), seal_into=lambda payload, record: len(payload)
     )
-    session: Any = SimpleNamespace(send=cipher, theirs=SimpleNamespace(member_id="m"), where="there")
+    session: Any = SimpleNamespace(send=cipher, theirs=SimpleNamespace(member_id="m"), where="there", key=b"")
     monkeypatch.setattr("peer.rpc.frames.seal", lambda cipher, packed: bytes(packed))
     seals = BufferPool(1, name="seal")
     connection = BulkSocket(slow, session)

@@ -77,7 +77,7 @@ def meet(
     refuse: Any = nobody,
 ) -> tuple[End, End]:
     """Run a whole handshake between two ends, and return them."""
-    ends = End(dial(KEY, a, kind, wanted, "b:1")), End(answer(key, lambda: b, refuse, "a:2"))
+    ends = End(dial(KEY, a, kind, wanted, "b:1")), End(answer([key], lambda: b, refuse, "a:2"))
     converse(*ends)
     return ends
 
@@ -187,7 +187,7 @@ def test_matching_hellos_are_accepted_with_and_without_a_wanted_member() -> None
 def test_random_bytes_never_lead_to_a_session(garbage: bytes) -> None:
     """Goal: random bytes never lead to a session, on either side. Each side waits for more or fails with ProtocolError or
     Refused."""
-    for end in (End(answer(KEY, lambda: B, nobody, "a:2")), End(dial(KEY, A, "calls", "", "b:1"))):
+    for end in (End(answer([KEY], lambda: B, nobody, "a:2")), End(dial(KEY, A, "calls", "", "b:1"))):
         end.deliver(garbage)
         assert end.session is None
         assert end.error is None or isinstance(end.error, (ProtocolError, Refused))
@@ -201,7 +201,7 @@ def test_random_bytes_never_lead_to_a_session(garbage: bytes) -> None:
 def test_a_malformed_hello_after_a_valid_handshake_raises_protocol_error(hello: bytes) -> None:
     """Goal: a malformed hello after a valid handshake raises ProtocolError on either side."""
     handshake = Handshake(initiator=True, key=KEY, prologue=PROLOGUE)
-    listener = End(answer(KEY, lambda: B, nobody, "a:2"))
+    listener = End(answer([KEY], lambda: B, nobody, "a:2"))
     first = handshake.write_first()
     listener.deliver(len(first).to_bytes(2, "big") + first)
     handshake.read_second(listener.outbox[2:])

@@ -98,6 +98,7 @@ VALID: dict[int, list[Any]] = {
     m.BACKUP_WAKE: [0, True, False],
     m.BACKUP_SET: [1, "usb", b"\x80"],
     m.INFO: [0],
+    m.KEYS: [0],
     m.METRICS: [0],
     m.CLOCK: [0, True],
     m.WORKERS: [0, "pause", ["scrub"], 0],

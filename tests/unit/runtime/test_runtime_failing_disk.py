@@ -11,12 +11,12 @@ import pytest
 
 from peer.errors import StartupError
 from peer.runtime.peer import Peer
-from peer.storage.datadir import read_cluster_key, read_json
+from peer.storage.datadir import read_cluster_keys, read_json
 
 FAILS = Mock(side_effect=OSError(errno.EIO, "Input/output error"))
 
 
-@pytest.mark.parametrize("read", [read_cluster_key, read_json])
+@pytest.mark.parametrize("read", [read_cluster_keys, read_json])
 def test_nobody_is_told_to_replace_a_file_on_a_failing_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, read: Callable[[Path], object]
 ) -> None:

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from peer.errors import StartupError
-from peer.runtime.identity_files import cluster_key, write_files
+from peer.runtime.identity_files import cluster_keys, write_files
 from peer.runtime.settings import PeerConfig
 from peer.storage.datadir import CLUSTER_FILE, KEY_FILE, PEER_FILE, ROOT_FILE, DataDir
 
@@ -21,15 +21,15 @@ def test_a_used_directory_that_lost_its_key_gets_no_new_one(tmp_path: Path, left
     """Goal: a peer that was in a ring does not start without its cluster key, even with --found. A copy restores it."""
     data, copy = tmp_path / "data", tmp_path / "copy"
     with closing(DataDir.open(data)) as directory:
-        key = cluster_key(PeerConfig(data=data, found=True), directory)
+        key = cluster_keys(PeerConfig(data=data, found=True), directory)
         directory.write_json(left, {"id": "00" * 8})
         (data / KEY_FILE).rename(copy)
         config = PeerConfig(data=data, found=found)
         with pytest.raises(StartupError, match=r"cluster\.key is missing"):
-            cluster_key(config, directory)
-        assert directory.cluster_key() is None
-        assert cluster_key(replace(config, cluster_key_file=copy), directory) == key
-        assert directory.cluster_key() == key
+            cluster_keys(config, directory)
+        assert directory.cluster_keys() == []
+        assert cluster_keys(replace(config, cluster_key_file=copy), directory) == key
+        assert directory.cluster_keys() == key
 
 
 def test_a_founding_that_fails_to_write_the_root_key_leaves_no_peer_json(

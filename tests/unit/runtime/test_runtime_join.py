@@ -166,7 +166,7 @@ def test_only_a_founder_sizes_its_buffers_by_the_configured_chunk_size(
             data=tmp_path, found=found, join=() if found else (PLACES[0],), chunk_bytes=1 << 16
         )
         with closing(DataDir.open(tmp_path)) as directory:
-            directory.write_cluster_key(bytes(32))
+            directory.write_cluster_keys([bytes(32)])
             peer = Peer(config, directory, asyncio.get_running_loop())
             await peer.stop()
         sizes = {pool.name: pool.chunk_bytes for pool in (*peer._parts.sources.pools, peer._parts.bulk.seals)}

@@ -170,7 +170,7 @@ def test_a_removed_peer_returns_with_the_zone_and_weight_it_had_in_the_ring(
 
     monkeypatch.setattr(rejoin, "join", join)
     config = PeerConfig(data=directory.path, zone="cellar")
-    asyncio.run(come_back(config, directory, bytes(32), Forgot("away")))
+    asyncio.run(come_back(config, directory, [bytes(32)], Forgot("away")))
     assert [(one.zone, one.weight) for one in asked] == [("attic", 123 << 30)]
     directory.close()
 

@@ -32,7 +32,7 @@ class Fates:
         monkeypatch.setattr(run, "Peer", lambda *_: _Doomed(self))
         monkeypatch.setattr(rejoin, "come_back", self._come_back)
         monkeypatch.setattr(rejoin, "check_database", lambda _: None)
-        monkeypatch.setattr(identity_files, "cluster_key", lambda *_: b"")
+        monkeypatch.setattr(identity_files, "cluster_keys", lambda *_: [])
 
     async def _come_back(self, config: Any, directory: Any, key: bytes, why: Any, *, keep: bool) -> None:
         self.story.append(f"{type(why).__name__}{' kept' * keep}")

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from peer.errors import Invalid
-from peer.storage.datadir import read_cluster_key
+from peer.storage.datadir import read_cluster_keys
 from tools.container import healthy, may_stop
 from tools.container.keys import share
 
@@ -26,10 +26,10 @@ def test_the_first_container_makes_the_keys_and_later_ones_change_nothing(
 ) -> None:
     own = {"ATOLL_DATA": str(tmp_path)}
     first = share(shared, own | GIVEN)
-    key = read_cluster_key(Path(first["ATOLL_CLUSTER_KEY_FILE"]))
+    key = read_cluster_keys(Path(first["ATOLL_CLUSTER_KEY_FILE"]))
     assert key is not None and GIVEN.items() <= first.items()
     assert share(shared, own) == share(shared, own | dict.fromkeys(GIVEN, "another")) == first
-    assert read_cluster_key(shared / "cluster.key") == key
+    assert read_cluster_keys(shared / "cluster.key") == key
     assert {path.stat().st_mode & 0o077 for path in shared.iterdir()} == {0}
 
 

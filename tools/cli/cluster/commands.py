@@ -11,6 +11,7 @@ from peer.base.words import seconds_text, share_text
 from peer.errors import Unavailable
 from peer.status.standing import free_bytes
 from tools.cli.cluster import ringchange
+from tools.cli.cluster.rotate_key import rotate_key
 from tools.cli.cluster.text import CHUNK_TITLES, chunk_cells, upgrade
 from tools.cli.cluster.text import epoch as epoch_text
 from tools.clikit.candidates import objects, peers
@@ -223,6 +224,7 @@ ring.add_command(ringchange.set_replicas)
 ring.add_command(ringchange.set_code)
 ring.add_command(ringchange.upgrade)
 ring.add_command(ringchange.abort)
+ring.add_command(rotate_key)
 
 
 @click.group()

@@ -21,7 +21,7 @@
     {{- if $keys }}{{ fail "existingSecret excludes clusterKey, rootAccessKey and rootSecretKey" }}{{ end }}
   {{- else if ne (len $keys) 3 }}
     {{- fail "give existingSecret, or clusterKey, rootAccessKey and rootSecretKey; the chart makes no random keys, as they would change at each upgrade" }}
-  {{- else if not (regexMatch "^[0-9a-fA-F]{64}$" (trim .clusterKey)) }}
+  {{- else if not (regexMatch "^[0-9a-fA-F]{64}(\n[0-9a-fA-F]{64})*$" (trim .clusterKey)) }}
     {{- fail "clusterKey needs 64 hex digits, as from: openssl rand -hex 32" }}
   {{- end }}
   {{- range $table, $field := dict "users" "password" "keys" "secret" }}

@@ -1,0 +1,8 @@
+"""The cluster key, and its replacement while clients work. Start reading at `rotation`.
+
+held        the keys of one peer: the one in use, new ones from its files, and former ones from the epoch
+rotation    `atoll ring rotate-key`: asks all peers, changes the epoch, and has the stored secrets sealed again
+stored      the rows with sealed secrets
+
+`tests/repo/test_cluster_key_uses.py` lists everything that is derived from the key, and what becomes of it.
+"""

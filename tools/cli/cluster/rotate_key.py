@@ -1,0 +1,78 @@
+"""`atoll ring rotate-key`: another cluster key."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from peer.errors import AtollError, Conflict
+from tools.clikit.common_options import confirms, connects, lists
+from tools.clikit.exits import PARTLY
+from tools.clikit.output import count_text, emit_one
+from tools.clikit.session import confirm, connect, note
+
+_AUTHORITY = "clients of `--tls auto` need the ca.pem that the peers have now, with both authorities"
+
+
+@click.command("rotate-key")
+@click.option(
+    "--plan", is_flag=True, help="Only check that the peers have the new key, and update their ca.pem."
+)
+@confirms
+@lists
+@connects
+def rotate_key(plan: bool) -> int:
+    """Replace the cluster key, while clients work.
+
+    First write the new key above the old one on every machine: in the file of --cluster-key-file, or without that option
+    in cluster.key of every disk. If the command is interrupted, leave both lines and run it again. It ends with exit code
+    7 if a peer was away.
+    """
+    with connect() as client:
+        planned = client.rotate_cluster_key(plan=True)
+    if plan:
+        _show(planned, "is ready to be used" if planned["new"] else "is in use; the peers have no newer one")
+        if planned["new"]:
+            note(f"before you replace the key, {_AUTHORITY}")
+        return 0
+    if planned["new"]:
+        away = (
+            f" {', '.join(planned['away'])} cannot come back without the new key." if planned["away"] else ""
+        )
+        confirm(f"The cluster key will be replaced. Temporary keys end, and {_AUTHORITY}.{away} Go on?")
+    done = _rotate() | {"new": planned["new"]}
+    _show(done, "is in use now" if done["new"] else "was in use already; the peers have no newer one")
+    note(
+        "remove the old line from the file of --cluster-key-file, and replace your copy of cluster.key. If an old disk"
+        " may be in other hands, run `atoll key root --replace` now"
+    )
+    if done["away"]:
+        note("peers that are away accept the old key until you write the new one above it, and restart them")
+    if done["unreadable"]:
+        note(
+            f"the secrets of {count_text(done['unreadable'], 'record')} open with no key that this cluster has had"
+        )
+    return PARTLY if done["away"] or done["unreadable"] else 0
+
+
+def _rotate() -> dict[str, Any]:
+    try:
+        with connect() as client:  # anew, as ca.pem may have changed
+            done = client.rotate_cluster_key()
+            while done["next"] is not None:
+                more = client.rotate_cluster_key(start=done["next"])
+                done |= {name: done[name] + more[name] for name in ("resealed", "unreadable")}
+                done["next"] = more["next"]
+            return done
+    except AtollError as problem:
+        if not isinstance(problem, Conflict):
+            note("the new key may be in use already: leave both lines in the files, and run this again")
+        raise
+
+
+def _show(answer: dict[str, Any], state: str) -> None:
+    lines = [("cluster key", f"{answer['key']} {state}")]
+    lines += [("sealed again", count_text(answer["resealed"], "record"))] if answer["resealed"] else []
+    lines += [("away", ", ".join(answer["away"]))] if answer["away"] else []
+    emit_one({name: value for name, value in answer.items() if name != "next"}, answer["key"], lines)
