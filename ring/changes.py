@@ -109,6 +109,11 @@ def removed(base: Epoch, member_id: str, *more: str) -> Epoch:
     return _next(base, members)
 
 
+def alone(base: Epoch, member_id: str) -> Epoch:
+    """The ring of only this member, which must hold everything. The replicas stay, so that the next member gets copies."""
+    return _next(base, [_member(base, member_id)])
+
+
 def retired(base: Epoch, living: Sequence[str], dead: Sequence[str]) -> Epoch:
     """`drained` with `leave` for the living members, and `removed` for the dead ones, in one change. Those that have
     left already are skipped."""

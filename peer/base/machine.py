@@ -27,7 +27,7 @@ Port = Literal[0, 1]
 S3: Final = 0
 API: Final = 1
 
-_FITNESS, _CONNECTIONS, _LOOKS, _MEMBER, _COLUMNS = 0, 1, 3, 5, 6
+_FITNESS, _CONNECTIONS, _LOOKS, _MEMBER, _STANDING, _COLUMNS = 0, 1, 3, 5, 6, 7
 _STAMPS: Final = 1024
 _NOTICE_AT: Final = (_COLUMNS * SLOTS + _STAMPS) * 8
 _HEAD: Final = struct.Struct("II")
@@ -42,6 +42,16 @@ class Fitness(IntEnum):
     SLOW_DISK = 2
     NOT_READY = 3
     READY = 4
+
+
+class Standing(IntEnum):
+    """Of one of the two disks of a mirror."""
+
+    NEEDS_TWIN = 0
+    WHOLE = 1
+    """It could go on alone."""
+    RESIGNED = 2
+    """Its disk has failed, and its process ends."""
 
 
 class DiskNotice(NamedTuple):
@@ -76,6 +86,8 @@ class Board:
         """By port and slot: how many are open."""
         self.looks = self._columns[_LOOKS : _LOOKS + 2]
         """By port and slot: a count that rises while the peer attends to new connections."""
+        self.standing = self._columns[_STANDING]
+        """By slot."""
         self.stamps = numbers[_COLUMNS * SLOTS :]
         """Counts that rise when a peer changes a record that its siblings may have cached (`accounts.fresh`)."""
         self.secret = secrets.token_bytes(32)
@@ -89,9 +101,18 @@ class Board:
         """The ids of the peers that serve clients."""
         return [f"{number:016x}" for number in self._columns[_MEMBER] if number]
 
+    def standing_of(self, member: str) -> int | None:
+        """The member's Standing; None unless its peer serves clients."""
+        slots = (slot for slot, number in enumerate(self._columns[_MEMBER]) if number == int(member, 16))
+        return next((self.standing[slot] for slot in slots), None)
+
+    def resign(self, slot: int) -> None:
+        """The peer in this slot will do nothing more."""
+        self.fitness[slot], self.standing[slot] = Fitness.ABSENT, Standing.RESIGNED
+
     def clear(self, slot: int) -> None:
         """The peer in this slot has ended."""
-        for column in (self.fitness, *self.connections, self._columns[_MEMBER]):
+        for column in (self.fitness, *self.connections, self._columns[_MEMBER], self.standing):
             column[slot] = 0
 
     def post(self, notice: Notice) -> None:

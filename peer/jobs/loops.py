@@ -8,7 +8,7 @@ The list of workers has what an operator may pause or throttle, and what has a q
 
 The peer cannot serve or stay a member without them, so they must not be paused:
     identity, boot reports, clocks, own address, ring notes, gossip contacts, master keys, certificates, peer port,
-    tls port, stalled clients, housekeeping
+    tls port, stalled clients, housekeeping, twin
 They report on the peer, also while its workers are paused or have not started:
     vitals, journal, health journal, history, events, supervisor
 They end when their one task is done:

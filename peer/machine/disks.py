@@ -6,6 +6,7 @@ DISK-3  A cluster is founded only if every path was read and is empty, and nothi
 DISK-4  After an I/O error a peer starts only on a new mount, or at the operator's word: the page cache may show what
     the disk does not hold.
 DISK-5  A broken, hanging or missing disk does not keep the others from starting.
+DISK-6  Of disks that went on without each other, only one side is served. The other keeps its data for the operator.
 """
 
 from __future__ import annotations

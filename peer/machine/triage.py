@@ -56,6 +56,7 @@ class Triage:
                 self._judge_empty(path, seen)
             elif path not in roll.running:
                 self._judge_member(path, seen, failed.get(path))
+        self._refuse_forks()
         self._refuse_shared_disks()
         virgin = self._note is None and not roll.before.disks and not roll.present
         self.may_found = virgin and not self.idle  # DISK-3
@@ -151,6 +152,22 @@ class Triage:
         elif seen.lost_rows:
             remedy = f"mount their disk; if that is lost, let the peer copy them from the others: {_approval(path)}"
             self._set_aside(path, "not_mounted", f"its rows are missing at {seen.lost_rows}", remedy)
+
+    def _refuse_forks(self) -> None:
+        """DISK-6. Two rings without a common member, each with a majority here, would both answer clients. The one that
+        runs stays, or else the newer one."""
+        here = {seen.member for seen in self.served.values()}
+        able = [
+            (path, seen) for path, seen in self.served.items()
+            if seen.member in (ring := seen.known.members) and 2 * len(ring & here) > len(ring)
+        ]  # fmt: skip
+        able.sort(key=lambda one: (one[0] in self._roll.running, one[1].known.order), reverse=True)
+        for path, seen in able[1:]:
+            if path not in self._roll.running and seen.known.members.isdisjoint(able[0][1].known.members):
+                problem = f"it went on without {able[0][0]}, and that disk without it, so each may hold what the other lacks"
+                export = f"atoll recover export --data {shlex.quote(str(path))} OUT"
+                remedy = f"save its objects with `{export}`; then empty it, and it joins as a new disk"
+                self._set_aside(path, "waiting", problem, remedy)
 
     def _judge_empty(self, path: Path, seen: Seen) -> None:
         roll, rows = self._roll, self._machine.rows

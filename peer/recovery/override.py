@@ -10,16 +10,19 @@ survivor and spreads from there. Before a survivor answers requests under the ne
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from peer.errors import AtollError, Conflict, Corrupt, Invalid
+from peer.errors import AtollError, Conflict, Corrupt, Invalid, StartupError
 from peer.recovery.disks import Disk
 from peer.replication import meta
 from peer.replication.agreement.epochs import store
 from peer.replication.env import Write
-from peer.storage.datadir import DataDir
+from peer.storage.datadir import CLUSTER_FILE, DataDir, read_json
+from peer.storage.durable import write_file
 from peer.storage.sqlite import SqliteRows
 from ring.epoch import Epoch
 from ring.members import ACTIVE, Member
@@ -126,7 +129,17 @@ def write(disk: Path, override: Override) -> None:
     """Store the new ring in the survivor's database, durably, and delete its Paxos state for the next ring. Raises
     StartupError if a peer runs there, and the errors of `write_ring` if the database cannot be opened or written."""
     with DataDir.locked(disk):
+        with suppress(StartupError):  # the peer writes a damaged file anew
+            if isinstance(known := read_json(disk / CLUSTER_FILE), dict):
+                write_file(
+                    disk / CLUSTER_FILE, json.dumps(known | ring_note(override.new), indent=2).encode()
+                )
         asyncio.run(write_ring(disk / "rows" / "atoll.db", override.new, [meta.remove(b"paxos")]))
+
+
+def ring_note(epoch: Epoch) -> dict[str, object]:
+    """The keys of DIR/cluster.json by which `atoll serve` sees that two disks went on without each other."""
+    return {"epoch": epoch.order, "members": [one.id for one in epoch.everybody]}
 
 
 async def write_ring(database: Path, epoch: Epoch, more: Sequence[Write]) -> None:

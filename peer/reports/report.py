@@ -149,6 +149,8 @@ class Report(TypedDict, total=False):
     """Host and peer port where it calls these members."""
     forgetful: list[str]
     """Members that lost their databases and asked to be admitted anew."""
+    mirrors: bool | None
+    """Whether it could go on alone; None unless it and the only other member are disks of one `atoll serve`."""
     arriving: dict[str, str]
     """By name, the zones of peers that wait to be admitted, or that `atoll dev` is starting."""
     journal: list[int]

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import threading
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,6 +16,7 @@ from typing import Any
 
 from peer.errors import StartupError
 from peer.membership.addressbook import AddressBook
+from peer.recovery.override import ring_note
 from peer.storage.datadir import CLUSTER_FILE, DataDir, read_json
 from ring.epoch import Epoch
 from ring.members import ACTIVE, LEAVING
@@ -22,6 +24,7 @@ from ring.members import ACTIVE, LEAVING
 log = logging.getLogger("atoll.peer")
 
 SEEDS_KEPT = 64
+_WRITING = threading.Lock()
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +48,10 @@ class Known:
     left: bool = False
     """It has done so, and `atoll serve` does not start it again."""
     code: str = ""
+    order: tuple[int, ...] = ()
+    """Generation and number of the ring."""
+    members: frozenset[str] = frozenset()
+    """The ids of its members; empty if an earlier version wrote the file."""
 
 
 def known_cluster(data: Path) -> Known:
@@ -59,8 +66,9 @@ def known_cluster(data: Path) -> Known:
         ring = int(kept.get("replicas", 0)), int(kept.get("zones", 0))
         leave = bool(kept.get("leaving")), bool(kept.get("left"))
         return Known(
-            str(kept["id"]), seeds, zone, weight, kept.get("book"), *ring, *leave, str(kept.get("code", ""))
-        )
+            str(kept["id"]), seeds, zone, weight, kept.get("book"), *ring, *leave, str(kept.get("code", "")),
+            tuple(map(int, kept.get("epoch", ()))), frozenset(map(str, kept.get("members", ()))),
+        )  # fmt: skip
     except (AttributeError, TypeError, KeyError, ValueError):
         raise StartupError(
             f"{data / CLUSTER_FILE} is damaged: remove it, and name a peer with --join"
@@ -118,8 +126,15 @@ def note_cluster(
     content = {"id": epoch.cluster_id, "peers": peers, "zone": zone, "weight": weight, "book": book.kept()}
     zones = {one.zone for one in epoch.members if one.state == ACTIVE}
     left = leaving and own is None and epoch.kind == "final"
-    more = {"replicas": epoch.replicas, "zones": len(zones), "leaving": leaving, "left": left}
-    directory.write_json(CLUSTER_FILE, content | more | ({"code": str(epoch.code)} if epoch.code else {}))
+    more: dict[str, object] = {
+        "replicas": epoch.replicas,
+        "zones": len(zones),
+        "leaving": leaving,
+        "left": left,
+    }
+    more |= ring_note(epoch) | ({"code": str(epoch.code)} if epoch.code else {})
+    with _WRITING:
+        directory.write_json(CLUSTER_FILE, content | more)
 
 
 def note_left(directory: DataDir) -> None:

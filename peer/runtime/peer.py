@@ -35,6 +35,7 @@ from peer.runtime.housekeeping import do_housekeeping
 from peer.runtime.identity_files import write_files, write_root_key
 from peer.runtime.segment_check import open_segments
 from peer.runtime.settings import PeerConfig, is_initialised
+from peer.runtime.twin import Twin
 from peer.status.about import watched
 from peer.status.journal import ERROR
 from peer.status.members import TLS
@@ -82,12 +83,14 @@ class Peer:
         self._built = True
         self._running = self._parts.running
         self._replica = self._parts.replica
+        self._twin = None if shared is None else Twin(self._parts, directory, shared)
         self.me = self._parts.me
         self._parts.cluster_keys.on_change = self._use_keys
 
     def waits_for(self) -> list[str]:
         """A list with the first thing that this peer waits for before it can serve, in words; empty if it serves."""
-        return self._parts.cluster.waits_for()
+        waits = self._parts.cluster.waits_for()
+        return [self._twin.advice] if waits and self._twin is not None and self._twin.advice else waits
 
     # --- start
 
@@ -241,6 +244,8 @@ class Peer:
         spawn_loop(parts.history.watch, "history")
         spawn_loop(self._watch_address, "own address")
         spawn_loop(parts.keys.watch, "master keys")
+        if self._twin is not None:
+            spawn_loop(self._twin.watch, "twin")
 
     async def _confirm(self) -> None:
         """Wait until this peer may vote, then have its workers started. If its disk is an old copy, end the peer."""
@@ -362,7 +367,9 @@ class Peer:
         then end it with Forgot. Meanwhile the peer serves what its damaged database can still read."""
         log.error("%s; this peer comes back under a new id once the others can do without it", reason)
         while True:
-            if await self._parts.cluster.can_spare_me():
+            if (
+                self._twin is not None and self._twin.stands_in()
+            ) or await self._parts.cluster.can_spare_me():
                 return self._end(rejoin.Forgot(reason))
             await asyncio.sleep(SAFE_EVERY_S)
 

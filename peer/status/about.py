@@ -45,6 +45,7 @@ def about(sources: Sources) -> Report:
         },
         "called_at": {member: sources.address_of(member) for member in doubts},
         "forgetful": sorted(running.forgetful),
+        "mirrors": running.mirrors,
         "arriving": ARRIVALS.expected(),
         "journal": list(sources.journal.newest),
         "wall_us": replica.env.wall_us(),

@@ -233,7 +233,11 @@ class ClusterView:
         grouped = 1 < len({member.zone for member in wanted.members}) < len(wanted.members)
         if wanted.seats is not None:
             return coding.afterwards(wanted, wanted.seats, snapshot.dead, snapshot.by_machine or grouped)
-        return machines.afterwards(wanted, snapshot.dead) if snapshot.by_machine or grouped else ""
+        return (
+            machines.afterwards(wanted, snapshot.dead, snapshot.disks.served)
+            if snapshot.by_machine or grouped
+            else ""
+        )
 
     # --- views
 

@@ -44,12 +44,12 @@ class Disks:
         ailing = [member for member in self._members.values() if self.ails(member.id)]
         return [_fault(one.zone, self.of_member[one.id]) | {"node": one.name} for one in ailing]
 
-    def warnings(self) -> list[Reason]:
-        """For disks on which no copy is missing: their member was removed, or they never had one."""
+    def warnings(self, *, needed: bool = False) -> list[Reason]:
+        """For disks whose member was removed, or that never had one. `needed`: the ring lacks peers for its replicas."""
         ailing = [
             (machine, disk) for (machine, _), disk in self.others.items() if disk["state"] in DISK_CODES
         ]
-        return [_fault(machine, _dispensable(disk)) for machine, disk in ailing]
+        return [_fault(machine, disk if needed else _dispensable(disk)) for machine, disk in ailing]
 
 
 def trouble(disk: Disk | DiskReport) -> str:

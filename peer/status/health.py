@@ -119,6 +119,7 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
     in the ring."""
     spread = partitions.spread(snapshot.epoch) if snapshot.by_machine else None
     counts, tolerates = partitions.count(snapshot)
+    tolerates = max(tolerates, int(snapshot.mirrored))
     lost = counts["unavailable"]
     if coded := partitions.coded(snapshot):
         counts, _ = partitions.count(snapshot, coded=coded)
@@ -126,7 +127,8 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
     reasons = _reasons(snapshot, coded, lost, majority)
     reasons += [{"code": "not_ready", "message": f"this peer is not ready: {why}"} for why in not_ready]
     word: Verdict = "unavailable" if counts["unavailable"] else "degraded" if reasons else "healthy"
-    warnings = snapshot.disks.warnings() + warnings_of(snapshot.reports) + _clocks(snapshot)
+    warnings = [] if _lacks_peers(snapshot) else snapshot.disks.warnings()
+    warnings += warnings_of(snapshot.reports) + _clocks(snapshot)
     warnings += [one for backup in snapshot.backups for one in backup.warnings()]
     if coded is not None:
         warnings += coded.warnings()
@@ -179,9 +181,8 @@ def _reasons(snapshot: Snapshot, coded: Coded | None, lost: int, majority: bool)
         reasons.append(_no_quorum(snapshot, lost))
     reasons += coded.reasons() if coded else []
     reasons += failing_requests(snapshot.reports)
-    epoch = snapshot.epoch
-    if epoch.table.width < epoch.replicas:
-        missing = epoch.replicas - epoch.table.width
+    if missing := _lacks_peers(snapshot):
+        reasons += snapshot.disks.warnings(needed=True)
         message = f"{counted(missing, 'more peer is', 'more peers are')} needed for full replication"
         reasons.append({"code": "too_few_peers", "message": message, "remedy": machines.grow(snapshot)})
     for name in machines.leaving(snapshot):
@@ -190,6 +191,10 @@ def _reasons(snapshot: Snapshot, coded: Coded | None, lost: int, majority: bool)
     return with_losses(
         snapshot, reasons + moves(snapshot) + unhealed(snapshot) + reasons_of(snapshot.reports)
     )
+
+
+def _lacks_peers(snapshot: Snapshot) -> int:
+    return snapshot.epoch.replicas - snapshot.epoch.table.width
 
 
 def _outlook(snapshot: Snapshot, majority: bool) -> dict[str, str]:

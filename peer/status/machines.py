@@ -219,11 +219,15 @@ def regain(snapshot: Snapshot) -> str:
     )
     disk = snapshot.disks.of_member.get(left[0].id) if left else None
     if one_of_two and snapshot.epoch.table.width > 1 and disk and not snapshot.coded:
-        lost = quote(_typed(snapshot, missing[0].zone) if missing[1:] else missing[0].name)
-        command = f"atoll recover epoch --data {quote(disk['path'])} --lost {lost} --accept-data-loss"
-        stop = f"stop `atoll serve` on {left[0].zone}"
-        return f"{back} If it is lost for good, {stop}, run `{command}`, and start it again."
+        lost = _typed(snapshot, missing[0].zone) if missing[1:] else missing[0].name
+        return f"{back} {going_on(left[0].zone, disk['path'], lost)}"
     return f'{back} If that cannot be done, see "A lost majority" in docs/troubleshoot.md.'
+
+
+def going_on(machine: str, path: str, lost: str) -> str:
+    """How to go on with the disk at `path`, without the disk or machine `lost`."""
+    command = f"atoll recover epoch --data {quote(path)} --lost {quote(lost)} --accept-data-loss"
+    return f"If it is lost for good, stop `atoll serve` on {machine}, run `{command}`, and start it again."
 
 
 def _one_is_enough(snapshot: Snapshot, missing: Sequence[Member]) -> bool:
@@ -249,7 +253,7 @@ def exposed(snapshot: Snapshot, spread: Spread, tolerates: int) -> list[Reason]:
     machine may not fail is no warning."""
     epoch = snapshot.epoch
     if epoch.table.width < 3 and epoch.kind == "final":
-        return [_few_copies(epoch, len(spread.owners))]
+        return [] if tolerates else [_few_copies(snapshot, len(spread.owners))]
     if len(spread.machines) < 2:
         return []
     if (sharing := _sharing(spread, epoch.table.width)) and not spread.margin().machines:
@@ -280,8 +284,15 @@ def waiting(epoch: Epoch) -> list[Reason]:
     return [{"code": "copies_waiting", "message": message, "remedy": remedy}]
 
 
-def _few_copies(epoch: Epoch, disks: int) -> Reason:
-    copies = epoch.table.width
+def _few_copies(snapshot: Snapshot, disks: int) -> Reason:
+    epoch, copies = snapshot.epoch, snapshot.epoch.table.width
+    if copies == 2 and snapshot.info(snapshot.me).get("mirrors") is not None:
+        message = "both disks are needed to answer, until each is known to hold all that the other does"
+        return {
+            "code": "no_failures_tolerated",
+            "message": message,
+            "remedy": "Wait until they have compared.",
+        }
     if copies == 1:
         which = "this" if disks == 1 else "a"
         message = f"nothing has a second copy: if {which} disk fails, its data is lost"
@@ -292,7 +303,7 @@ def _few_copies(epoch: Epoch, disks: int) -> Reason:
     if held_back := waiting(epoch):
         remedy = held_back[0]["remedy"]
     elif disks == 1:
-        remedy = "Keep a backup, or give `atoll serve` more disks. With three, one may fail."
+        remedy = "Keep a backup, or give `atoll serve` more disks. With two, one may fail."
     elif disks == 2:
         remedy = "Give `atoll serve` a third disk. With three copies, one may fail."
     else:
@@ -310,8 +321,9 @@ def _sharing(spread: Spread, copies: int) -> str:
     return f"{few}{most} of the {copies} copies lie on one machine ({where})"
 
 
-def afterwards(wanted: Epoch, dead: Collection[str]) -> str:
-    """Where the copies lie once the ring is `wanted`, and what may fail then if `dead` members are still dead."""
+def afterwards(wanted: Epoch, dead: Collection[str], served: Collection[str] = ()) -> str:
+    """Where the copies lie once the ring is `wanted`, and what may fail then if `dead` members are still dead. `served`
+    are the members that run under `atoll serve`."""
     spread, copies = Spread.after(wanted), wanted.table.width
     some = counted(copies, "copy", "copies")
     told = (
@@ -325,4 +337,6 @@ def afterwards(wanted: Epoch, dead: Collection[str]) -> str:
         down := [one.name for one in wanted.members if one.id in spread.owners and one.id in dead]
     ):
         return f"{told}. No machine may fail while {with_verb(down)} down."
-    return f"{told}. {'A disk may fail, but no machine' if copies > 2 else 'Nothing may fail'}."
+    both = all(one.id in served and one.id not in dead for one in wanted.members)
+    mirror = both and copies == len(wanted.members) == 2 and len(spread.machines) == 1
+    return f"{told}. {'A disk may fail, but no machine' if copies > 2 or mirror else 'Nothing may fail'}."

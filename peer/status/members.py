@@ -257,6 +257,16 @@ class Snapshot:
         by one, and share one zone (`atoll dev`) or have one each."""
         return bool(self.disks.of_member) or 1 < len(self.machines) < len(self.epoch.members)
 
+    @cached_property
+    def mirrored(self) -> bool:
+        """Whether the ring is two disks of one machine, of which each would go on if the other failed."""
+        able = [
+            one
+            for one in self.answering
+            if self.info(one.id).get("mirrors") and one.id not in self.non_voting
+        ]
+        return len(able) == len(self.epoch.members) == 2 and self.epoch.kind == "final"
+
     def named(self, ids: Collection[str]) -> str:
         """`subjects` as a phrase."""
         return names(self.subjects(ids))

@@ -60,6 +60,8 @@ class Running:
     losses: Callable[[], LossReport] = LossReport
     forgetful: set[str] = field(default_factory=set)
     """Members that lost their databases and asked to be admitted anew."""
+    mirrors: bool | None = None
+    """As in `Report`."""
     service: Service = field(default_factory=Service)
     started_s: float = field(default_factory=time.monotonic)
 

@@ -166,6 +166,11 @@ class Epochs:
         the commit of a newer epoch is pending (EPOCH-3)."""
         return self._fenced or self._installing > self.tag
 
+    @property
+    def may_have_changed(self) -> bool:
+        """Whether this peer has voted for a next epoch, or is storing one."""
+        return bool(self._value) or self._installing > self.tag
+
     # --- acceptor
 
     def on_prepare(self, message: messages.EpochPrepare, reply: Reply) -> None:

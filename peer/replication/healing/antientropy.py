@@ -93,6 +93,8 @@ class AntiEntropy(Worker):
         self._doing: _Task | None = None
         self._soon: dict[tuple[str, int, int], float] = {}  # (member, dataset, partition) -> since when
         self._began_s = self._beat_s = float("-inf")
+        self._doubted_s = float("inf")
+        """When the epoch last changed, or a chunk could not be fetched."""
         self._asked_not_before_s: dict[str, float] = {}
         self._failures: dict[str, int] = {}  # in a row
         self._compared: dict[str, float] = {}  # member -> when the last complete comparison with it began
@@ -176,6 +178,10 @@ class AntiEntropy(Worker):
         began = [self._compared.get(member) for member in others]
         known = [at_s for at_s in began if at_s is not None]
         return self.env.now() - min(known, default=self.env.now()) if len(known) == len(others) else None
+
+    def has_all_of(self, member: str) -> bool:
+        """Whether a complete comparison with the member, in the present epoch, has left nothing to fetch."""
+        return self._epoch() is self._seen and self._compared.get(member, float("-inf")) >= self._doubted_s
 
     # --- Worker
 
@@ -273,7 +279,7 @@ class AntiEntropy(Worker):
         members = {member.id for member in epoch.everybody}
         self._unsure = {member: since_s for member, since_s in self._unsure.items() if member in members}
         self._began_s = float("-inf")
-        now = self.env.now()
+        now = self._doubted_s = self.env.now()
         gained: dict[str, list[int]] = {}
         wanted: dict[str, list[int]] = {}
         for partition in range(1 << epoch.partition_power):
@@ -456,6 +462,8 @@ class AntiEntropy(Worker):
     def _count(self, pulled: Pulled) -> None:
         """Add what a comparison did to the worker's counters."""
         self.did(pulled.partitions, pulled.bytes)
+        if pulled.missing:
+            self._doubted_s = self.env.now()
         self.detail["compared"] += pulled.partitions
         self.detail["differed"] += pulled.rows + pulled.settled
         self.detail["settled"] += pulled.settled

@@ -23,6 +23,7 @@ from peer.replication.healing.eviction import Eviction
 from peer.replication.healing.fragmentsync import FragmentDataset, fellow_holders
 from peer.replication.healing.handoff import Handoff
 from peer.replication.healing.indexing import Indexing
+from peer.replication.healing.mirror import Mirror
 from peer.replication.healing.recovery import Recovery
 from peer.replication.healing.scrub import EVERY_S, Scrub
 from peer.replication.healing.storage import Storage
@@ -108,6 +109,7 @@ class Healing:
         self.indexing = Indexing(replica, rows)
         self._pace = Pace()
         self.eviction = Eviction(replica, seen, options.evict_after_s)
+        self.mirror = Mirror(replica, self._has_all_of)
 
         chunks.on_bad_copy, chunks.on_bad_fragment = self._bad_copy, self._bad_fragment
         self.scrub.on_pass = self._scrubbed
@@ -238,6 +240,10 @@ class Healing:
         """Whether this peer may lack writes, because it has not caught up since it started or was away, or is
         recovering after an override."""
         return self.anti_entropy.behind or self._replica.recovering
+
+    def _has_all_of(self, member: str) -> bool:
+        doubts = self._replica.recovering or self._damaged or self.scrub.damaged_rows
+        return self.anti_entropy.has_all_of(member) and self._storage.counted() and not doubts
 
     @property
     def _lacking(self) -> int:

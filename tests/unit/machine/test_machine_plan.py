@@ -1,4 +1,4 @@
-"""What becomes of the disks of a machine (DISK-1 to DISK-5), on disks that exist only in memory."""
+"""What becomes of the disks of a machine (DISK-1 to DISK-6), on disks that exist only in memory."""
 
 from __future__ import annotations
 
@@ -405,3 +405,36 @@ def test_whatever_happens_to_the_disks_the_plan_keeps_its_laws(steps: list[Any],
         writes = box.writes
         box.start()
         assert box.writes == writes, "a record is written only when it changes"
+
+
+# --- disks that went on without each other
+
+
+def with_rings(*rings: tuple[tuple[int, int], tuple[int, ...]]) -> Box:
+    """A disk for each ring, which is given by its order and the numbers of its disks."""
+    box = started(len(rings))
+    media = list(box.mounted.values())
+    for medium, (order, numbers) in zip(media, rings, strict=True):
+        members = frozenset(media[one].seen.member if one < len(media) else "absent" for one in numbers)
+        medium.set(known=replace(medium.seen.known, order=order, members=members))
+    return box
+
+
+@pytest.mark.parametrize(
+    ("rings", "wanted"),
+    [
+        ((((0, 9), (0,)), ((1, 2), (1,))), ["waiting", "member"]),
+        ((((1, 2), (0,)), ((1, 2), (1,))), ["member", "waiting"]),
+        ((((0, 4), (0, 1)), ((0, 4), (0, 1)), ((1, 2), (2,))), ["waiting", "waiting", "member"]),
+        ((((0, 2), (0,)), ((0, 1), (0, 1))), ["member", "member"]),  # the stale one joins as new
+        ((((0, 5), (0,)), ((0, 1), (1, 9))), ["member", "member"]),  # it has no majority
+        ((((), ()), ((1, 2), (1,))), ["member", "member"]),  # an earlier version wrote its file
+    ],
+)
+def test_only_one_side_of_a_fork_is_served(rings: Any, wanted: list[str]) -> None:
+    assert states(with_rings(*rings).plan()) == wanted
+
+
+def test_the_side_of_a_fork_that_runs_stays() -> None:
+    box = with_rings(((0, 9), (0,)), ((1, 2), (1,)))
+    assert states(box.plan(running=[at(1)])) == ["member", "waiting"]
