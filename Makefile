@@ -81,14 +81,14 @@ s3-tests: $(DEV) .venv-s3-tests/bin/pytest
 test-deps:
 	tests/install-deps.sh
 
-# Large clients of S3, and the stores to import from, for test-outside and test-figures.
+# Large clients of S3, the stores to import from, and receivers of alerts, for test-outside and test-figures.
 # Those that are no Python packages come from conda-forge, by micromamba.
 clients: .venv-clients/.installed
 .venv-clients/.installed: requirements-clients.txt Makefile | $(DEV)
 	$(BIN)/uv venv --quiet --clear --python $(BIN)/python .venv-clients
 	$(BIN)/uv pip install --quiet --python .venv-clients --require-hashes --requirement requirements-clients.txt
 	if command -v micromamba >/dev/null; then $(CONDA) .venv-clients/programs duckdb-cli duckdb-extension-httpfs \
-	  opentofu terraform-provider-aws s3fs-fuse minio-client minio-server garage seaweedfs; fi
+	  opentofu terraform-provider-aws s3fs-fuse minio-client minio-server garage seaweedfs mailpit ntfy; fi
 	@touch $@
 
 # What test-outside builds the image with, without a registry, and tries unit, Helm chart and alerts with. The base image is this

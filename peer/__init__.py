@@ -6,6 +6,7 @@ Layers, upper ones import lower ones only (tests/repo/test_layers.py keeps it so
     runtime                      one running peer: settings, start, assembly, joining, coming back
     api  s3  metrics             what clients ask for, and Prometheus
     console                      the page for browsers
+    alerts                       tells the operator of faults
     status                       what a peer knows and reports of the cluster
     rewind                       objects at an earlier time
     clusterkey                   which cluster keys a peer uses, and how the key is replaced

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
+from peer.alerts.service import Alerts
 from peer.backup.service import Backups
 from peer.backup.setup import Setup
 from peer.clusterkey.rotation import Rotation
@@ -94,6 +95,7 @@ class ApiContext(context.Context):
 
     replica: Replica
     targets: Targets
+    alerts: Alerts
     backups: Backups
     backup_setup: Setup
     cluster: ClusterView

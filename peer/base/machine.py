@@ -90,6 +90,8 @@ class Board:
         """By slot."""
         self.stamps = numbers[_COLUMNS * SLOTS :]
         """Counts that rise when a peer changes a record that its siblings may have cached (`accounts.fresh`)."""
+        self.others_alert = mmap.mmap(-1, 1)
+        """One byte: whether peers of other machines name all receivers of this machine's alerts."""
         self.secret = secrets.token_bytes(32)
         """Known only to the processes of this machine, until the supervisor ends."""
 

@@ -1,6 +1,7 @@
 """One machine with all its disks: `atoll serve`. It runs one peer (`peer.runtime`) for each disk.
 
 supervisor   starts the peers, starts them again, and says when the machine is ready; start reading here
+outage       tells the operator when no disk can be used
 children     the processes that it forks
 survey       the latest plan of the disks, from looks that may hang
 settings     the machine's options

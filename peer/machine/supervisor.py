@@ -34,12 +34,14 @@ from peer.machine import disks, entering, whereabouts
 from peer.machine.children import Child, Children, Task
 from peer.machine.disks import Disk, Plan, Seen
 from peer.machine.firstring import misfit
+from peer.machine.outage import Outage
 from peer.machine.settings import MachineConfig
 from peer.machine.survey import Survey
 from peer.runtime import masterkeys, preflight, tls_options
 from peer.runtime.notify import Supervisor
 from peer.runtime.run import run_peer
 from peer.runtime.settings import PeerConfig
+from peer.status.standing import DISK_CODES
 from peer.storage.durable import EXIT_IO_ERROR
 
 log = logging.getLogger("atoll.serve")
@@ -105,6 +107,7 @@ class Machine:
         self._config, self._reread, self._apply = config, reread, apply
         self._children = Children()
         self._board = Board()
+        self._outage = Outage(self._children)
         self._above = Supervisor()
         os.environ.pop("NOTIFY_SOCKET", None)
         self._terminal = sys.stderr.isatty()
@@ -129,7 +132,11 @@ class Machine:
         while True:
             self._wait()
             if (code := self._follow()) is not None:
+                # Only after a peer has served: starts that fail again and again must not send a message each.
+                if self._first_ready_s is not None and (problems := self._untold()):
+                    self._await([self._outage.last_word(self._options(), problems)], CALL_S)
                 return code
+            self._outage.follow(self._options(), self._untold(), serving=bool(self._ready()))
             if self._hung_up:
                 self._reload()
             elif self._due:
@@ -331,6 +338,16 @@ class Machine:
             self._notice = notice
         self._above.set_peer(lambda: waits, serving)
         self._above.report(ping=False)
+
+    def _untold(self) -> list[str]:
+        """What is wrong with the disks, if no peer of this machine or of another can tell the operator."""
+        if self._running() or self._board.others_alert[0]:
+            return []
+        return [disk.message for disk in self._plan.disks if disk.state in DISK_CODES]
+
+    def _options(self) -> PeerConfig:
+        """Those of a peer that has run, because the plan lacks what only a failed disk remembers."""
+        return next((one.options for one in self._began.values()), self._plan.peer)
 
     def _waits(self) -> list[str]:
         """Which peers keep this machine from being ready (MACHINE-3)."""

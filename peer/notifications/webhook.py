@@ -116,14 +116,15 @@ class Webhooks:
         """POST one signed body, without retries. `id` and `time_s` (seconds since 1970) become `webhook-id` and
         `webhook-timestamp`. Return "" if the webhook accepted it (2xx) within DEADLINE_S, otherwise the problem.
         `local` allows loopback and link-local addresses (GUARD-2). Redirects are not followed, as they could lead to
-        any address."""
+        any address. Without a `secret` the request is not signed."""
         headers = {
             "Content-Type": "application/json",
             "User-Agent": f"Atoll/{__version__}",
             "webhook-id": id,
             "webhook-timestamp": str(time_s),
-            "webhook-signature": signature(secret, id, time_s, body),
         }
+        if secret:
+            headers["webhook-signature"] = signature(secret, id, time_s, body)
         connector = aiohttp.TCPConnector(
             resolver=self.resolver(), socket_factory=partial(guarded_socket, local), force_close=True
         )
@@ -141,6 +142,8 @@ class Webhooks:
             return f"it did not answer within {DEADLINE_S:g} s"
         except aiohttp.ClientResponseError:  # its text has the URL, which may be a secret
             return "its answer is not HTTP"
+        except aiohttp.InvalidURL:  # likewise
+            return "its address is not valid"
         except aiohttp.ClientConnectorError as error:
             return f"no connection: {error.strerror or error.os_error}"[:PROBLEM_CHARACTERS]
         except (OSError, aiohttp.ClientError, ValueError) as error:

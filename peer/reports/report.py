@@ -105,6 +105,15 @@ class Backlog(TypedDict):
     problem: str
 
 
+class AlertReport(TypedDict):
+    """The peer's `Stance` towards one receiver of alerts (`peer.alerts.teller`)."""
+
+    told: tuple[int, tuple[str, ...], int]
+    sending: bool
+    seasoned: bool
+    failures: int
+
+
 class Fault(TypedDict):
     """A place at which the software has failed lately."""
 
@@ -165,6 +174,8 @@ class Report(TypedDict, total=False):
     tls: Certificate | None
     encryption: MasterKeys | None
     notifications: dict[str, Backlog]
+    alerts: dict[str, AlertReport]
+    """By the ids of its receivers."""
     backups: list[BackupReport]
     """Absent if its version cannot take part in backups."""
     damage: str
@@ -172,6 +183,8 @@ class Report(TypedDict, total=False):
     failing: list[Fault]
     """The newest first."""
     used_bytes: int
+    disk_bytes: int
+    """The size of the file system of its chunks."""
     file_system: str
     """The same for peers whose chunks lie on one file system; empty if that is not known."""
     full: str

@@ -13,6 +13,7 @@ from peer.accounts.quotas.usage import lacks_of
 from peer.accounts.service import AccountOptions, Accounts
 from peer.accounts.signin.passwords import Argon2
 from peer.accounts.sweep import Sweep, rules
+from peer.alerts.service import Alerts
 from peer.api.context import OPERATIONS, ApiContext
 from peer.api.server import ApiServer
 from peer.backup.reaching import guarded_store
@@ -61,7 +62,7 @@ from peer.runtime.cluster_file import address_book
 from peer.runtime.dispatch import answer
 from peer.runtime.faults import dev_socket
 from peer.runtime.identity_files import cluster_keys
-from peer.runtime.mail import carrier_of, hook_of
+from peer.runtime.mail import carrier_of, hook_of, receivers_of
 from peer.runtime.masterkeys import masters_of
 from peer.runtime.network import Network
 from peer.runtime.realenv import DiskThreads, LoopEnv
@@ -276,6 +277,9 @@ class Assembly:
         self.history = History(self.replica, self.cluster)
         self.events = Events(self.cluster, self.workers, self.cluster_journal, self.history)
         self.health_journal = HealthJournal(self.replica, self.cluster, self.journal)
+        notes, receivers = meta.Notes(self.env, self.rows), receivers_of(config, self.journal)
+        self.alerts = Alerts(self.env, notes, self.cluster, self.journal, receivers, self.sources.board)
+        self.running.alerts = self.alerts.report
         self.changes.connect(self.sources, self.book, self.peers, self.events, self.reporter)
 
     def _fitness(self) -> Fitness:
@@ -360,6 +364,7 @@ class Assembly:
             proxies=proxies,
             replica=self.replica,
             targets=targets,
+            alerts=self.alerts,
             backups=self.backups,
             backup_setup=Setup(self.replica, self.backups, objects, self.accounts.sealer, self.cluster),
             cluster=self.cluster,

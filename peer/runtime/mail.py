@@ -1,14 +1,16 @@
-"""Makes the objects that send mails and codes, from the options."""
+"""Makes the objects that send mails, codes and alerts, from the options."""
 
 from __future__ import annotations
 
 import logging
+import socket
 from urllib.parse import urlsplit
 
 from peer.accounts.mail.hook import CodeHook
 from peer.accounts.mail.outbox import Carrier
 from peer.accounts.mail.smtp import Smtp
 from peer.accounts.mail.texts import Mail
+from peer.alerts.receivers import Receiver, addresses_in
 from peer.base.textfile import read_text
 from peer.errors import Invalid, StartupError
 from peer.runtime.settings import SMTP_LOG, PeerConfig
@@ -47,6 +49,13 @@ def carrier_of(config: PeerConfig, journal: Journal) -> Carrier | None:
         return Smtp(config.smtp, password, config.mail_from, own_host=own_host)
     except (OSError, Invalid) as error:
         raise StartupError(f"mails cannot be sent: {error}") from None
+
+
+def receivers_of(config: PeerConfig, journal: Journal) -> list[Receiver]:
+    """The receivers of this peer's alerts. Raises StartupError if the options are wrong."""
+    sender = urlsplit(config.public_url).hostname or config.zone or socket.gethostname()
+    addresses = addresses_in(config.alert, mails=bool(config.smtp))
+    return [Receiver(address, carrier_of(config, journal), sender) for address in addresses]
 
 
 def hook_of(config: PeerConfig) -> CodeHook | None:

@@ -242,6 +242,8 @@ class Peer:
         spawn_loop(partial(parts.reporter.watch, parts.env, partial(watched, parts.sources)), "journal")
         spawn_loop(parts.health_journal.watch, "health journal")
         spawn_loop(parts.history.watch, "history")
+        if parts.alerts.receivers:
+            spawn_loop(parts.alerts.watch, "alerts")
         spawn_loop(self._watch_address, "own address")
         spawn_loop(parts.keys.watch, "master keys")
         if self._twin is not None:

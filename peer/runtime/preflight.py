@@ -7,6 +7,7 @@ import logging
 import socket
 from urllib.parse import urlsplit
 
+from peer.alerts.receivers import addresses_in
 from peer.base.accepting import resolve, unusable_port
 from peer.base.addresses import is_loopback
 from peer.errors import StartupError
@@ -17,8 +18,10 @@ log = logging.getLogger(__name__)
 
 
 def refuse_options(config: PeerConfig) -> None:
-    """Raise StartupError if `--host` is not a loopback address, and neither TLS nor `--insecure` is given, or
-    if `--public-url` has a path. A path with which the peer has run before is only warned of, so that it restarts."""
+    """Raise StartupError if `--host` is not a loopback address, and neither TLS nor `--insecure` is given, if
+    `--alert` is wrong, or if `--public-url` has a path. A path with which the peer has run before is only warned of, so
+    that it restarts."""
+    addresses_in(config.alert, mails=bool(config.smtp))
     if (problem := _path_problem(config)) and remembered(config.data).get("public_url") != config.public_url:
         raise StartupError(problem)
     if not (config.insecure or config.serves_tls or is_loopback(config.host)):

@@ -171,6 +171,9 @@ class PeerConfig:
     """Used instead of `smtp_password_file`."""
     mail_from: str = ""
     """The sender's address in mails; empty: atoll at the mail server."""
+    alert: str = field(default="", repr=False)
+    """Who is told of faults (`peer.alerts.receivers`); empty or "off": nobody. It may hold secrets, but is remembered,
+    so that no restart ends the alerts unnoticed."""
     code_hook: str = ""
     """A command or URL that sends codes (`peer.accounts.mail.hook`)."""
     registration: str = "off"
@@ -262,7 +265,8 @@ def remembered(data: Path) -> dict[str, Any]:
         found = {name: value for name, value in found.items() if value != _FORMER_DEFAULTS.get(name)}
     for name, value in found.items():
         if not _is_kind(value, _KINDS[name]):
-            raise StartupError(damaged_message(path, f": {name} is {ascii(value)[:80]}"))
+            shown = "not valid" if name == "alert" else ascii(value)[:80]
+            raise StartupError(damaged_message(path, f": {name} is {shown}"))
     try:
         PeerConfig(data=data, **found)
     except Invalid as problem:

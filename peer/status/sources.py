@@ -15,7 +15,7 @@ from peer.replication.chunks.coordinator import Chunks
 from peer.replication.healing.service import Healing
 from peer.replication.replica import Replica
 from peer.reports.backups import BackupReport
-from peer.reports.report import Backlog, LossReport
+from peer.reports.report import AlertReport, Backlog, LossReport
 from peer.status.journal import Journal
 from peer.status.service import Service
 from peer.status.vitals import Vitals
@@ -56,6 +56,7 @@ class Running:
     """The keys of encrypted buckets."""
     notifications: Callable[[], dict[str, Backlog]] = dict
     """Returns, by target of notifications, how many events wait here and since when the target refuses them."""
+    alerts: Callable[[], dict[str, AlertReport]] = dict
     backups: Callable[[], list[BackupReport]] = list
     losses: Callable[[], LossReport] = LossReport
     forgetful: set[str] = field(default_factory=set)

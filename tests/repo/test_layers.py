@@ -109,6 +109,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "ring",
     ),
     **dict.fromkeys(JUDGES, (*FOR_CLIENTS, "peer.base.remedies")),
+    "peer.alerts": peer_rooms("alerts", "status", "accounts", "notifications", "replication"),
     "peer.rewind": peer_rooms("rewind", "http.context", "access", "objects", "replication.replica"),
     "peer.clusterkey": (
         *peer_rooms("clusterkey", "backup", "accounts", "objects", "replication", "storage"),
@@ -118,6 +119,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.api": (
         *peer_rooms(
             "api",
+            "alerts",
             "clusterkey",
             "rewind",
             "http",

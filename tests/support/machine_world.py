@@ -65,6 +65,8 @@ class Machine:
         self.host = host
         self.within: list[str] = []
         """The words before its command, as for a network namespace."""
+        self.module = "tools.cli"
+        """What Python runs as `atoll`."""
         self.url = f"http://{host}:{port + 1}"
         self.s3_url = f"http://{host}:{port}"
         self.address = f"{host}:{port + 2}"
@@ -85,7 +87,7 @@ class Machine:
             str(os.getpid()),
             sys.executable,
             "-m",
-            "tools.cli",
+            self.module,
         ]
         with (self.place / "log").open("ab") as log:
             self.process = forked.Popen(

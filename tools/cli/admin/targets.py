@@ -61,12 +61,22 @@ def list_targets() -> None:
 @click.argument("name", metavar="TARGET", shell_complete=targets)
 @connects
 def test(name: str) -> None:
-    """Send a test event. Exit code 5 if the webhook does not accept it."""
+    """Send a test event. Exit code 5 if the webhook does not accept it.
+
+    `atoll target test @alert` sends a trial message to the mail addresses and webhooks of the peer's --alert.
+    """
     with connect() as client:
         problem = client.test_target(name)
+    if name == "@alert":
+        failed, done = "the trial message has not reached", "all receivers accepted a trial message"
+    else:
+        failed, done = (
+            f"the target {name} did not accept the test event:",
+            f"the target {name} accepted a test event",
+        )
     if problem:
-        raise Unavailable(f"the target {name} did not accept the test event: {problem}")
-    note(clean(f"the target {name} accepted a test event"))
+        raise Unavailable(f"{failed} {problem}")
+    note(clean(done))
 
 
 @target.command()

@@ -162,6 +162,14 @@ _OPTIONS: tuple[tuple[str, dict[str, Any]], ...] = (
     ("--smtp", _text("URL", "The mail server, smtp://USER@HOST; `log` writes mails to the log.")),
     ("--smtp-password-file", _text("FILE", "Holds the password for it.", type=_FILE)),
     ("--mail-from", _text("ADDRESS", "The sender of mails.")),
+    (
+        "--alert",
+        _text(
+            "TO,...",
+            "Tell these mail addresses or webhook URLs of faults; or /a/file with them.",
+            multiple=True,
+        ),
+    ),
     ("--code-hook", _text("COMMAND|URL", "Sends codes in another way, such as SMS.")),
     (
         "--registration",
@@ -253,6 +261,7 @@ class Given:
                 raise click.UsageError("--join is empty; give HOST:PEERPORT of a running peer")
             given["join"] = tuple(settings.parse_address(address) for address in addresses)
             self.sources["join"] = _source("join")
+        options["alert"] = ",".join(options["alert"]) if options["alert"] else None
         for name, value in options.items():
             if value is None:
                 continue
@@ -325,11 +334,13 @@ class Choice:
         self.config()
 
     def _shown(self, name: str) -> Any:
-        """The value of an option for printing. The root's secret key and passwords are hidden; commands and URLs are
-        not."""
+        """The value of an option for printing. The root's secret key, passwords and the webhooks of alerts are hidden;
+        commands and other URLs are not."""
         value = self.values[name]
         if name in ("root_secret_key", "smtp_password", "first_user_password"):
             return "(hidden)" if value else ""
+        if name == "alert" and ":" in value:
+            return "(hidden)"
         if name == "join":
             return [f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in value]
         return str(value) if isinstance(value, Path) else value

@@ -1,0 +1,9 @@
+"""Alerts: tells the operator by mail or webhook when a fault begins or ends (`--alert`). Start at `teller`.
+
+teller      decides what is sent when, and by which peer: a pure state machine
+faults      which faults are told, and the words of a message
+receivers   the mail addresses and webhooks
+service     looks at the cluster, and carries out what the tellers decide
+
+May import `peer.status`, `peer.accounts`, `peer.notifications`, `peer.replication`.
+"""

@@ -1,0 +1,127 @@
+"""The faults of which an operator is told, and the message about them, in the words of `atoll status`. Pure.
+
+A fault is a code, or a code and its subject: "degraded", "down nas-1-disk2". Peers store and exchange these names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from peer.base.remedies import remedy
+from peer.base.words import names, with_verb
+from peer.reports.records import Cluster
+from peer.status.answers import OF_DISKS
+from peer.status.members import Snapshot
+from peer.status.standing import FILLING, NEARLY_FULL, used_part
+
+WORDS: Final = {
+    "objects_damaged": "at least {} of the objects cannot be read",
+    "unavailable": "the cluster is unavailable",
+    "down": "{} is down",
+    "disk": "a disk of {} is out of use",
+    "disk_read_only": "a disk is read-only",
+    "requests_failing": "requests keep failing",
+    "disk_full": "a disk is full",
+    "nearly_full": "a disk is nearly full",
+    "filling": "a disk is filling up",
+    "backup_failing": "the backup {} is failing",
+    "backup_damaged": "the backup {} is damaged",
+    "backup_held": "the backup {} is held",
+    "backup_late": "the backup {} is late",
+    "degraded": "the cluster is degraded",
+}
+"""By code, the worst first."""
+OF_REASONS: Final = frozenset({"disk_read_only", "requests_failing", "disk_full"})
+"""These are news also in a cluster that is degraded already."""
+SPACE: Final = {"filling": FILLING, "nearly_full": NEARLY_FULL}
+SLACK: Final = 0.03
+"""A disk must get so much emptier before its fault ends."""
+
+
+class Message(NamedTuple):
+    title: str
+    lines: Sequence[str]
+    """The most important first, because a long message is cut."""
+    begun: Sequence[str] = ()
+    over: Sequence[str] = ()
+
+
+def faults_in(cluster: Cluster, snapshot: Snapshot, told: Collection[str]) -> set[str]:
+    """The present faults. One of `told` stays while the peers that would know are out of reach."""
+    down = {node["name"] for node in cluster["nodes"] if node["standing"]["down"]}
+    found = {f"down {name}" for name in down}
+    if cluster["verdict"] != "healthy":
+        found |= {"degraded", cluster["verdict"]}
+    conditions = (*cluster["reasons"], *cluster["warnings"])
+    found |= {f"disk {one['machine']}" for one in conditions if one["code"] in OF_DISKS}
+    silent = snapshot.machines.keys() - {one.zone for one in snapshot.answering}
+    found |= {f"disk {machine}" for machine in silent}.intersection(told)
+    if cluster["verdict"] == "unavailable":  # backups and requests fail for the same cause
+        return found | {fault for fault in told if fault.partition(" ")[0] not in ("down", "disk")}
+    found |= OF_REASONS.intersection(one["code"] for one in cluster["reasons"])
+    found |= {f"{one['code']} {backup.name}" for backup in snapshot.backups for one in backup.warnings()}
+    if lost := cluster["losses"]["objects"]:  # ten times as many are news again
+        found |= {f"objects_damaged {10**digits}" for digits in range(len(str(lost)))}
+    parts = _used_parts(cluster, snapshot)
+    for code, limit in SPACE.items():
+        if "disk_full" in found or any(part >= limit - SLACK * (code in told) for part in parts.values()):
+            found.add(code)
+    if down:
+        found |= {"disk_full", *SPACE}.intersection(told)
+    return found
+
+
+def _used_parts(cluster: Cluster, snapshot: Snapshot) -> dict[str, float]:
+    """By peer, how full status shows it. That counts only chunks, so a file system that databases or other programs
+    have nearly filled counts by its own figure."""
+    parts = {}
+    for node in cluster["nodes"]:
+        if (part := used_part(node)) is not None:
+            info = snapshot.info(node["id"])
+            taken = 1 - info["storage"]["free_bytes"] / size if (size := info.get("disk_bytes")) else 0
+            parts[node["name"]] = max(part, taken) if taken >= NEARLY_FULL - SLACK else part
+    return parts
+
+
+def message_of(cluster: Cluster, snapshot: Snapshot, begun: Sequence[str], over: Sequence[str]) -> Message:
+    """What has changed, then what status says. Like a viewer's status, it names no bucket or key."""
+    summary = cluster["summary"]
+    full = {name: part for name, part in _used_parts(cluster, snapshot).items() if part >= FILLING}
+    advice = [*summary["advice"], *([remedy("disk_full", full)] if full else [])]
+    title = summary["title"]
+    if cluster["verdict"] == "healthy" and (begun or full):  # status has a title for a verdict only
+        title = f"Working, but {next(_phrases(begun or ['filling']))}"
+    members = {f"down {node['name']}" for node in cluster["nodes"]}
+    removed = [
+        fault.removeprefix("down ") for fault in over if fault.startswith("down ") and fault not in members
+    ]
+    lines = [
+        *(
+            f"{word}: {'; '.join(_phrases(some))}."
+            for word, some in (("New", begun), ("Resolved", over))
+            if some
+        ),
+        *([f"{with_verb(removed)} no longer in the ring."] if removed else []),
+        summary["told"],
+        *(f"To do: {line}" for line in dict.fromkeys(advice)),
+        "",
+        *("{question} {answer}: {because}.".format_map(one) for one in summary["answers"]),
+        "",
+        f"{cluster['verdict']}: {summary['tolerance']}, seen by {cluster['peer']['name']} at {cluster['time'][:19]}Z",
+        *(f"- {one['message']} ({one['code']})" for one in (*cluster["reasons"], *cluster["warnings"])),
+        *(f"- {name} is {100 * part:.0f} % full" for name, part in full.items()),
+    ]
+    return Message(title, lines, begun, over)
+
+
+def _phrases(faults: Collection[str]) -> Iterator[str]:
+    """One for each code. A code of a later version is shown as it is."""
+    subjects: dict[str, list[str]] = {}
+    for code, _, subject in (fault.partition(" ") for fault in faults):
+        subjects.setdefault(code, []).append(subject)
+    for code in (code for code in WORDS | subjects if code in subjects):
+        words, some = WORDS.get(code, f"{code} {{}}"), subjects[code]
+        if code == "objects_damaged":
+            some = some[-1:]
+        yield (words.replace("{} is", "{} are") if len(some) > 1 else words).format(names(some)).strip()

@@ -1,0 +1,99 @@
+"""The mail addresses and webhooks of `--alert`. A webhook's URL may be a secret: nothing shows more than its host."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import html
+import json
+from pathlib import Path
+from typing import Final
+from urllib.parse import urlsplit
+
+from peer.accounts.mail.outbox import Carrier
+from peer.accounts.mail.texts import Mail
+from peer.accounts.names import deliverable
+from peer.alerts.faults import Message
+from peer.base.textfile import read_text
+from peer.errors import AtollError, Invalid, StartupError
+from peer.notifications.guard import check_url
+from peer.notifications.webhook import Webhooks
+
+RECEIVERS_MOST: Final = 16
+DEADLINE_S: Final = 25.0
+TEXT_BYTES: Final = 3800
+"""ntfy refuses more than 4,096 bytes."""
+SLACK: Final = "hooks.slack.com"
+
+
+def addresses_in(option: str, *, mails: bool) -> list[str]:
+    """The addresses in the value of `--alert`, or in the file that it names. `mails`: whether the peer can send mails.
+    Raises StartupError, which does not quote the value."""
+    try:
+        text = read_text(Path(option)) if option.startswith("/") else option
+    except (OSError, Invalid) as error:
+        why = error.strerror if isinstance(error, OSError) else "it is no text"
+        raise StartupError(f"--alert: its file cannot be read: {why}") from None
+    found = [] if option in ("", "off") else list(dict.fromkeys(text.replace(",", " ").split()))
+    if option not in ("", "off") and not 1 <= len(found) <= RECEIVERS_MOST:
+        raise StartupError(f"--alert names {len(found)} receivers; give 1 to {RECEIVERS_MOST}, or `off`")
+    for number, address in enumerate(found, 1):
+        try:
+            check_url(address) if _is_url(address) else deliverable(address)
+        except Invalid:
+            raise StartupError(
+                f"--alert: receiver {number} is not valid; give addresses like ann@example.org, URLs like"
+                " https://example.org/hook without a user name or comma, or the absolute path of a file with them"
+            ) from None
+        if not (mails or _is_url(address)):
+            raise StartupError(
+                f"--alert: receiver {number} is a mail address; name a mail server with --smtp"
+            )
+    return found
+
+
+def _is_url(address: str) -> bool:
+    return ":" in address
+
+
+class Receiver:
+    """One address. `sender` names the cluster in titles."""
+
+    def __init__(self, address: str, carrier: Carrier | None, sender: str) -> None:
+        self._address, self._carrier, self._sender = address, carrier, sender
+        self.id = hashlib.sha256(address.encode()).hexdigest()[:16]
+        """The same on every peer that names it."""
+        self.name = f"the webhook at {urlsplit(address).hostname}" if _is_url(address) else address
+
+    async def send(self, message: Message, wall_us: int) -> str:
+        """Send once. Return "" if it was accepted, otherwise the problem."""
+        title = _printable(f"Atoll at {self._sender}: {message.title}")[:200]
+        text = "\n".join(map(_printable, message.lines))
+        if len(text.encode()) > TEXT_BYTES:
+            text = text.encode()[:TEXT_BYTES].decode(errors="ignore") + "…\n`atoll status` has the rest."
+        try:
+            async with asyncio.timeout(DEADLINE_S):
+                if not _is_url(self._address):
+                    assert self._carrier is not None
+                    await self._carrier.send(self._address, Mail(title, text))
+                    return ""
+                # The operator of this machine has chosen the address, so it may be on this machine.
+                body, id = body_of(self._address, title, text, message), f"alert_{wall_us}"
+                return await Webhooks().send(self._address, "", id, wall_us // 1_000_000, body, local=True)
+        except TimeoutError:
+            return f"it did not answer within {DEADLINE_S:g} s"
+        except AtollError as error:
+            return str(error)
+
+
+def body_of(url: str, title: str, text: str, message: Message) -> bytes:
+    """`text` is for Slack and programs that imitate it, where `<` begins a link or a mention. Slack itself gets only
+    fields that it documents."""
+    body: dict[str, object] = {"text": html.escape(f"{title}\n{text}", quote=False), "mrkdwn": False}
+    if urlsplit(url).hostname != SLACK:
+        body |= {"title": title, "message": text, "begun": message.begun, "over": message.over}
+    return json.dumps(body).encode()
+
+
+def _printable(text: str) -> str:
+    return "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in text)

@@ -1,0 +1,143 @@
+"""Looks at the cluster, and sends what the tellers decide."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final, NoReturn
+
+from peer.alerts.faults import Message, faults_in, message_of
+from peer.alerts.receivers import Receiver
+from peer.alerts.teller import TIMES, News, Stance, Teller, Times, Told
+from peer.base.machine import Board
+from peer.base.words import names
+from peer.errors import AtollError, NotFound
+from peer.jobs.env import Env
+from peer.jobs.loops import every
+from peer.replication.meta import Notes
+from peer.reports.report import AlertReport
+from peer.status.cluster import ClusterView
+from peer.status.journal import ADMIN, INFO, WARNING, Journal
+from peer.status.members import Snapshot
+
+log = logging.getLogger("atoll.alerts")
+
+TRIAL: Final = "@alert"
+"""Stands for the receivers where a target of notifications is tested. No target can have this name."""
+ROW: Final = b"alerts"
+
+
+class Alerts:
+    """The alerts of one peer. `board`: that of its machine, under `atoll serve`."""
+
+    def __init__(
+        self, env: Env, notes: Notes, cluster: ClusterView, journal: Journal, receivers: Sequence[Receiver],
+        board: Board | None, times: Times = TIMES,
+    ) -> None:  # fmt: skip
+        self._env, self._notes, self._cluster, self._journal = env, notes, cluster, journal
+        self.receivers, self._board, self._times = receivers, board, times
+        self._tellers: dict[str, Teller] = {}
+        self._kept: dict[str, Told] = {}
+        self._keeping: asyncio.Task[None] | None = None
+        self._members = 1
+
+    def report(self) -> dict[str, AlertReport]:
+        """By the id of each receiver, this peer's stance."""
+        return {
+            id: AlertReport(told=told, sending=sending, seasoned=seasoned, failures=failures)
+            for id, teller in self._tellers.items()
+            for told, sending, seasoned, failures in [teller.stance]
+        }
+
+    async def watch(self) -> NoReturn:
+        """Run until cancelled. Each look asks all peers, so a large cluster is looked at less often."""
+        me, look_s = self._cluster.peer()["id"], self._times.look_s
+        self._kept = {id: _told(*told) for id, told in self._notes.load(ROW, {}).items()}
+        self._tellers = {
+            one.id: Teller(me, self._kept.get(one.id, Told()), self._env.now(), self._times)
+            for one in self.receivers
+        }
+        await every(
+            self._env, lambda: look_s * min(max(1, self._members / 20), 4), self._look, "a look for alerts"
+        )
+
+    async def _look(self) -> None:
+        await self._cluster.infos(anew=True)
+        snapshot, now_s = self._cluster.snapshot(), self._env.now()
+        cluster, self._members = self._cluster.overview_of(snapshot), len(snapshot.epoch.members)
+        for receiver in self.receivers:
+            teller, stances = self._tellers[receiver.id], _stances(snapshot, receiver)
+            for stance in stances.values():
+                teller.learn(stance.told, now_s)
+            living = {member: stance for member, stance in stances.items() if snapshot.lives(member)}
+            faults = faults_in(cluster, snapshot, teller.stance.told.faults)
+            if news := teller.look(faults, living, now_s, self._env.wall_us()):
+                message = message_of(cluster, snapshot, news.begun, news.over)
+                self._env.spawn(self._send(receiver, news, message), "alert")
+        if self._board is not None:
+            zone = self._cluster.find("self").zone
+            others = {one.id for one in snapshot.living if one.zone != zone}
+            self._board.others_alert[0] = all(
+                others & _stances(snapshot, one).keys() for one in self.receivers
+            )
+        self._keep()
+
+    async def _send(self, receiver: Receiver, news: News, message: Message) -> None:
+        teller, problem = self._tellers[receiver.id], "the software has failed"
+        try:
+            problem = await receiver.send(message, news.told.stamp_us)
+        finally:
+            teller.failed() if problem else teller.sent(news, self._env.now())
+        if problem:
+            text = f"an alert has not reached {receiver.name}, and is tried again: {problem}"
+            log.warning("%s", text)
+            self._journal.note(WARNING, ADMIN, "alert_failed", text)
+        else:
+            text = f"{receiver.name} was told: {message.title}"
+            log.info("%s", text)
+            self._journal.note(INFO, ADMIN, "alert_sent", text)
+            self._keep()
+
+    def _keep(self) -> None:
+        """Store the records for a restart. No alert waits for that: the disk may be full or hang."""
+
+        async def keep() -> None:
+            with suppress(AtollError):
+                await self._notes.keep(ROW, records)
+                self._kept = records
+
+        records = {id: one.stance.told for id, one in self._tellers.items() if one.stance.told.stamp_us}
+        if records != self._kept and (self._keeping is None or self._keeping.done()):
+            self._keeping = self._env.spawn(keep(), "record of alerts")
+
+    async def trial(self) -> str:
+        """Send the present state to this peer's receivers. Return "" if all accepted it, otherwise the problems.
+        Raises NotFound if it has none."""
+        cluster, snapshot = await self._cluster.overview(), self._cluster.snapshot()
+        if not self.receivers:
+            urls = {node["api_url"] for node in cluster["nodes"] if snapshot.info(node["id"]).get("alerts")}
+            todo = (
+                f"ask one that has, with --endpoint: {names(sorted(urls))}" if urls else "start it with one"
+            )
+            raise NotFound(f"{cluster['peer']['name']} has no --alert; {todo}", code="NoSuchTarget")
+        state = message_of(cluster, snapshot, (), ())
+        message = Message(f"Trial: {state.title}", ["This is a trial. Alerts reach you here.", *state.lines])
+        problems = await asyncio.gather(*(one.send(message, self._env.wall_us()) for one in self.receivers))
+        return "; ".join(
+            f"{one.name}: {why}" for one, why in zip(self.receivers, problems, strict=True) if why
+        )
+
+
+def _told(stamp_us: int, faults: Sequence[str], ends: int, *_: object) -> Told:
+    return Told(stamp_us, tuple(faults), ends)
+
+
+def _stances(snapshot: Snapshot, receiver: Receiver) -> dict[str, Stance]:
+    """Of the other members that name the receiver, by their last reports."""
+    return {
+        member: Stance(_told(*told["told"]), told["sending"], told["seasoned"], told["failures"])
+        for member, info in snapshot.infos.items()
+        if member != snapshot.me and (told := info.get("alerts", {}).get(receiver.id))
+    }

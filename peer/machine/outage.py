@@ -1,0 +1,72 @@
+"""Alerts for a machine on which no peer runs, because no disk can be used. The supervisor sends them, in jobs."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+import uvloop
+
+from peer.alerts.faults import Message
+from peer.alerts.receivers import Receiver
+from peer.alerts.teller import TIMES, News, Teller, Times, Told
+from peer.machine.children import Child, Children
+from peer.runtime.mail import receivers_of
+from peer.runtime.settings import PeerConfig
+from peer.status.journal import Journal
+
+log = logging.getLogger("atoll.serve")
+
+PAUSES_S: Final = (0.0, 5.0, 20.0)
+"""Before each try of a job."""
+
+
+class Outage:
+    """`problems` are those of the disks, with their remedies; none while a peer runs."""
+
+    def __init__(self, children: Children, times: Times = TIMES) -> None:
+        self._children = children
+        self._teller = Teller("", Told(), time.monotonic(), times)
+        self._sending: tuple[Child, News] | None = None
+
+    def follow(self, options: PeerConfig, problems: Sequence[str], *, serving: bool) -> None:
+        """Call it at every tick. An outage ends only when a peer is `serving`."""
+        now_s, teller = time.monotonic(), self._teller
+        if self._sending is not None and self._sending[0].code is not None:
+            (job, sent), self._sending = self._sending, None
+            teller.sent(sent, now_s) if job.value else teller.failed()
+        faults = ["no_disk"] if problems else () if serving else teller.stance.told.faults
+        if news := teller.look(faults, {}, now_s, 0):
+            self._sending = self._children.job(partial(_tell, options, problems)), news
+
+    def last_word(self, options: PeerConfig, problems: Sequence[str]) -> Child:
+        """Tell it at once, as the supervisor is about to end. Returns the job to wait for."""
+        problems = [*problems, "`atoll serve` has ended. Start it again afterwards."]
+        return self._children.job(partial(_tell, options, problems))
+
+
+def _tell(options: PeerConfig, problems: Sequence[str]) -> bool:
+    """Whether any receiver has got the message."""
+    if problems:
+        message = Message(f"No disk of {options.zone} can be used", problems, begun=["no_disk"])
+    else:
+        message = Message(f"{options.zone} is serving again", ["See `atoll status`."], over=["no_disk"])
+
+    async def send(receiver: Receiver) -> bool:
+        for pause_s in PAUSES_S:
+            await asyncio.sleep(pause_s)
+            if not (problem := await receiver.send(message, time.time_ns() // 1000)):
+                log.info("%s was told: %s", receiver.name, message.title)
+                return True
+            log.warning("an alert has not reached %s: %s", receiver.name, problem)
+        return False
+
+    async def send_all() -> bool:
+        receivers = receivers_of(options, Journal(lambda: 0, 0))
+        return not receivers or any(await asyncio.gather(*map(send, receivers)))
+
+    return uvloop.run(send_all())

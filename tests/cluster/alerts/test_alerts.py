@@ -1,0 +1,256 @@
+"""Real machines tell a webhook, a mail server and ntfy of their faults."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any
+from urllib.request import urlopen
+
+import pytest
+
+from tests import ROOT
+from tests.support.loop_disks import Shelf, cut_off
+from tests.support.machine_world import Machine, MachineWorld
+from tests.support.ports import free_port
+from tests.support.s3_programs import found
+from tests.support.waiting import wait_until
+from tests.support.webhook_world import Hook
+
+TOLD_S = 240.0
+BODY = bytes(range(256)) * 1000
+
+
+@contextmanager
+def hasty(home: Path, machines: int, disks: int = 1) -> Iterator[MachineWorld]:
+    with MachineWorld(home, machines, disks, start=False) as world:
+        for machine in world.machines:
+            machine.module = "tests.support.alert_world"
+        yield world
+
+
+def start(world: MachineWorld) -> None:
+    for machine in world.machines:
+        machine.start()
+    world.wait_healthy()
+
+
+def standing(hook: Hook) -> set[str]:
+    """The faults that the webhook knows of. Fails if it was told anything twice."""
+    known: set[str] = set()
+    for body in [got.body for got in hook.got]:
+        assert known.isdisjoint(body["begun"]) and known.issuperset(body["over"]), hook.got
+        known = known.union(body["begun"]).difference(body["over"])
+    return known
+
+
+def told(hook: Hook, *faults: str) -> Any:
+    """Wait until the webhook knows of exactly these faults, and return its last message."""
+    wait_until(lambda: standing(hook) == {*faults}, f"it is told {faults}", TOLD_S)
+    return hook.got[-1].body if hook.got else None
+
+
+def test_each_event_is_told_once_also_without_a_majority_and_after_a_restart(tmp_path: Path) -> None:
+    """m1 and m2 name the webhook, m3 does not."""
+    with Hook() as hook, hasty(tmp_path, 3) as world:
+        one, two, three = world.machines
+        one.options += ["--alert", f"{hook.url}/SECRET"]
+        two.environment["ATOLL_ALERT"] = f"{hook.url}/SECRET"
+        start(world)
+        wait_until(
+            lambda: one.url in world.atoll("target", "test", "@alert", machine=2).stderr, "m3 knows m1"
+        )
+        assert world.atoll("target", "test", "@alert").returncode == 0
+        assert any("Trial: " in got.body["title"] for got in hook.got)
+
+        hook.refuses = True
+        trial = world.atoll("target", "test", "@alert")
+        assert trial.returncode == 5 and "it answered 500" in trial.stderr
+        three.kill()
+        wait_until(
+            lambda: all("has not reached" in each.log for each in (one, two)), "both have tried", TOLD_S
+        )
+        hook.refuses = False
+        message = told(hook, "degraded", "down m3-disk1")
+        assert message["title"].endswith(one.json_of("/v1/cluster")["summary"]["title"])
+        assert "To do: Start m3" in message["message"]
+
+        sender, other = (one, two) if "was told: Working" in one.log else (two, one)
+        wait_until(lambda: has_stored(other, "down m3-disk1"), "the other has learnt it")
+        sender.kill()
+        lost = ("unavailable", "degraded", "down m3-disk1", f"down {sender.name}-disk1")
+        assert told(hook, *lost)["title"].endswith("Storage is offline")
+
+        wait_until(lambda: has_stored(other, "unavailable"), "it has stored that")
+        other.kill()
+        one.options, two.environment = one.options[:-2], three.environment  # the disks remember it
+        start(world)
+        assert told(hook)["title"].endswith("All is well")
+        shown = [each.log for each in world.machines] + [trial.stderr, str(one.json_of("/v1/cluster/log"))]
+        assert "SECRET" not in "".join(shown)
+
+
+@pytest.mark.slow
+def test_a_machine_that_returns_alone_after_a_power_cut_tells_that_storage_is_offline(tmp_path: Path) -> None:
+    with Hook() as hook, MachineWorld(tmp_path, 3) as world:
+        for machine in world.machines:
+            machine.kill()
+        world.machines[0].module = "tests.support.alert_world"
+        world.machines[0].start("--alert", hook.url)
+        message = told(hook, "unavailable", "degraded", "down m2-disk1", "down m3-disk1")
+        assert message["title"].endswith("Storage is offline") and len(hook.got) == 1
+
+
+def has_stored(machine: Machine, fault: str) -> bool:
+    return any(fault.encode() in path.read_bytes() for path in (machine.disks[0] / "rows").glob("atoll.db*"))
+
+
+def write(machine: Machine) -> None:
+    with suppress(OSError):
+        machine.call("PUT", "/v1/buckets/kept")
+        machine.call("PUT", "/v1/buckets/kept/objects/a", os.urandom(16) + BODY)
+
+
+@pytest.mark.slow
+def test_a_machine_tells_that_its_only_disk_is_full_has_died_or_is_not_mounted(tmp_path: Path) -> None:
+    with Shelf(tmp_path) as shelf, Hook() as hook, hasty(tmp_path, 1) as world:
+        (machine,), (disk,) = world.machines, world.machines[0].disks
+        machine.options += ["--alert", hook.url]
+        machine.environment["STATE_DIRECTORY"] = str(tmp_path)
+        shelf.new(disk, 4 << 30)
+        start(world)
+        with (disk / "foreign").open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(disk).free - (150 << 20))
+        message = told(hook, "filling", "nearly_full")
+        assert (
+            message["title"].endswith("a disk is nearly full") and "To do: Free space" in message["message"]
+        )
+        (disk / "foreign").unlink()
+        told(hook)
+
+        cut_off(disk)
+        wait_until(lambda: write(machine) or not machine.running, "it ends", TOLD_S)
+        assert machine.exit_code() == 70 and standing(hook) == {"no_disk"}
+        assert str(disk) in (said := hook.got.pop().body["message"]) and "dmesg" in said
+
+        image = shelf.unmount(disk)
+        machine.start()
+        assert "no disk is mounted" in told(hook, "no_disk")["message"]
+        shelf.mount(image, disk)
+        assert told(hook)["title"].endswith("m1 is serving again")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("others", [True, False])
+def test_a_machine_whose_only_disk_dies_tells_it_unless_another_does(tmp_path: Path, others: bool) -> None:
+    with Shelf(tmp_path) as shelf, Hook() as hook, hasty(tmp_path, 3) as world:
+        first = world.machines[0]
+        for machine in world.machines if others else [first]:
+            machine.options += ["--alert", hook.url]
+        shelf.new(first.disks[0])
+        start(world)
+        world.machines[2].kill()  # these two messages show that all have looked
+        told(hook, "degraded", "down m3-disk1")
+        world.machines[2].start()
+        told(hook)
+        cut_off(first.disks[0])
+        wait_until(lambda: write(first) or not first.running, "it ends", TOLD_S)
+        told(hook, *(["degraded", "down m1-disk1"] if others else ["no_disk"]))
+
+
+@pytest.mark.slow
+def test_a_failing_backup_and_lost_data_are_told(tmp_path: Path) -> None:
+    with Hook() as hook, hasty(tmp_path, 1) as world:
+        (machine,), usb = world.machines, tmp_path / "usb"
+        machine.options += ["--alert", hook.url]
+        start(world)
+        usb.mkdir()
+        write(machine)
+        assert world.atoll("backup", "add", "usb", "--to", str(usb), "--plain").returncode == 0
+        assert "partial" in world.atoll("backup", "status", "--wait", "--output", "json").stdout
+        usb.rename(tmp_path / "away")
+        machine.call("PUT", "/v1/buckets/kept/objects/b", b"b")
+        assert "To do: Mount the backup's disk" in told(hook, "backup_failing usb")["message"]
+        (tmp_path / "away").rename(usb)
+        told(hook)
+
+        for path in (machine.disks[0] / "segments").glob("[0-9]*"):
+            with path.open("r+b") as file:
+                if (at := file.read(8 << 20).find(BODY[:256])) >= 0:
+                    os.pwrite(file.fileno(), b"rotten", at)
+        assert world.atoll("repair", "start", "scrub").returncode == 0
+        assert told(hook, "degraded", "objects_damaged 1")["title"].endswith("Some data is lost")
+
+
+@contextmanager
+def server(home: Path, ready: str, name: str, *arguments: str) -> Iterator[None]:
+    program = found(name) or pytest.skip(f"{name} is missing; make clients installs it")
+
+    def answers() -> bool:
+        with suppress(OSError):
+            return bool(get(ready))
+        return False
+
+    with (home / f"{name}.log").open("w") as log:
+        process = subprocess.Popen([program, *arguments], env={"TMPDIR": str(home)}, stdout=log, stderr=log)
+    try:
+        wait_until(answers, f"{name} answers")
+        yield
+    finally:
+        process.kill()
+        process.wait()
+
+
+def get(url: str) -> list[Any]:
+    with urlopen(url, timeout=30) as answer:
+        return [json.loads(line) for line in answer]
+
+
+@pytest.mark.outside
+def test_mailpit_and_ntfy_hear_of_a_failed_disk_and_of_its_end_by_the_lines_of_the_manual(
+    tmp_path: Path,
+) -> None:
+    """With the real times, so it takes three minutes. Only the host in the manual's line is replaced."""
+    smtp, pit, ntfy = (f"127.0.0.1:{free_port()}" for _ in range(3))
+    (query,) = re.findall(r"https://ntfy\.sh/[\w-]+(\?[^\s'\"]+)", (ROOT / "docs" / "alerts.md").read_text())
+    mailpit = ("mailpit", "--smtp", smtp, "--listen", pit, "--disable-version-check", "--smtp-disable-rdns")
+
+    def heard(count: int) -> str:
+        """The newest message, which must be the same at both."""
+        inbox, topic = f"http://{pit}/api/v1/messages", f"http://{ntfy}/nas/json?poll=1"
+        wait_until(lambda: get(inbox)[0]["total"] >= count, f"mail {count}", TOLD_S)
+        wait_until(lambda: len(get(topic)) >= count, f"push {count}")  # second, because ntfy limits requests
+        mails, pushed = get(inbox)[0]["messages"], get(topic)
+        text = get(f"http://{pit}/api/v1/message/{mails[0]['ID']}")[0]["Text"]
+        assert (len(mails), len(pushed), mails[0]["Subject"]) == (count, count, pushed[-1]["title"])
+        assert text.splitlines()[:3] == pushed[-1]["message"].splitlines()[:3]
+        return f"{mails[0]['Subject']}\n{text}"
+
+    with (
+        server(tmp_path, f"http://{pit}/api/v1/messages", *mailpit),
+        server(tmp_path, f"http://{ntfy}/v1/health", "ntfy", "serve", "--listen-http", ntfy),
+        Shelf(tmp_path) as shelf,
+        MachineWorld(tmp_path, disks=3, start=False) as world,
+    ):
+        (machine,), disk = world.machines, world.machines[0].disks[0]
+        machine.options += [
+            "--smtp",
+            f"smtp://{smtp}",
+            "--alert",
+            f"ann@example.org,http://{ntfy}/nas{query}",
+        ]
+        shelf.new(disk)
+        start(world)
+        assert world.atoll("target", "test", "@alert").returncode == 0 and "Trial" in heard(1)
+        cut_off(disk)
+        wait_until(lambda: write(machine) or "I/O error" in machine.log, "the disk fails")
+        said = heard(2)
+        assert "Working, with one disk down" in said and f"To do: For {disk} on m1" in said
+        shelf.remount(disk)
+        assert "Resolved: m1-disk1 is down" in heard(3)

@@ -1,0 +1,143 @@
+"""Which states of a cluster are faults, and what the message about them says."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any
+
+import pytest
+
+from peer.alerts.faults import Message, faults_in, message_of
+from peer.base.remedies import remedy
+from tests.support.status_machines import Machines
+from tools.cli.cluster import text
+
+NOW_US = 1_800_000_000_000_000
+BACKUP = {
+    "name": "usb", "created_us": NOW_US - 10**11, "leads": True, "machine": "", "complete_us": NOW_US, "left_out": [],
+    "problem": "", "cause": "", "failing_since_us": 0, "held": False, "checked": None, "compared_us": 0,
+    "comparing": None,
+}  # fmt: skip
+
+
+class Cluster(Machines):
+    """`more` is added to every report."""
+
+    def __init__(self, *counts: int) -> None:
+        self.more: dict[str, Any] = {}
+        super().__init__(*counts)
+
+    def _report(self, member: str) -> Any:
+        return super()._report(member) | {"wall_us": NOW_US} | self.more
+
+    def faults(self, told: Collection[str] = ()) -> set[str]:
+        return faults_in(self.told(), self.view.snapshot(), told)
+
+    def message(self, told: Collection[str] = ()) -> Message:
+        faults = self.faults(told)
+        return message_of(
+            self.told(), self.view.snapshot(), sorted(faults - {*told}), sorted({*told} - faults)
+        )
+
+    def fill(self, part: float) -> None:
+        self.used_bytes = int(part * self.epoch.members[0].weight)
+        self.more["storage"] = {"room_bytes": self.epoch.members[0].weight}
+
+
+def test_a_failed_disk_is_told_in_the_words_of_status_with_its_remedy() -> None:
+    cluster = Cluster(2, 2, 2)
+    assert cluster.faults() == set()
+    cluster.fail("m2-1")
+    assert cluster.faults() == {"degraded", "down m2-1", "disk m2"}
+    message, status = cluster.message(), list(text.summary(cluster.told()))
+    assert status[0].startswith(f"{message.title}. ")
+    assert message.lines[0] == "New: m2-1 is down; a disk of m2 is out of use; the cluster is degraded."
+    todo = [line for line in status if line.startswith("To do: ")]
+    assert any("Mend m2-1".lower() in line.lower() for line in todo) and {*todo} <= {*message.lines}
+    assert {f"- {text.coded(one)}" for one in cluster.told()["reasons"]} <= {*message.lines}
+
+
+def test_a_second_death_is_news_in_a_degraded_cluster() -> None:
+    cluster = Cluster(2, 2, 2)
+    cluster.dead.add("m2-1")
+    told = cluster.faults()
+    cluster.dead.add("m2-2")
+    assert cluster.message(told).begun == ["down m2-2"]
+
+
+@pytest.mark.parametrize(
+    ("changed", "code"),
+    [
+        (
+            {"problem": "cannot write photos/secret.jpg", "cause": "full", "failing_since_us": 1},
+            "backup_failing",
+        ),
+        ({"complete_us": NOW_US - 10**10}, "backup_late"),
+        ({"checked": {"ended_us": NOW_US, "found": 2, "mended": 0}}, "backup_damaged"),
+        ({"held": True}, "backup_held"),
+    ],
+)
+def test_a_backup_is_told_with_its_remedy_and_without_keys(changed: dict[str, Any], code: str) -> None:
+    cluster = Cluster(1, 1, 1)
+    cluster.more["backups"] = [BACKUP | changed]
+    message, (warning,) = cluster.message(), cluster.told()["warnings"]
+    assert message.begun == [f"{code} usb"]
+    assert message.title == f"Working, but the backup usb is {code.removeprefix('backup_')}"
+    assert f"To do: {warning['remedy']}" in message.lines and "secret" not in str(message)
+    cluster.more["backups"] = [BACKUP]
+    assert cluster.message(message.begun)[::3] == ("All is well", message.begun)
+
+
+def test_lost_objects_are_told_again_when_they_are_ten_times_as_many() -> None:
+    cluster, told = Cluster(1, 1, 1), set[str]()
+    for objects, news in ((1, True), (9, False), (10, True), (5000, True)):
+        cluster.more["losses"] = {"objects": objects, "first": {"bucket": "photos", "key": "secret.jpg"}}
+        message, told = cluster.message(told), cluster.faults(told)
+        assert (bool(message.begun), message.title) == (news, "Some data is lost")
+        assert f"To do: {remedy('objects_damaged')}" in message.lines and "secret" not in str(message)
+
+
+def test_disks_that_fill_are_one_fault_which_does_not_flap_at_its_limit() -> None:
+    cluster, told = Cluster(1, 1, 1), set[str]()
+    for part, faults in (
+        (0.84, set()), (0.86, {"filling"}), (0.84, {"filling"}), (0.96, {"filling", "nearly_full"}),
+        (0.94, {"filling", "nearly_full"}), (0.5, set()),
+    ):  # fmt: skip
+        cluster.fill(part)
+        assert (told := cluster.faults(told)) == faults, part
+    cluster.fill(0.96)
+    message = cluster.message()
+    assert message.title == "Working, but a disk is nearly full" and "- m2-1 is 96 % full" in message.lines
+    assert f"To do: {remedy('disk_full', ['m1-1', 'm2-1', 'm3-1'])}" in message.lines
+
+
+def test_a_disk_that_other_files_have_filled_is_nearly_full() -> None:
+    cluster = Cluster(1, 1, 1)
+    cluster.used_bytes = 0
+    cluster.more = {"disk_bytes": 10**12, "storage": {"free_bytes": 4 * 10**10, "room_bytes": 3 * 10**10}}
+    assert "nearly_full" in cluster.faults()
+
+
+def test_what_cannot_be_known_is_not_over() -> None:
+    cluster, told = Cluster(1, 1, 1), {"filling", "disk m3", "backup_late usb", "objects_damaged 1"}
+    cluster.kill("m3")
+    assert cluster.message(told).over == ["backup_late usb", "objects_damaged 1"]
+    cluster.kill("m2")
+    assert cluster.message(told).over == []
+
+
+def test_a_backup_that_fails_without_a_majority_is_no_second_event() -> None:
+    cluster = Cluster(1, 1, 1)
+    cluster.kill("m2")
+    cluster.kill("m3")
+    told = cluster.faults()
+    cluster.more["backups"] = [BACKUP | {"leads": False, "complete_us": NOW_US - 10**9}]
+    assert cluster.faults(told) == told == {"unavailable", "degraded", "down m2-1", "down m3-1"}
+
+
+def test_a_dead_peer_that_was_removed_is_not_said_to_be_back() -> None:
+    assert Cluster(1, 1, 1).message(["down m1-1", "down m4-1"]).lines[1] == "m4-1 is no longer in the ring."
+
+
+def test_a_fault_of_a_later_version_can_end() -> None:
+    assert Cluster(1, 1, 1).message(["fan_broken m1"]).lines[0] == "Resolved: fan_broken m1."
