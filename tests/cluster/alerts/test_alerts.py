@@ -165,6 +165,27 @@ def test_a_machine_whose_only_disk_dies_tells_it_unless_another_does(tmp_path: P
 
 
 @pytest.mark.slow
+def test_a_mirror_that_goes_on_with_one_disk_tells_it_and_that_an_empty_one_has_ended_it(
+    tmp_path: Path,
+) -> None:
+    with Shelf(tmp_path) as shelf, Hook() as hook, hasty(tmp_path, 1, disks=2) as world:
+        (machine,), disk = world.machines, world.machines[0].disks[0]
+        machine.options.remove("--trial")
+        machine.options += ["--alert", hook.url]
+        for each in machine.disks:
+            shelf.new(each)
+        start(world)
+        write(machine)
+        cut_off(disk)
+        wait_until(lambda: write(machine) or "I/O error" in machine.log, "the disk fails")
+        wait_until(lambda: standing(hook) >= {"degraded", "disk m1"}, "it is told", TOLD_S)
+        assert f"To do: For {disk} on m1" in hook.got[-1].body["message"]
+        shelf.unmount(disk)
+        shelf.new(disk)
+        told(hook)
+
+
+@pytest.mark.slow
 def test_a_failing_backup_and_lost_data_are_told(tmp_path: Path) -> None:
     with Hook() as hook, hasty(tmp_path, 1) as world:
         (machine,), usb = world.machines, tmp_path / "usb"
