@@ -61,6 +61,9 @@ def faults_in(cluster: Cluster, snapshot: Snapshot, told: Collection[str]) -> se
         return found | {fault for fault in told if fault.partition(" ")[0] not in ("down", "disk")}
     found |= OF_REASONS.intersection(one["code"] for one in cluster["reasons"])
     found |= {f"{one['code']} {backup.name}" for backup in snapshot.backups for one in backup.warnings()}
+    # Status does not call a backup late while it stands still, but it has not caught up.
+    stopped = (backup for backup in snapshot.backups if backup.state in ("failing", "held"))
+    found |= {f"backup_late {backup.name}" for backup in stopped}.intersection(told)
     if lost := cluster["losses"]["objects"]:  # ten times as many are news again
         found |= {f"objects_damaged {10**digits}" for digits in range(len(str(lost)))}
     parts = _used_parts(cluster, snapshot)
@@ -68,7 +71,7 @@ def faults_in(cluster: Cluster, snapshot: Snapshot, told: Collection[str]) -> se
         if "disk_full" in found or any(part >= limit - SLACK * (code in told) for part in parts.values()):
             found.add(code)
     if down:
-        found |= {"disk_full", *SPACE}.intersection(told)
+        found |= {*OF_REASONS, *SPACE}.intersection(told)
     return found
 
 

@@ -126,6 +126,26 @@ def test_what_cannot_be_known_is_not_over() -> None:
     assert cluster.message(told).over == []
 
 
+def test_a_read_only_disk_is_not_mended_by_the_death_of_its_peer() -> None:
+    cluster = Cluster(1, 1, 1)
+    cluster.kill("m3")
+    assert cluster.message({"degraded", "disk_read_only"}).over == []
+    cluster.dead.clear()
+    assert cluster.message({"degraded", "disk_read_only"}).over == ["degraded", "disk_read_only"]
+
+
+@pytest.mark.parametrize("stop", [{"problem": "no room", "failing_since_us": 1}, {"held": True}])
+def test_a_late_backup_that_stops_is_still_late(stop: dict[str, Any]) -> None:
+    cluster, late = Cluster(1, 1, 1), BACKUP | {"complete_us": NOW_US - 10**10}
+    cluster.more["backups"] = [late]
+    told = cluster.faults()
+    cluster.more["backups"] = [late | stop]
+    assert cluster.message(told).begun and cluster.message(told).over == []
+    assert "backup_late usb" not in cluster.faults(), "alone, the stop is one fault"
+    cluster.more["backups"] = [BACKUP]
+    assert cluster.message(told).over == ["backup_late usb"]
+
+
 def test_a_backup_that_fails_without_a_majority_is_no_second_event() -> None:
     cluster = Cluster(1, 1, 1)
     cluster.kill("m2")
