@@ -17,6 +17,7 @@ from peer.errors import AtollError, NotFound
 from peer.jobs.env import Env
 from peer.jobs.loops import every
 from peer.replication.meta import Notes
+from peer.reports.records import Cluster
 from peer.reports.report import AlertReport
 from peer.status.cluster import ClusterView
 from peer.status.journal import ADMIN, INFO, WARNING, Journal
@@ -74,8 +75,7 @@ class Alerts:
             living = {member: stance for member, stance in stances.items() if snapshot.lives(member)}
             faults = faults_in(cluster, snapshot, teller.stance.told.faults)
             if news := teller.look(faults, living, now_s, self._env.wall_us()):
-                message = message_of(cluster, snapshot, news.begun, news.over)
-                self._env.spawn(self._send(receiver, news, message), "alert")
+                self._env.spawn(self._send(receiver, news, cluster, snapshot), "alert")
         if self._board is not None:
             zone = self._cluster.find("self").zone
             others = {one.id for one in snapshot.living if one.zone != zone}
@@ -84,9 +84,11 @@ class Alerts:
             )
         self._keep()
 
-    async def _send(self, receiver: Receiver, news: News, message: Message) -> None:
+    async def _send(self, receiver: Receiver, news: News, cluster: Cluster, snapshot: Snapshot) -> None:
+        """Whatever fails, the teller must learn the outcome: until then no peer sends."""
         teller, problem = self._tellers[receiver.id], "the software has failed"
         try:
+            message = message_of(cluster, snapshot, news.begun, news.over)
             problem = await receiver.send(message, news.told.stamp_us)
         finally:
             teller.failed() if problem else teller.sent(news, self._env.now())
