@@ -26,7 +26,7 @@ LEVEL: Final = 1
 ROWS_MOST: Final = 1000
 WAS_COMPLETE, WITNESSES, FAILING, LEFT = "was_complete_us", "witnesses", "failing", "left"
 _SPACE_ID: Final = SPACE.to_bytes(8, "big")
-BACKUP, PROGRESS, RESTORED = b"b", b"p", b"r"
+BACKUP, _PROGRESS, RESTORED = b"b", b"p", b"r"
 
 
 class Backup(NamedTuple):
@@ -193,10 +193,10 @@ class BackupTable:
         return await self._backups.change(BACKUP + name.encode(), change)
 
     async def progress(self, name: str) -> Progress:
-        return await self._progress.get(PROGRESS + name.encode()) or Progress()
+        return await self._progress.get(_PROGRESS + name.encode()) or Progress()
 
     async def change_progress(self, name: str, change: Callable[[Progress], Progress]) -> Progress:
-        found = await self._progress.change(PROGRESS + name.encode(), lambda now: change(now or Progress()))
+        found = await self._progress.change(_PROGRESS + name.encode(), lambda now: change(now or Progress()))
         return found or Progress()
 
     async def restored(self) -> Restored | None:

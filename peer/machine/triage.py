@@ -278,9 +278,8 @@ def _unsure(path: Path, doubt: str) -> str:
 
 
 def _of_two_clusters(one: Seen, other: Seen) -> bool:
-    if (
-        one.known.cluster_id and other.known.cluster_id
-    ):  # one of them may have missed a replacement of the key
+    """The keys count only without ids, because a disk may have missed a replacement of the key."""
+    if one.known.cluster_id and other.known.cluster_id:
         return one.known.cluster_id != other.known.cluster_id
     return bool(one.key_digests and other.key_digests) and one.key_digests.isdisjoint(other.key_digests)
 

@@ -89,9 +89,8 @@ class Twin:
 
     async def _give_up(self, twin: Member) -> None:
         parts = self._parts
-        with suppress(
-            OSError
-        ):  # first, so that no crash leaves a disk that hides having served alone (DISK-6)
+        # The note comes first, so that no crash leaves a disk that hides having served alone (DISK-6).
+        with suppress(OSError):
             await asyncio.to_thread(note_cluster, self._directory, parts.me, self._mirror.successor())
         try:
             if await self._mirror.give_up(self._has_failed):
