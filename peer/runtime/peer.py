@@ -257,7 +257,7 @@ class Peer:
             return self._end(error)
         log.info("identity confirmed: start %d", self._replica.identity.boot)
         self._parts.env.spawn(self._start_workers(), "start of workers")  # once, even if it fails
-        return await self._note_key()
+        return None
 
     async def _note_key(self) -> None:
         """Remember the key with which a majority has admitted this peer, so that a line that is added to its file in the
@@ -271,6 +271,7 @@ class Peer:
     async def _start_workers(self) -> None:
         """Start the background work that needs a vote, including the creation of `first_user`."""
         parts, env, workers = self._parts, self._parts.env, self._parts.healing.workers
+        env.spawn(self._note_key(), "note of the cluster key")
         env.spawn_loop(parts.timekeeper.run, "clocks")
         parts.healing.begin(self._adopting)
         with as_system():  # their tasks inherit it
