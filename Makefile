@@ -7,7 +7,7 @@ VENV   := .venv
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
 DEV    := $(VENV)/.installed-dev
-TESTS  := -m pytest -n 6 --dist loadgroup --no-loadscope-reorder
+TESTS  := -m pytest -n 6 --dist loadgroup --no-loadscope-reorder --max-worker-restart 0
 CONDA  := micromamba create --yes --quiet --channel conda-forge --prefix
 # Where this is set, every peer and every command of the tests would compile all of Atoll anew, half of a start's work.
 unexport PYTHONDONTWRITEBYTECODE
