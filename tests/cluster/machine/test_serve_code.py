@@ -39,7 +39,7 @@ def test_a_machine_founds_with_a_code_which_only_the_command_changes_later(tmp_p
         table = [line.split() for line in unasked.stderr.splitlines()]
         assert [(*row[:2], *row[-2:]) for row in table if row[:1] in (["now"], ["afterwards"])] == [
             ("now", "2+1", "1", "disk"),
-            ("afterwards", "3", "2", "disks"),
+            ("afterwards", "3", "1", "disk"),
         ]
         assert world.atoll("ring", "set-code", "2", "+", "1", "--yes").returncode == 0
 
