@@ -68,6 +68,7 @@ def test_each_event_is_told_once_also_without_a_majority_and_after_a_restart(tmp
         )
         assert world.atoll("target", "test", "@alert").returncode == 0
         assert any("Trial: " in got.body["title"] for got in hook.got)
+        told(hook)  # on a busy machine, the slow start of a peer is a fault, too
 
         hook.refuses = True
         trial = world.atoll("target", "test", "@alert")
