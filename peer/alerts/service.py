@@ -115,8 +115,8 @@ class Alerts:
             self._keeping = self._env.spawn(keep(), "record of alerts")
 
     async def trial(self) -> str:
-        """Send the present state to this peer's receivers. Return "" if all accepted it, otherwise the problems.
-        Raises NotFound if it has none."""
+        """Send a message to this peer's receivers. Return "" if all accepted it, otherwise the problems. Raises
+        NotFound if it has none. The message says nothing about health, which may be seconds out of date."""
         cluster, snapshot = await self._cluster.overview(), self._cluster.snapshot()
         if not self.receivers:
             urls = {node["api_url"] for node in cluster["nodes"] if snapshot.info(node["id"]).get("alerts")}
@@ -124,8 +124,10 @@ class Alerts:
                 f"ask one that has, with --endpoint: {names(sorted(urls))}" if urls else "start it with one"
             )
             raise NotFound(f"{cluster['peer']['name']} has no --alert; {todo}", code="NoSuchTarget")
-        state = message_of(cluster, snapshot, (), ())
-        message = Message(f"Trial: {state.title}", ["This is a trial. Alerts reach you here.", *state.lines])
+        message = Message(
+            f"Trial: alerts from {cluster['peer']['name']} reach you",
+            ["This is a trial message. To see how the cluster is doing, run `atoll status`."],
+        )
         problems = await asyncio.gather(*(one.send(message, self._env.wall_us()) for one in self.receivers))
         return "; ".join(
             f"{one.name}: {why}" for one, why in zip(self.receivers, problems, strict=True) if why

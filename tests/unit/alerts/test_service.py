@@ -1,4 +1,4 @@
-"""What the alerts of a peer do when its own software fails."""
+"""The trial message, and what the alerts of a peer do when its own software fails."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from peer.alerts import service
+from peer.alerts.faults import Message
 from peer.alerts.teller import Teller, Times, Told
 from tests.support.status_machines import Machines
 
@@ -32,3 +33,20 @@ def test_a_message_that_cannot_be_worded_passes_the_turn_on(monkeypatch: pytest.
         asyncio.run(look_until_it_sends())
     stance = alerts.report()["hook"]
     assert (stance["sending"], stance["failures"]) == (False, 1)
+
+
+def test_a_trial_message_says_nothing_about_health() -> None:
+    """Goal: gossip takes seconds to notice a lost majority, and a trial must not say that all is well meanwhile."""
+    sent: list[Message] = []
+
+    async def send(message: Message, _stamp_us: int) -> str:
+        sent.append(message)
+        return ""
+
+    receiver: Any = SimpleNamespace(name="hook", send=send)
+    for dead in (set(), {"m2-1", "m3-1"}):
+        cluster: Any = Machines(1, 1, 1)
+        cluster.dead = dead
+        alerts = service.Alerts(cluster, None, cluster.view, None, [receiver], None)  # type: ignore[arg-type]
+        assert asyncio.run(alerts.trial()) == ""
+    assert sent[0] == sent[1] and "m1-1" in sent[0].title
