@@ -349,6 +349,12 @@ def too_few_for(members: Iterable[Member], replicas: int) -> str:
     return f"{left} peer{'s' * (left != 1)} would be left for {replicas} replicas" if left < replicas else ""
 
 
+def staying(epoch: Epoch) -> Epoch:
+    """The ring once its leaving members are gone, with their votes. They hold no partition in its table."""
+    members = tuple(one for one in epoch.members if one.state != LEAVING)
+    return epoch if members == epoch.members else replace(epoch, members=members)
+
+
 def zones_of(members: Iterable[Member]) -> int:
     """How many zones have an active member."""
     return len({member.zone for member in members if member.state == ACTIVE})

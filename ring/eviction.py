@@ -308,10 +308,9 @@ def _fragments(epoch: Epoch, dead: Collection[str], lacking: Collection[str]) ->
     ):
         return f"{len(gone)} peers are dead, and may have fragments that were still to be moved"
     if names := sorted(one.name for one in epoch.members if one.id in lacking and one.id not in dead):
-        return (
-            f"chunks are missing on {_some(names)}, and may need its fragments;"
-            " if it is lost for good, `atoll node remove` removes it"
-        )
+        too_few = too_few_for((one for one in epoch.members if one.id not in dead), epoch.replicas)
+        remedy = "" if too_few else "; if it is lost for good, `atoll node remove` removes it"
+        return f"chunks are missing on {_some(names)}, and may need its fragments{remedy}"
     return ""
 
 

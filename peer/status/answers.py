@@ -42,9 +42,12 @@ NO_WRITES: Final = frozenset({"full", "read-only"})
 """Gossip flags of peers that take no new data."""
 
 
-def judged(facts: ClusterFacts, *, paused: bool = False, hanging: Collection[str] = ()) -> Cluster:
+def judged(
+    facts: ClusterFacts, *, paused: bool = False, hanging: Collection[str] = (), limit: str = ""
+) -> Cluster:
     """The overview with every judgement. Those that it has already are kept, so only an older peer's gaps are filled.
-    `paused`: whether an operator has paused a worker. `hanging`: the peers whose disk does not answer at all."""
+    `paused`: whether an operator has paused a worker. `hanging`: the peers whose disk does not answer at all.
+    `limit`: that of `spread.for_good`."""
     warnings = facts.get("warnings", [])
     if not _unknown(facts) and "no_failures_tolerated" not in _codes(warnings):
         warnings = warnings + intolerant(facts["verdict"], facts.get("tolerates"))
@@ -56,6 +59,8 @@ def judged(facts: ClusterFacts, *, paused: bool = False, hanging: Collection[str
     sent = cast("Summary", facts.get("summary", {}))
     hangs = [one for one in warnings if one["code"] == "disk_slow" and one.get("node") in hanging]
     made = answers_of(cluster, hangs)
+    if limit:
+        made["told"] += f" {limit.capitalize()}."
     made["advice"] = _advice(cluster, sent.get("remedies", made["remedies"]), paused, hangs)
     return cast("Cluster", {**cluster, "summary": made | sent})
 

@@ -23,7 +23,9 @@ from peer.status.members import Snapshot, flags_of, in_order
 from peer.status.reasons import hanging, lacks_master, read_only
 from peer.status.redundancy import Redundancy
 from peer.status.ringview import RingView, epoch_of
+from peer.status.spread import for_good
 from peer.status.standing import LIVING
+from ring.changes import staying
 from ring.epoch import Epoch
 from ring.eviction import sees_majority
 from ring.members import DRAINING, Member
@@ -229,7 +231,7 @@ class ClusterView:
     def afterwards(self, wanted: Epoch) -> str:
         """What may fail once the ring is `wanted`, in words; "" without a code if the cluster is shown by machine
         neither now nor then."""
-        snapshot = self.snapshot()
+        snapshot, wanted = self.snapshot(), staying(wanted)
         grouped = 1 < len({member.zone for member in wanted.members}) < len(wanted.members)
         if wanted.seats is not None:
             return coding.afterwards(wanted, wanted.seats, snapshot.dead, snapshot.by_machine or grouped)
@@ -289,7 +291,11 @@ class ClusterView:
             facts["leaving"] = leaving
         if snapshot.backups:
             facts["backups"] = [one.summary() for one in snapshot.backups]
-        return answers.judged(facts, paused=snapshot.paused, hanging=hanging(snapshot.reports))
+        limit = ""
+        if not (coded or snapshot.mirrored):
+            noun = "disk" if snapshot.by_machine else "peer"
+            limit = for_good(epoch, snapshot.non_voting, health["tolerates"], noun)
+        return answers.judged(facts, paused=snapshot.paused, hanging=hanging(snapshot.reports), limit=limit)
 
     def notes(self) -> list[records.Reason]:
         """What operators should know, although it is no fault. It names buckets of all tenants."""

@@ -18,7 +18,7 @@ from peer.status import forecast
 from peer.status.members import Snapshot
 from peer.status.reasons import span
 from peer.status.seatmap import SeatMap
-from peer.status.spread import Margin, Spread
+from peer.status.spread import Margin, Spread, fewer, for_good
 from peer.status.standing import ACT, FINE, MIND
 from ring.epoch import Epoch
 from ring.members import ACTIVE
@@ -243,9 +243,7 @@ class Coded:
             return f"No further {noun} may fail." if down else "What may fail is not known yet."
         if not peers:
             return f"No further {noun} may fail."
-        fewer = f"only {counted(survives, noun)}" if survives else f"no further {noun}"
-        for_good = f"; {fewer} may be lost for good" if survives < peers else ""
-        return f"{_may_fail(peers, machines)}{for_good}."
+        return sentence(_may_fail(peers, machines), fewer(survives, peers, noun))
 
     def _new_data(self, told: Coding) -> str:
         part = told["as_copies"] / self._snapshot.epoch.table.partitions
@@ -288,7 +286,12 @@ def afterwards(wanted: Epoch, seats: Seats, dead: Collection[str], by_machine: b
         told += f", up to {most} fragments on one machine"
     if down := [one.name for one in wanted.members if one.id in holders.owners and one.id in dead]:
         return f"{told}. {_may_fail(peers, machines)} while {with_verb(down)} down."
-    return f"{told}. {_may_fail(peers, machines).replace('another', 'a')}."
+    limit = for_good(wanted, dead, peers, "disk" if by_machine else "peer")
+    return sentence(f"{told}. {_may_fail(peers, machines).replace('another', 'a')}", limit)
+
+
+def sentence(*clauses: str) -> str:
+    return f"{'; '.join(filter(None, clauses))}."
 
 
 def _may_fail(peers: int, machines: int | None) -> str:

@@ -7,18 +7,18 @@ count as large, so a first code is planned with the most that it may have to wri
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
 from peer.reports.records import Gain, Terms
 from peer.reports.report import Report
 from peer.status import room
-from ring.changes import ChangeRefused, zones_of
+from ring.changes import ChangeRefused, staying, zones_of
 from ring.code import tolerated_losses
 from ring.epoch import Epoch
 from ring.members import ACTIVE
-from ring.space import FIVE, room_of, survives, usable_bytes, with_five_replicas
+from ring.space import FIVE, Survives, room_of, survives, usable_bytes, with_five_replicas
 from ring.table import moves
 
 FULLEST = 0.95
@@ -137,9 +137,17 @@ def refuse_overfull(base: Epoch, wanted: Epoch, data: Stored) -> None:
         )
 
 
-def terms(ring: Epoch, data: Stored) -> Terms:
-    """What a ring offers once it is whole."""
-    lost = survives(ring)
+def is_mirror(ring: Epoch, served: Collection[str]) -> bool:
+    """Whether the ring is two disks under one `atoll serve`, of which either goes on alone. `served` are the members
+    that run under a supervisor."""
+    is_pair = len(ring.members) == ring.table.width == 2 and zones_of(ring.members) == 1
+    return is_pair and all(one.id in served for one in ring.members)
+
+
+def terms(ring: Epoch, data: Stored, served: Collection[str] = ()) -> Terms:
+    """What a ring offers once it is whole. `served`: as for `is_mirror`."""
+    ring = staying(ring)
+    lost = Survives(1, 0) if is_mirror(ring, served) else survives(ring)
     exposed = lost.peers and not lost.zones and zones_of(ring.members) > 1
     return {
         "code": None if ring.code is None else str(ring.code),

@@ -14,13 +14,14 @@ from typing import Final
 from peer.base.addresses import is_loopback
 from peer.base.words import counted, with_verb
 from peer.reports.records import Machine, Node, Reason
-from peer.status.coding import Coded
+from peer.status.coding import Coded, sentence
+from peer.status.forecast import is_mirror
 from peer.status.members import Snapshot
-from peer.status.spread import Spread
+from peer.status.spread import Spread, for_good
 from peer.status.standing import ACT, FINE, MIND
 from ring.changes import too_few_for
 from ring.epoch import Epoch
-from ring.eviction import lost_fragments, lost_majorities
+from ring.eviction import lost_fragments, lost_majorities, waits_for
 from ring.members import ACTIVE, DRAINING, LEAVING, Member
 
 OF_A_MACHINE: Final = frozenset(
@@ -171,10 +172,13 @@ def _removal(snapshot: Snapshot, gone: Sequence[Member], name: str) -> str:
 
 
 def removable(snapshot: Snapshot, gone: Collection[str]) -> bool:
-    """Whether a cluster that has its majorities can go on without these members. Not if too few would be left, or if
-    the dead may have the only fragments of a chunk."""
+    """Whether a cluster that has its majorities can go on without these members. Not if too few living ones would be
+    left, because the removal would wait for the other dead; nor during a change that must end first; nor if the dead
+    may have the only fragments of a chunk."""
     epoch = snapshot.epoch
-    left = [one for one in epoch.members if one.id not in gone]
+    if epoch.kind == "joint" and not waits_for(epoch, *gone):
+        return False
+    left = [one for one in epoch.members if one.id not in gone and one.id not in snapshot.dead]
     vacates = epoch.code is not None and sum(one.state == ACTIVE for one in left) < epoch.code.width
     return not (too_few_for(left, epoch.replicas) or vacates or snapshot.with_misplaced & snapshot.dead)
 
@@ -331,12 +335,15 @@ def afterwards(wanted: Epoch, dead: Collection[str], served: Collection[str] = (
     )
     if len(spread.machines) > 1 and (most := max(spread.most.values())) > 1:
         told += f", {most} of them on one machine"
-    if (machines := spread.margin(dead).machines) > 0:
-        return f"{told}. {'One machine' if machines == 1 else f'{machines} machines'} may fail."
-    if copies > 2 and (
-        down := [one.name for one in wanted.members if one.id in spread.owners and one.id in dead]
-    ):
-        return f"{told}. No machine may fail while {with_verb(down)} down."
-    both = all(one.id in served and one.id not in dead for one in wanted.members)
-    mirror = both and copies == len(wanted.members) == 2 and len(spread.machines) == 1
-    return f"{told}. {'A disk may fail, but no machine' if copies > 2 or mirror else 'Nothing may fail'}."
+    machines, disks = spread.margin(dead).machines, spread.spare(dead)
+    down = [one.name for one in wanted.members if one.id in spread.owners and one.id in dead]
+    if machines > 0:
+        what = "One machine" if machines == 1 else f"{machines} machines"
+        may_fail = f"{what} or {disks} disks may fail" if disks > machines else f"{what} may fail"
+    elif copies > 2 and down:
+        may_fail = f"No machine may fail while {with_verb(down)} down"
+    elif disks > 0 or (is_mirror(wanted, served) and not down):
+        may_fail = f"{f'{disks} disks' if disks > 1 else 'A disk'} may fail, but no machine"
+    else:
+        may_fail = "Nothing may fail"
+    return sentence(f"{told}. {may_fail}", for_good(wanted, dead, disks))

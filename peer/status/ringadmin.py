@@ -288,7 +288,8 @@ class RingAdmin:
         about_code: bool,
     ) -> RingChange:
         """The plan with the outlook of a ring that has a code, or had one, or was asked for one."""
-        before, after = forecast.terms(base, data), forecast.terms(wanted, data)
+        served = self._view.snapshot().disks.served
+        before, after = forecast.terms(base, data, served), forecast.terms(wanted, data, served)
         differs = (wanted.members, wanted.replicas, wanted.code) != (base.members, base.replicas, base.code)
         words = [self._view.afterwards(wanted)] if differs else []
         if any(after[lost] < before[lost] for lost in _LOSSES):

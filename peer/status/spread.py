@@ -9,7 +9,21 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
+from peer.base.words import counted
 from ring.epoch import Epoch
+
+
+def for_good(epoch: Epoch, absent: Collection[str], may_fail: int, noun: str = "disk") -> str:
+    """Says so if fewer than `may_fail` members may be lost for good, because too few voters would be left to replace
+    them (LOSS-1); else ""."""
+    voters = epoch.voters()
+    return fewer(max(0, sum(one not in absent for one in voters) - len(voters) // 2 - 1), may_fail, noun)
+
+
+def fewer(survived: int, may_fail: int, noun: str) -> str:
+    """Such as "only 1 disk may be lost for good"; "" unless that is fewer than `may_fail`."""
+    some = f"only {counted(survived, noun)}" if survived else f"no further {noun}"
+    return f"{some} may be lost for good" if survived < may_fail else ""
 
 
 class Margin(NamedTuple):

@@ -44,6 +44,7 @@ class Peers:
         epoch.format_level, epoch.cluster_id, epoch.chunk_bytes, epoch.previous = 2, "c", 1, None
         epoch.seats, epoch.code, epoch.unsettled, epoch.has_fragments = None, None, False, False
         epoch.holders = lambda partition: ()
+        epoch.voters = lambda: tuple(NAMES)
         replica: Any = SimpleNamespace(
             me="one", epoch=epoch, owners_of=lambda partition: OWNERS, epochs=SimpleNamespace(current=epoch, fenced=False),
             identity=SimpleNamespace(confirmed=True, boot=1), is_member=True, serve=lambda *_, **__: None,

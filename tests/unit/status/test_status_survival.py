@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+from contextlib import nullcontext
 from dataclasses import replace
 from itertools import combinations
 from types import SimpleNamespace
@@ -13,11 +14,13 @@ from typing import Any
 import msgspec
 import pytest
 
+from peer.replication.agreement.proposals import RingRefused
 from peer.reports import records
 from peer.status.ringadmin import RingAdmin
-from ring.changes import rebalanced, with_code, with_replicas
+from ring.changes import ChangeRefused, drained, joint_of, rebalanced, removed, with_code, with_replicas
 from ring.code import CODES_LEVEL, Code
 from ring.epoch import Epoch
+from ring.eviction import obstacles
 from tests.support.status_machines import Machines
 from tools.cli.cluster import checkup, text
 from tools.lab.sim import space_table
@@ -193,3 +196,91 @@ def test_nothing_is_offered_while_a_disk_is_down_or_fragments_move_or_without_a_
     world.healing = {}
     assert "offer" in world.told()["coding"]
     assert OFFER not in asyncio.run(admin_of(world).set_code("off", plan=True))["outlook"]["afterwards"]
+
+
+@pytest.mark.parametrize(
+    ("counts", "replicas", "may_fail"),
+    [
+        ((6,), 3, "A disk may fail, but no machine."),
+        ((6,), 5, "2 disks may fail, but no machine."),
+        ((3, 3), 5, "2 disks may fail, but no machine."),
+        ((2, 2, 1), 5, "One machine or 2 disks may fail."),
+        ((1,) * 5, 5, "2 machines may fail."),
+        ((3, 1, 1), 5, "2 disks may fail, but no machine; only 1 disk may be lost for good."),
+    ],
+)
+def test_without_a_code_plan_and_status_say_what_every_loss_shows(
+    counts: tuple[int, ...], replicas: int, may_fail: str
+) -> None:
+    world = world_of(counts)
+    world.epoch = with_replicas(world.epoch, 4)
+    planned = asyncio.run(admin_of(world).set_replicas(replicas, plan=True))["outlook"]["afterwards"]
+    assert planned.endswith(f". {may_fail}")
+    world.epoch = with_replicas(world.epoch, replicas)
+    told, (disks, _) = world.told(), tried(world.epoch)
+    limited = disks < told["tolerates"]
+    assert ("for good" in planned) == ("for good" in told["summary"]["told"]) == limited
+    assert not limited or f"Only {disks} disk may be lost for good." in next(text.summary(told))
+
+
+@pytest.mark.parametrize("code", ["", "2+2"])
+def test_a_plan_does_not_count_on_the_vote_of_a_machine_that_leaves(code: str) -> None:
+    world = world_of((3, 1, 1, 1), code)
+    world.epoch = with_five(world.epoch)
+    outlook = asyncio.run(admin_of(world).remove("m4", plan=True))["outlook"]
+    assert "; only 1 disk may be lost for good." in outlook["afterwards"]
+    assert not code or (outlook["before"]["survives_disks"], outlook["after"]["survives_disks"]) == (2, 1)
+
+
+def test_without_a_voting_machine_no_further_disk_may_be_lost_for_good() -> None:
+    world = world_of((3, 1, 1))
+    world.epoch = with_five(world.epoch)
+    world.kill("m3")
+    assert world.told()["summary"]["told"].endswith(" No further disk may be lost for good.")
+
+
+def test_the_plan_that_leaves_a_mirror_says_that_a_disk_may_fail() -> None:
+    admin = admin_of(Machines(3, replicas=2))
+    removal, drain = (asyncio.run(change("m1-3", plan=True)) for change in (admin.remove, admin.drain))
+    assert removal["outlook"]["afterwards"].endswith(". A disk may fail, but no machine.")
+    assert drain["outlook"]["afterwards"].endswith(". Nothing may fail."), "three members are no mirror"
+
+
+@pytest.mark.parametrize(("counts", "disks"), [((2,), 1), ((1, 1), 0)])
+def test_the_plan_of_a_code_knows_a_mirror(counts: tuple[int, ...], disks: int) -> None:
+    outlook = asyncio.run(admin_of(world_of(counts)).set_code("off", plan=True))["outlook"]
+    assert outlook["before"]["survives_disks"] == outlook["after"]["survives_disks"] == disks
+
+
+@pytest.mark.parametrize(("machines", "advised"), [(6, False), (7, True)])
+def test_removal_is_advised_only_if_all_the_dead_can_be_removed(machines: int, advised: bool) -> None:
+    """Goal: the removal of one waits for the other, whose removal must not be refused."""
+    world = Machines(*[1] * machines, replicas=5)
+    world.dead = {"m2-1", "m3-1"}
+    told, dead = world.told(), [world.member(name).id for name in world.dead]
+    assert ("node remove" in str(told)) == ("removable" in str(told)) == advised
+    with nullcontext() if advised else pytest.raises(ChangeRefused):
+        removed(world.epoch, *dead)
+
+
+def test_no_removal_is_advised_during_a_change_that_would_refuse_it() -> None:
+    world = Machines(*[1] * 6)
+    world.epoch = drained(world.epoch, world.member("m6-1").id)
+    world.kill("m6")
+    assert "node remove m6" in str(world.told())
+    world.epoch = joint_of(world.epoch, drained(world.epoch, world.member("m5-1").id))
+    with pytest.raises(RingRefused):
+        asyncio.run(admin_of(world).remove("m6", plan=True))
+    assert "node remove" not in str(world.told())
+
+
+@pytest.mark.parametrize(("counts", "advised"), [((2, 2, 2), False), ((3, 2, 2), True)])
+def test_missing_chunks_advise_a_removal_only_if_all_the_dead_can_be_removed(
+    counts: tuple[int, ...], advised: bool
+) -> None:
+    ring = Machines(*counts, replicas=5, code="2+2").epoch
+    first, second, lacking = (
+        next(one.id for one in ring.members if one.zone == zone) for zone in ("m1", "m2", "m3")
+    )
+    why_not = obstacles(ring, {first, second}, lacking={lacking})[first]
+    assert "chunks are missing" in why_not and ("node remove" in why_not) == advised
