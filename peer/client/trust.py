@@ -134,7 +134,7 @@ def refusal(problem: BaseException, url: str, tls: ssl.SSLContext | None) -> Ato
             )
             said = (
                 f"{remedy}; if it is the cluster's own, give a copy of DIR/ca.pem of any of its peers: --ca-file FILE,"
-                f" {CA_FILE_VARIABLE}, or for good `atoll profile add NAME --ca-file FILE`"
+                f" {CA_FILE_VARIABLE}, or for an existing profile `atoll profile add NAME --ca-file FILE`"
             )
         elif code in _OTHER_NAMES:
             said = (

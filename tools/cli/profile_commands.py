@@ -75,13 +75,21 @@ def add(name: str, default: bool | None, add_endpoint: tuple[str, ...], ca_finge
     the cluster's other machines that answer now.
 
     For https with certificates that this machine does not trust, give --ca-file, or --ca-fingerprint, which a peer with
-    --tls auto logs when it starts. By default a ca.pem beside the credentials file is tried.
+    --tls auto logs when it starts. By default a ca.pem beside the credentials file is tried. If you give an
+    existing profile one of these two options, and neither keys nor a new address, only its authority changes.
     """
-    settings = current()
+    settings, known = current(), read_profiles()
+    old = known.usable.get(name)
+    if old and not add_endpoint and (ca_fingerprint or "ca_file" in settings.flagged) and _adds_nothing(old):
+        url = normal_url(settings.endpoint or old.endpoints[0])
+        profiles.set_entry(name, "ca_file", _authority(name, url, settings.ca_file, ca_fingerprint))
+        if default:
+            profiles.set_default(name)
+        note(f"profile {name} has the new authority, and keeps its endpoints and keys")
+        return
     if settings.endpoint is None:
         raise Invalid("give the cluster's address: --endpoint http://HOST:7401 (the API port of any peer)")
     access_key, secret_key = given_keys(settings) or (None, None)
-    known = read_profiles()
     first = not known.usable and not known.broken
     endpoints = [normal_url(url) for url in (settings.endpoint, *add_endpoint)]
     ca_file = _authority(profiles.check_name(name), endpoints[0], settings.ca_file, ca_fingerprint)
@@ -94,6 +102,14 @@ def add(name: str, default: bool | None, add_endpoint: tuple[str, ...], ca_finge
         name, endpoints, access_key, secret_key, first if default is None else default, ca_file=ca_file
     )
     note(f"profile {name} written to {config_path()}, with {', '.join(endpoints)}")
+
+
+def _adds_nothing(old: Profile) -> bool:
+    """Whether the command names neither keys nor an address that the profile lacks."""
+    settings = current()
+    if settings.endpoint is None:
+        return settings.flagged.isdisjoint(("credentials_file", "access_key", "secret_key_file"))
+    return normal_url(settings.endpoint) in map(normal_url, old.endpoints) and given_keys(settings) is None
 
 
 def _other_machines(given: Profile) -> list[str]:

@@ -64,13 +64,19 @@ def write_profile(
 
 def set_token(name: str, token: str | None) -> None:
     """Store the token of a session in a profile; None removes it. The profile's keys stay, and are used again once
-    there is no token. Raises NotFound if there is no such profile, Invalid if the file cannot be edited safely."""
+    there is no token. Raises as `set_entry`."""
+    set_entry(name, "token", token)
+
+
+def set_entry(name: str, entry: str, to: str | None) -> None:
+    """Change one entry of a profile; None removes it. Raises NotFound if there is no such profile, Invalid if the file
+    cannot be edited safely."""
     with _editing() as (path, text):
         content = parse_config(path, text)
         if name not in content.get("profiles", {}):
             raise NotFound(f"no profile {name!r} in {path}", code="NoSuchProfile")
-        table = {key: value for key, value in content["profiles"][name].items() if key != "token"}
-        table |= {} if token is None else {"token": token}
+        table = {key: value for key, value in content["profiles"][name].items() if key != entry}
+        table |= {} if to is None else {entry: to}
         wanted = content | {"profiles": content["profiles"] | {name: table}}
         _replace(path, _with_table(_without_table(text, name), name, table), wanted)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -10,7 +11,9 @@ import pytest
 from peer.client import Client, NodeInfo
 from peer.client.profile import load_profile, load_profiles
 from peer.errors import Invalid, Unavailable
+from tests.support.certificates import new_authority
 from tests.support.cli_runner import Atoll
+from tools.clikit.profiles import set_token, write_profile
 
 AT = ("--endpoint", "http://127.0.0.1:1")
 
@@ -115,3 +118,25 @@ def test_only_addresses_that_lead_to_the_same_cluster_are_stored(
     assert load_profile().endpoints == (given, dead)
     alone = atoll("profile", "add", "one", "--endpoint", dead)
     assert (alone.code, load_profile().endpoints) == (0, (dead,)) and "no peer answers" in alone.err
+
+
+@pytest.mark.parametrize(
+    ("more", "keeps"),
+    [
+        ((), True),
+        (("--endpoint", "https://127.0.0.1:2"), True),
+        (("--endpoint", "https://127.0.0.1:3"), False),
+    ],
+)
+def test_a_new_authority_keeps_the_rest_of_a_profile(
+    atoll: Atoll, more: tuple[str, ...], keeps: bool
+) -> None:
+    """Goal: the remedy for a refused certificate works as printed, but keys never follow to another address."""
+    (file := atoll.home / "new.pem").write_bytes(new_authority().pem)
+    write_profile("one", ["https://127.0.0.1:1", "https://127.0.0.1:2"], "AK", "SK", ca_file="/gone.pem")
+    set_token("one", "session")
+    before = load_profile("one")
+    assert atoll("profile", "add", "one", *more, "--ca-file", str(file)).code == 0
+    after = load_profile("one")
+    assert after == replace(before, ca_file=str(file)) if keeps else after.access_key is None
+    assert atoll("profile", "add", "other", "--ca-file", str(file)).code == 2
