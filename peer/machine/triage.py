@@ -13,7 +13,7 @@ from peer.machine.mounts import Place
 from peer.machine.rollcall import LEAST_SIZE, RollCall
 from peer.machine.roster import Entry
 from peer.machine.settings import MachineConfig
-from peer.storage.datadir import USE_FILE
+from peer.storage.datadir import KEY_FILE, USE_FILE
 from ring.wishes import OFF
 
 IdleState = Literal["not_mounted", "failed", "waiting", "left"]
@@ -135,7 +135,7 @@ class Triage:
     def _judge_member(self, path: Path, seen: Seen, at_failure: Seen | None) -> None:
         retired = self._roll.present[path].retired
         if retired and seen.known.left and not seen.approved:
-            remedy = f"leave it out; or let it join again: {_approval(path)}"
+            remedy = f"leave it out; or let it join again: {_approval(path, key_from=self._newer_key(seen))}"
             self._set_aside(path, "left", f"its peer {seen.name} was removed on request", remedy)
         elif retired:
             remedy = "leave it out; or empty it once the cluster is healthy, and it joins as a new disk"
@@ -152,6 +152,12 @@ class Triage:
         elif seen.lost_rows:
             remedy = f"mount their disk; if that is lost, let the peer copy them from the others: {_approval(path)}"
             self._set_aside(path, "not_mounted", f"its rows are missing at {seen.lost_rows}", remedy)
+
+    def _newer_key(self, seen: Seen) -> Path | None:
+        """A disk with the cluster key in use, if `seen` has missed a replacement."""
+        newest = max(self.served, key=lambda path: self.served[path].known.order)
+        theirs = self.served[newest].key_digests
+        return newest if theirs and theirs.isdisjoint(seen.key_digests) else None
 
     def _refuse_forks(self) -> None:
         """DISK-6. Two rings without a common member, each with a majority here, would both answer clients. The one that
@@ -292,6 +298,9 @@ def _mounting(point: str) -> str:
     return f"mount it: `mount {shlex.quote(point)}`"
 
 
-def _approval(path: Path, *, create: bool = False) -> str:
+def _approval(path: Path, *, create: bool = False, key_from: Path | None = None) -> str:
     first = f"mkdir -p {shlex.quote(str(path))} && " if create else ""
+    if key_from is not None:
+        script = f"1e cat {shlex.quote(str(key_from / KEY_FILE))}"
+        first += f"{shlex.join(['sed', '-i', script, str(path / KEY_FILE)])} && "
     return f"`{first}touch {shlex.quote(str(path / USE_FILE))}`"

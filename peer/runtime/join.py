@@ -31,6 +31,7 @@ from peer.replication.replica import Replica
 from peer.rpc.peers import Peers
 from peer.runtime.settings import PeerConfig
 from peer.status.arrivals import ARRIVALS, ASKS_AGAIN_S
+from peer.storage.datadir import KEY_FILE
 from ring.changes import Arrival
 from ring.epoch import Epoch
 from ring.eviction import lost_majorities
@@ -57,6 +58,7 @@ FOUNDER_KEY = b"founder"
 
 NAMED_MOST = 20
 _OTHER_RING = ("WrongRing", "WrongPartitionPower")
+_WRONG_KEY = "WrongKey"
 
 
 class Caller(Protocol):
@@ -157,10 +159,15 @@ async def join(
             left_s = until_s - loop.time()
             if left_s <= JOIN_PAUSE_S:  # too short for an answer: keep the seed's last error
                 break
-            answer = await ask(peers, host, port, message, min(left_s, JOIN_CALL_S))
+            seed = address_text(host, port)
+            try:
+                answer = await ask(peers, host, port, message, min(left_s, JOIN_CALL_S))
+            except StartupError as error:
+                if former and isinstance(error.__cause__, Refused) and error.__cause__.code == _WRONG_KEY:
+                    raise StartupError(_key_rejected(seed, config)) from error
+                raise
             if isinstance(answer, Epoch):
                 return answer
-            seed = address_text(host, port)
             if reasons.get(seed) != str(answer):  # log each error once, not with every attempt
                 log.warning("cannot join through %s yet: %s", seed, answer)
             reasons[seed] = str(answer)
@@ -219,6 +226,7 @@ async def check_seeds(config: PeerConfig, cluster_id: str, peers: Peers) -> None
     are this peer itself, do not prevent a start.
     """
     refused = ""
+    other = "start it without --join to go on in its own cluster, or give an empty directory to join the other one"
     for host, port in config.join:
         try:
             await peers.call_address(host, port, (EPOCH_GET, 0), SEED_CALL_S)
@@ -226,14 +234,24 @@ async def check_seeds(config: PeerConfig, cluster_id: str, peers: Peers) -> None
         except Refused as error:
             if error.code in ("Self", "Busy"):
                 continue
-            refused = f"{address_text(host, port)} refused this peer: {error}"
+            seed = address_text(host, port)
+            if error.code == _WRONG_KEY:
+                refused = f"{_key_rejected(seed, config)}. Only if that peer is of another cluster, {other}"
+            else:
+                refused = f"{seed} refused this peer: {error}; {other}"
         except (AtollError, OSError):
             continue
     if refused:
-        raise StartupError(
-            f"{config.data} belongs to cluster {cluster_id}, and {refused}; start it without --join to go on in its"
-            " own cluster, or give an empty directory to join the other one"
-        )
+        raise StartupError(f"{config.data} belongs to cluster {cluster_id}, and {refused}")
+
+
+def _key_rejected(seed: str, config: PeerConfig | None = None) -> str:
+    """The way back for a peer that has been a member."""
+    file = (config.cluster_key_file or config.data / KEY_FILE) if config else "its key file"
+    return (
+        f"{seed} rejects this peer's cluster key. If the key was replaced while this peer was away, add the line of"
+        f" DIR/{KEY_FILE} of a running peer at the top of {file}, keep the old line, and start this peer again"
+    )
 
 
 class LeftOut(AtollError):
@@ -267,9 +285,11 @@ async def check_membership(
     prevent a start: a peer that was removed learns it later. Returns the newest epoch.
     """
     others = chance.sample(places, min(len(places), ASKED_MOST))
-    newest, answered, refused = epoch, 0, ""
+    newest, answered, refused, rejects = epoch, 0, "", ""
     calls = [peers.call_address(host, port, (EPOCH_GET, 0), SEED_CALL_S) for host, port in others]
-    for reply in await asyncio.gather(*calls, return_exceptions=True):
+    for address, reply in zip(others, await asyncio.gather(*calls, return_exceptions=True), strict=True):
+        if isinstance(reply, Refused) and reply.code == _WRONG_KEY:
+            rejects = address_text(*address)
         if isinstance(reply, Refused) and reply.code in _OTHER_RING:
             refused = str(reply)
         if isinstance(reply, BaseException):
@@ -278,6 +298,8 @@ async def check_membership(
         with contextlib.suppress(ValueError):
             if reply[0] == OK:
                 newest = max(newest, Epoch.decode(reply[1]), key=lambda one: one.order)
+    if rejects and not answered:  # it starts nevertheless, as the other one may have the old key
+        log.warning("%s", _key_rejected(rejects))
     if refused and not answered:
         raise StartupError(
             f"{refused}; find out which peers are in the right ring, and start this one on an empty directory with --join"

@@ -205,3 +205,21 @@ def test_a_peer_waits_for_its_turn_as_long_as_a_change_is_under_way(tmp_path: Pa
         assert isinstance(error, Unavailable) and 4 * JOIN_FOR_S < elapsed_s <= 5 * JOIN_FOR_S + 1
 
     simulate(scenario, 0, founded=False)
+
+
+def test_a_peer_whose_key_is_rejected_is_told_where_the_new_one_goes(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Goal: with --join, without it, and when it comes back under a new id."""
+
+    async def scenario(world: World) -> None:
+        config = PeerConfig(data=tmp_path, join=(PLACES[0],), cluster_key_file=tmp_path / "given")
+        seed: Any = Others({PLACES[0][1]: Refused("rejected", code="WrongKey")})
+        with pytest.raises(StartupError, match=f"at the top of {tmp_path}/given"):
+            await join.check_seeds(config, RING.cluster_id, seed)
+        with pytest.raises(StartupError, match=f"at the top of {tmp_path}/given"):
+            await join.join(config, member(30), seed, former=ME)
+        await check_membership(RING, ME, seed, PLACES[:1])
+        assert "at the top of" in caplog.text
+
+    simulate(scenario, 0, founded=False)
