@@ -34,6 +34,7 @@ REMEDIES: Final[Mapping[str, str]] = {
     "backup_damaged": "Check the target, then run `atoll backup check NAME --all`.",
     "backup_late": "See in `atoll backup status` what it waits for. Raise its --limit, or speed up the link.",
     "tls_certificate": "Renew the certificate of {peers}, or correct its files.",
+    "cluster_key": "Run `atoll ring rotate-key` again, unless it is still running.",
     "target_refusing": "Test the webhook with `atoll target test`. Events wait for it for three days.",
     "clock_skew": "Synchronise the clock of {peers} by NTP.",
     "disk_slow": "Check the disk of {peers}, and what else uses it.",

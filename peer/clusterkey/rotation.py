@@ -16,8 +16,9 @@ from typing import Final, NamedTuple
 
 from peer.accounts.sealing import fingerprint_of
 from peer.clusterkey.held import GRACE_S, ClusterKeys
-from peer.clusterkey.stored import SEALED, reseal_page
+from peer.clusterkey.stored import RESEALED, SEALED, reseal_page
 from peer.errors import AtollError, Conflict, Invalid, StartupError, Unavailable
+from peer.jobs.loops import every
 from peer.objects.levels import need
 from peer.replication import messages
 from peer.replication.env import Reply
@@ -31,6 +32,7 @@ SETTLE_S: Final = GRACE_S + 15.0
 POLL_S: Final = 0.5
 RESEAL_S: Final = 10.0
 """After this long a request seals no further page, and says where the next one goes on."""
+LOOK_S: Final = 1.0
 FORMER_MOST: Final = 1000
 _HOW: Final = (
     "write the new key above the old one on every machine: in the file of --cluster-key-file, or without that option in"
@@ -62,6 +64,10 @@ class Rotation:
         self._replica = replica
         self._keys = keys
         self._lives = lives
+        self.is_unfinished = False
+        """Whether a stored secret is known to be sealed with a former key."""
+        self._looked_for = b""
+        self._look_from: bytes | None = None
         replica.serve(messages.Keys, self._on_keys, votes=False)
 
     def _on_keys(self, message: messages.Keys, reply: Reply) -> None:
@@ -69,6 +75,12 @@ class Rotation:
         try:
             if (first := keys.read()) in keys.former:
                 problem = "its first key was in use before, and cannot come back"
+            elif first == keys.in_use and keys.new:
+                problem = (
+                    f"the peer accepts the planned key {fingerprint_of(keys.new[0]).hex()}, which is not the first line."
+                    " Removing a line withdraws no key: write that key or another new one at the top, on every machine,"
+                    " and run this again. Then all others end"
+                )
             top = fingerprint_of(first)
         except StartupError as error:
             problem = str(error)
@@ -130,6 +142,25 @@ class Rotation:
         while following is not None and self._replica.env.now() < until_s:
             following = await reseal_page(self._replica, self._keys.sealer, following, counts)
         return counts, following
+
+    async def watch(self) -> None:
+        """Keep `is_unfinished` up to date. The secrets are read once after each start and each replacement."""
+        await every(self._replica.env, LOOK_S, self._look, "a look at the sealed secrets")
+
+    async def _look(self) -> None:
+        """Stops at the first page that has a secret of a former key, and goes on there the next time."""
+        keys = self._keys
+        if not (keys.former and keys.is_settled):
+            return
+        if self._looked_for != keys.sealer.fingerprint:
+            self._looked_for, self._look_from = keys.sealer.fingerprint, b"\0"
+        while self._look_from is not None:
+            counts: Counter[str] = Counter()
+            following = await reseal_page(self._replica, keys.sealer, self._look_from, counts, dry=True)
+            if counts[RESEALED]:
+                break
+            self._look_from = following
+        self.is_unfinished = self._look_from is not None
 
     async def _reports(self) -> dict[str, Report]:
         """Of the members that answer. Raises Unavailable if a living one does not: it would be shut out unawares."""

@@ -48,19 +48,24 @@ SEALED: Final = (
 )
 
 
-async def reseal_page(replica: Replica, sealer: Sealer, start: bytes, counts: Counter[str]) -> bytes | None:
+async def reseal_page(
+    replica: Replica, sealer: Sealer, start: bytes, counts: Counter[str], *, dry: bool = False
+) -> bytes | None:
     """Seal the secrets of a page of rows with the key in use, and add to `counts`. `start` is an index into SEALED and a
-    key; b"\\0" for the first page. Return the start of the next page, None after the last."""
+    key; b"\\0" for the first page. Return the start of the next page, None after the last. With `dry` it only
+    counts."""
     index, sealed = start[0], SEALED[start[0]]
     table = sealed.kind.table(replica)
     entries, following = await table.entries(sealed.prefix, start[1:], ROWS_A_PAGE)
-    counts.update(filter(None, await in_batches(partial(_reseal, table, sealer, sealed), entries)))
+    counts.update(filter(None, await in_batches(partial(_reseal, table, sealer, sealed, dry), entries)))
     if following is not None:
         return bytes([index]) + following
     return bytes([index + 1]) if index + 1 < len(SEALED) else None
 
 
-async def _reseal(table: Table[Any], sealer: Sealer, sealed: Sealed, entry: tuple[bytes, Any]) -> str:
+async def _reseal(
+    table: Table[Any], sealer: Sealer, sealed: Sealed, dry: bool, entry: tuple[bytes, Any]
+) -> str:
     key, listed = entry
 
     def resealed(record: Any) -> Any:
@@ -79,5 +84,6 @@ async def _reseal(table: Table[Any], sealer: Sealer, sealed: Sealed, entry: tupl
             return ""
     except Corrupt:
         return UNREADABLE
-    await table.change(key, change)
+    if not dry:
+        await table.change(key, change)
     return RESEALED

@@ -173,6 +173,8 @@ class Report(TypedDict, total=False):
     network: Network | None
     tls: Certificate | None
     encryption: MasterKeys | None
+    old_seals: bool
+    """Whether it has found a stored secret that a former cluster key has sealed."""
     notifications: dict[str, Backlog]
     alerts: dict[str, AlertReport]
     """By the ids of its receivers."""

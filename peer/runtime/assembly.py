@@ -356,6 +356,8 @@ class Assembly:
         self.running.backups = self.backups.reports
         note = partial(self.reporter.process, "client_hidden", level=WARNING)
         proxies = Proxies(parse_networks(config.trusted_proxies), note, self.env.now)
+        self.rotation = Rotation(self.replica, self.cluster_keys, self.cluster.lives)
+        self.running.old_seals = lambda: self.rotation.is_unfinished
         context = ApiContext(
             objects=objects,
             accounts=self.accounts,
@@ -371,7 +373,7 @@ class Assembly:
             endpoints=Endpoints(self.env, self.cluster),
             workers=self.workers,
             ring=RingAdmin(self.replica, self.cluster),
-            rotation=Rotation(self.replica, self.cluster_keys, self.cluster.lives),
+            rotation=self.rotation,
             events=self.events,
             lookup=Lookup(self.replica, objects, self.cluster.snapshot),
             journal=self.journal,

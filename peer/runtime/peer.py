@@ -280,6 +280,7 @@ class Peer:
         workers.add(parts.backups.worker)
         parts.backups.begin()
         env.spawn_loop(parts.widened.look, "widened denies")
+        env.spawn_loop(parts.rotation.watch, "old seals")
         workers.add(parts.accounts.counting)
         if parts.keys.founding:
             env.spawn_loop(self._turn_on_encryption, "encryption")

@@ -57,6 +57,7 @@ def about(sources: Sources) -> Report:
         "alerts": running.alerts(),
         "backups": running.backups(),
         "losses": running.losses(),
+        "old_seals": running.old_seals(),
         "damage": running.damage,
         "failing": FAILURES.latest(),
         "used_bytes": files.get("live_bytes", 0),

@@ -80,6 +80,9 @@ def warnings_of(reports: Iterable[Reported]) -> list[Reason]:
             found.append(_sentence("tls_certificate", name, f"{name}: {why}"))
         if why := lacks_master(info):
             found.append(_sentence("encryption_key", name, f"{name}: {why}"))
+    if any(info.get("old_seals") for _, info, _ in reports):
+        message = "the replacement of the cluster key is not finished: the old key still opens stored secrets"
+        found.append({"code": "cluster_key", "message": message})
     return found + _refusing(reports)
 
 

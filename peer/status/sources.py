@@ -59,6 +59,7 @@ class Running:
     alerts: Callable[[], dict[str, AlertReport]] = dict
     backups: Callable[[], list[BackupReport]] = list
     losses: Callable[[], LossReport] = LossReport
+    old_seals: Callable[[], bool] = bool
     forgetful: set[str] = field(default_factory=set)
     """Members that lost their databases and asked to be admitted anew."""
     mirrors: bool | None = None

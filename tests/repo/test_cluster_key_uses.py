@@ -56,7 +56,7 @@ USES = {
     "peer/backup/records.py": (2, STORED),
     "peer/backup/restore/accounts.py": (2, STORED),
     "peer/clusterkey/held.py": (8, "seals the former keys anew for each new one"),
-    "peer/clusterkey/rotation.py": (1, "reports fingerprints"),
+    "peer/clusterkey/rotation.py": (2, "reports fingerprints"),
     "peer/clusterkey/stored.py": (1, STORED),
     "peer/machine/entering.py": (4, f"{FILES}; its fingerprints serve only a founding"),
     "peer/machine/looking.py": (1, FILES),

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import signal
 import socket
 import sqlite3
 import ssl
+import subprocess
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
@@ -182,7 +184,8 @@ def test_the_key_is_replaced_under_load_and_a_peer_that_was_away_comes_back(tmp_
         wait_until(lambda: not admits(ports[2], old), "the peer that was away refuses the old key")
         wait_until(lambda: not secrets_opened(world.place(2).directory, old), "its rows are sealed again")
         again = world.atoll(*ROTATE)
-        assert (again.returncode, json.loads(again.stdout)["new"]) == (0, False)
+        assert (again.returncode, json.loads(again.stdout)["new"]) == (6, False)
+        assert world.atoll("ring", "rotate-key", "--plan").returncode == 6
         logs = b"".join(world.place(peer).log.read_bytes() for peer in range(3))
         assert old.hex().encode() not in logs and new.hex().encode() not in logs
 
@@ -236,7 +239,9 @@ def test_sigkill_at_each_step_loses_no_secret_and_no_object(tmp_path: Path) -> N
                 world.wait_all_alive()
                 KeyMaker.check(_last(maker), world.api_url(victims[-1]))
                 done = world.atoll(*ROTATE, peer=2)
-                assert done.returncode == 0, (step, done.stderr)
+                assert done.stdout, (step, done.stderr)
+                told = json.loads(done.stdout)
+                assert done.returncode == (0 if told["new"] or told["resealed"] else 6), (step, done.stderr)
                 assert [read_cluster_keys(file) for file in files] == [[new]] * 3
                 assert not any(admits(world.place(peer).peer_port, old) for peer in range(3))
                 wait_until(lambda: not secrets_opened(directory, old), "no secret opens with the old key")  # noqa: B023
@@ -244,6 +249,66 @@ def test_sigkill_at_each_step_loses_no_secret_and_no_object(tmp_path: Path) -> N
         healthy(world)
         writer.check(client)
         maker.check(world.api_url(1))
+
+
+@pytest.mark.slow
+def test_status_tells_of_an_interrupted_replacement_until_its_remedy_is_followed(tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path, 1, replicas=1) as world, world.client() as client:
+        client.create_user("ann")
+        client.create_access_key(user="ann")
+        (file,) = files_of(world, 0)
+        write_above([file], os.urandom(32))
+        with ThreadPoolExecutor(1) as thread:
+            thread.submit(world.call, "POST", "/v1/cluster/key/rotate", b"{}")
+            wait_until(lambda: len(read_cluster_keys(file)) == 1, "the new key is in use")
+            world.kill(0)
+        world.start(0)
+        world.wait_ready(0)
+        wait_until(lambda: "(cluster_key)" in world.atoll("status").stdout, "status warns")
+        assert "`atoll ring rotate-key`" in world.atoll("status").stdout
+        assert world.atoll("ring", "rotate-key").returncode == 0
+        wait_until(lambda: "(cluster_key)" not in world.atoll("status").stdout, "the warning ends")
+        assert world.atoll(*ROTATE).returncode == 6
+
+
+@pytest.mark.slow
+def test_a_planned_key_whose_line_is_removed_is_named_and_ends_with_the_next_one(tmp_path: Path) -> None:
+    planned = os.urandom(32)
+    with MachineWorld(tmp_path, start=False) as world:
+        machine, old = world.machines[0], world.key_file.read_text()
+        machine.start("--cluster-key-file", str(world.key_file)).wait_ready()
+        write_above([world.key_file], planned)
+        assert "To withdraw" in world.atoll("ring", "rotate-key", "--plan").stderr
+        world.key_file.write_text(old)
+        refused = world.atoll(*ROTATE)
+        assert refused.returncode == 6 and fingerprint_of(planned).hex() in refused.stderr
+        write_above([world.key_file], os.urandom(32))
+        assert world.atoll(*ROTATE).returncode == 0
+        assert not admits(machine.port + 2, planned)
+
+
+@pytest.mark.slow
+def test_a_stopped_disk_and_a_removed_one_come_back_as_they_are_told(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, disks=4) as world:
+        machine = world.machines[0]
+        *stay, stopped, removed = disks = machine.disks
+        assert world.atoll("node", "remove", "m1-disk4", "--confirm", "m1-disk4").returncode == 0
+        world.wait_healthy(3)
+        assert machine.stop() == 0
+        machine.disks = stay
+        machine.start().wait_ready()
+        write_above([disk / KEY_FILE for disk in stay], new := os.urandom(32))
+        wait_until(lambda: world.atoll(*ROTATE).returncode == 7, "the key is replaced")
+        assert machine.stop() == 0
+        machine.disks, before = disks, len(machine.log)
+        machine.start()
+        wait_until(lambda: f"at the top of {stopped / KEY_FILE}" in machine.log[before:], "it is told")
+        write_above([stopped / KEY_FILE], new)
+        world.wait_healthy(3)
+        command = re.findall(r"let it join again: `(.*)`", machine.log[before:])[-1]
+        subprocess.run(["sh", "-c", command], check=True)
+        world.wait_healthy(4)
+        assert [read_cluster_keys(disk / KEY_FILE) for disk in (stopped, removed)] == [[new]] * 2
 
 
 def _last(maker: KeyMaker) -> KeyMaker:

@@ -33,6 +33,7 @@ ELSEWHERE = {
     "old_version": "such a peer refuses to start on an upgraded directory, so gossip shows it only in a race",
     "not_ready": "the advice is to wait, and the state ends before a command has started",
     "clock_skew": "the tests of clocks follow its advice",
+    "cluster_key": "the tests of the cluster key follow its advice",
     "chunks_missing": "the tests of damage follow its advice",
     "objects_damaged": "the tests of damage follow its advice",
 }

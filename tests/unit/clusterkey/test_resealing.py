@@ -18,11 +18,11 @@ FIRST, SECOND, THIRD = (bytes([number]) * 32 for number in (OLD, 8, 9))
 SECRETS = Secrets(None, b"salt")
 
 
-async def reseal(it: Cluster) -> Counter[str]:
+async def reseal(it: Cluster, *, dry: bool = False) -> Counter[str]:
     counts: Counter[str] = Counter()
     start: bytes | None = b"\0"
     while start is not None:
-        start = await stored.reseal_page(it.replica, it.accounts.sealer, start, counts)
+        start = await stored.reseal_page(it.replica, it.accounts.sealer, start, counts, dry=dry)
     return counts
 
 
@@ -50,6 +50,7 @@ def test_nothing_that_the_old_key_has_sealed_is_left_and_all_opens_as_before(
         sealer.use(SECOND, [FIRST])
         assert await it.states() == before, "CKEY-2"
         there = left()
+        assert await reseal(it, dry=True) == {stored.RESEALED: there}
         assert await reseal(it) == {stored.RESEALED: there} and there > len(stored.SEALED)
         assert not await reseal(it)
         await it.replica.env.sleep(5)

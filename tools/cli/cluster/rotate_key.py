@@ -8,11 +8,19 @@ import click
 
 from peer.errors import AtollError, Conflict
 from tools.clikit.common_options import confirms, connects, lists
-from tools.clikit.exits import PARTLY
+from tools.clikit.exits import PARTLY, REFUSED
 from tools.clikit.output import count_text, emit_one
 from tools.clikit.session import confirm, connect, note
 
 _AUTHORITY = "clients of `--tls auto` need the ca.pem that the peers have now, with both authorities"
+_NO_NEW = (
+    "the cluster key was NOT replaced, because no peer has a new one. Write it above the old one on every machine: in the"
+    " file of --cluster-key-file, or without that option in cluster.key of every disk"
+)
+_WITHDRAW = (
+    "the peers accept the new key from now on, even if you remove its line. To withdraw it, write another new key at the"
+    " top, and replace the key with that"
+)
 
 
 @click.command("rotate-key")
@@ -27,32 +35,39 @@ def rotate_key(plan: bool) -> int:
 
     First write the new key above the old one on every machine: in the file of --cluster-key-file, or without that option
     in cluster.key of every disk. If the command is interrupted, leave both lines and run it again. It ends with exit code
-    7 if a peer was away.
+    7 if a peer was away, and 6 if there was no new key and nothing to finish.
     """
     with connect() as client:
         planned = client.rotate_cluster_key(plan=True)
     if plan:
         _show(planned, "is ready to be used" if planned["new"] else "is in use; the peers have no newer one")
-        if planned["new"]:
-            note(f"before you replace the key, {_AUTHORITY}")
+        if not planned["new"]:
+            note(_NO_NEW)
+            return REFUSED
+        note(f"before you replace the key, {_AUTHORITY}")
+        note(_WITHDRAW)
         return 0
     if planned["new"]:
         away = (
             f" {', '.join(planned['away'])} cannot come back without the new key." if planned["away"] else ""
         )
         confirm(f"The cluster key will be replaced. Temporary keys end, and {_AUTHORITY}.{away} Go on?")
-    done = _rotate() | {"new": planned["new"]}
+    done = _rotate()
+    done["new"] |= planned["new"] and planned["key"] == done["key"]  # the request may have been repeated
     _show(done, "is in use now" if done["new"] else "was in use already; the peers have no newer one")
-    note(
-        "remove the old line from the file of --cluster-key-file, and replace your copy of cluster.key. If an old disk"
-        " may be in other hands, run `atoll key root --replace` now"
-    )
     if done["away"]:
         note("peers that are away accept the old key until you write the new one above it, and restart them")
     if done["unreadable"]:
         note(
             f"the secrets of {count_text(done['unreadable'], 'record')} open with no key that this cluster has had"
         )
+    if not (done["new"] or done["resealed"]):
+        note(f"{_NO_NEW}. If you meant to finish a replacement, no secret was left to seal again")
+        return REFUSED
+    note(
+        "remove the old line from the file of --cluster-key-file, and replace your copy of cluster.key. If an old disk"
+        " may be in other hands, run `atoll key root --replace` now"
+    )
     return PARTLY if done["away"] or done["unreadable"] else 0
 
 
