@@ -11,6 +11,7 @@ import socket
 import sqlite3
 import ssl
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
@@ -31,12 +32,13 @@ from peer.rpc.hello import WIRE_LEVEL, Hello
 from peer.rpc.sockets import connect
 from peer.storage.datadir import KEY_FILE, read_cluster_keys
 from peer.tls.authority import Authority
-from tests.support import drills
+from tests.support import drills, forked
 from tests.support.cluster_tools import Paced, Writer, temporary_client
 from tests.support.cluster_world import PATIENCE_S, ClusterWorld
 from tests.support.loop_disks import Shelf, cut_off
 from tests.support.machine_world import MachineWorld
 from tests.support.waiting import DEADLINE_S, wait_until
+from tools.dev.layout import peer_environment
 
 ROTATE = ("ring", "rotate-key", "--yes", "-o", "json")
 LARGE = 300_000
@@ -337,7 +339,14 @@ def test_clients_with_both_authorities_go_on_and_the_old_key_makes_no_valid_cert
                     return False
             return True
 
+        def by_profile(*words: str) -> subprocess.CompletedProcess[str]:
+            command = [sys.executable, "-m", "tools.cli", *words]
+            environment = peer_environment() | {"ATOLL_CONFIG_HOME": str(tmp_path / "client")}
+            return forked.run(command, env=environment, capture_output=True, text=True, timeout=120)
+
         healthy(world)
+        given = ("--endpoint", world.api_url(0), "--credentials-file", str(ca.with_name("root.json")))
+        assert by_profile("profile", "add", "nas", *given).returncode == 0
         write_above(files_of(world, 0, 1), new)
         assert world.atoll("ring", "rotate-key", "--plan").returncode == 0
         assert ca.read_bytes() == was + will and trusted(was, 1) and not trusted(will, 1)
@@ -352,6 +361,9 @@ def test_clients_with_both_authorities_go_on_and_the_old_key_makes_no_valid_cert
                 writer.wait_for(3)
             writer.check(client)
         assert ca.read_bytes() == will
+        assert "`atoll profile add NAME --ca-file FILE`" in by_profile("ls").stderr
+        assert by_profile("profile", "add", "nas", "--ca-file", str(ca)).returncode == 0
+        assert by_profile("ls", "-o", "name").stdout.split() == ["load"]
         for peer in range(2):
             assert (trusted(was, peer), trusted(will, peer), trusted(was + will, peer)) == (False, True, True)
 
