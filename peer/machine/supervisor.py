@@ -28,7 +28,7 @@ import uvloop
 
 from peer.base import logs
 from peer.base.addresses import address_text
-from peer.base.machine import SLOTS, Board, DiskNotice, Notice, Shared, listen
+from peer.base.machine import SLOTS, Board, DiskNotice, Notice, Shared, Standing, listen
 from peer.errors import AtollError, Invalid, StartupError
 from peer.machine import disks, entering, whereabouts
 from peer.machine.children import Child, Children, Task
@@ -54,6 +54,12 @@ LATE_S = 60.0
 WATCHDOG_S = 60.0
 STOP_S = 15.0
 """What a peer gets for its stop, beyond `--drain`."""
+_GIVEN_UP = "it takes no writes, and was given up"
+_AFTER_GIVING_UP = (
+    "Read the kernel's log (`dmesg`), then mount the disk again, or an empty one in its place. If it cannot be"
+    " unmounted because it still hangs, restart the machine."
+)
+"""For a peer that has resigned, but cannot end while it hangs in its disk."""
 
 
 class Stopped(Exception):
@@ -376,6 +382,8 @@ class Machine:
 
     def _notice_of(self, disk: Disk) -> DiskNotice:
         task = self._entry if disk.state == "new" else self._peers.get(disk.path, Task())
+        if disk.state == "member" and self._board.standing_of(disk.member) == Standing.RESIGNED:
+            return DiskNotice(str(disk.path), "failed", disk.member, _GIVEN_UP, _AFTER_GIVING_UP)
         problem = "" if task.is_ready else task.problem
         return DiskNotice(str(disk.path), disk.state, disk.member, disk.problem or problem, disk.remedy)
 

@@ -8,7 +8,7 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
@@ -192,8 +192,10 @@ def test_a_disk_that_hangs_is_given_up(nas: Nas) -> None:
     nas.load()
     nas.check()
     with frozen(nas.disks[0]):
-        nas.machine.call("PUT", f"/v1/buckets/{BUCKET}/objects/wakes", b"")
-        nas.is_alone("too_few_peers")
+        with suppress(OSError):  # the peer that hangs may get the request
+            nas.machine.call("PUT", f"/v1/buckets/{BUCKET}/objects/wakes", b"")
+        nas.is_alone("disk_failed")
+        assert any("dmesg" in one.get("remedy", "") for one in nas.status()["reasons"])
         nas.load()
     nas.is_alone("disk_failed")
     nas.check()
