@@ -13,6 +13,7 @@ from peer.machine.mounts import Place
 from peer.machine.rollcall import LEAST_SIZE, RollCall
 from peer.machine.roster import Entry
 from peer.machine.settings import MachineConfig
+from peer.runtime.cluster_file import left_behind
 from peer.storage.datadir import KEY_FILE, USE_FILE
 from ring.wishes import OFF
 
@@ -128,7 +129,7 @@ class Triage:
                 )
             elif copied:
                 problem = f"it holds the same peer as {copied[0]}, {seen.name}, so one is a copy"
-                self._refuse(path, problem, "leave the older one out, or empty it")
+                self._refuse(path, problem, "leave the older one out")
             else:
                 kept[path] = seen
 
@@ -137,6 +138,8 @@ class Triage:
         if retired and seen.known.left and not seen.approved:
             remedy = f"leave it out; or let it join again: {_approval(path, key_from=self._newer_key(seen))}"
             self._set_aside(path, "left", f"its peer {seen.name} was removed on request", remedy)
+        elif retired and self._may_hold_more(seen):  # DISK-6
+            self._keep_for_export(path)
         elif retired:
             remedy = "leave it out; or empty it once the cluster is healthy, and it joins as a new disk"
             self._set_aside(path, "left", f"its peer {seen.name} was replaced by another disk", remedy)
@@ -160,20 +163,32 @@ class Triage:
         return newest if theirs and theirs.isdisjoint(seen.key_digests) else None
 
     def _refuse_forks(self) -> None:
-        """DISK-6. Two rings without a common member, each with a majority here, would both answer clients. The one that
-        runs stays, or else the newer one."""
+        """DISK-6. Of two rings without a common member, the one that answers clients stays, or else the newer one. The
+        other is merely stale if it has no majority here, and no override was ever made."""
+        roll = self._roll
+        rings = {path: seen.known for path, seen in self.served.items() if seen.member in seen.known.members}
         here = {seen.member for seen in self.served.values()}
-        able = [
-            (path, seen) for path, seen in self.served.items()
-            if seen.member in (ring := seen.known.members) and 2 * len(ring & here) > len(ring)
-        ]  # fmt: skip
-        able.sort(key=lambda one: (one[0] in self._roll.running, one[1].known.order), reverse=True)
-        for path, seen in able[1:]:
-            if path not in self._roll.running and seen.known.members.isdisjoint(able[0][1].known.members):
-                problem = f"it went on without {able[0][0]}, and that disk without it, so each may hold what the other lacks"
-                export = f"atoll recover export --data {shlex.quote(str(path))} OUT"
-                remedy = f"save its objects with `{export}`; then empty it, and it joins as a new disk"
-                self._set_aside(path, "waiting", problem, remedy)
+        able = {path for path, ring in rings.items() if 2 * len(ring.members & here) > len(ring.members)}
+        if not rings:
+            return
+        kept = max(rings, key=lambda path: (path in able and path in roll.running, rings[path].order))
+        for path, ring in rings.items():
+            may_fork = path in able or ring.generation or rings[kept].generation
+            if may_fork and path not in roll.running and ring.members.isdisjoint(rings[kept].members):
+                self._keep_for_export(path)
+
+    def _may_hold_more(self, seen: Seen) -> bool:
+        """Whether a replaced disk may have writes that the others lack. Only an override replaces a ring's last member."""
+        own = seen.known
+        others = (self._roll.seen[path].known for path in self._roll.present)
+        return own.members == {seen.member} or any(
+            one.generation != own.generation or (own.generation and own.members.isdisjoint(one.members))
+            for one in others
+        )
+
+    def _keep_for_export(self, path: Path) -> None:
+        seen = self._roll.seen[path]
+        self._set_aside(path, "waiting", *left_behind(path, alone=seen.known.members == {seen.member}))
 
     def _judge_empty(self, path: Path, seen: Seen) -> None:
         roll, rows = self._roll, self._machine.rows

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import shlex
 import threading
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -17,7 +18,7 @@ from typing import Any
 from peer.errors import StartupError
 from peer.membership.addressbook import AddressBook
 from peer.recovery.override import ring_note
-from peer.storage.datadir import CLUSTER_FILE, DataDir, read_json
+from peer.storage.datadir import CLUSTER_FILE, PEER_FILE, DataDir, read_json
 from ring.epoch import Epoch
 from ring.members import ACTIVE, LEAVING
 
@@ -53,6 +54,22 @@ class Known:
     members: frozenset[str] = frozenset()
     """The ids of its members; empty if an earlier version wrote the file."""
 
+    @property
+    def generation(self) -> int:
+        return self.order[0] if self.order else 0
+
+
+def left_behind(data: Path, *, alone: bool) -> tuple[str, str]:
+    """Problem and remedy for a disk that the cluster went on without. `alone`: it was its ring's only member."""
+    problem = (
+        "it went on alone, and holds writes that the cluster lacks, if it took any meanwhile"
+        if alone
+        else "it may hold writes that the cluster lacks, which went on without it"
+    )
+    export = f"atoll recover export --data {shlex.quote(str(data))} OUT"
+    remedy = f"keep the disk; save its objects with `{export}`, and upload those that you miss"
+    return problem, f'{remedy} ("A disk is not served" in docs/troubleshoot.md)'
+
 
 def known_cluster(data: Path) -> Known:
     """The content of DIR/cluster.json; empty if there is no such file. Raises StartupError if it is damaged or
@@ -81,6 +98,14 @@ def known_peers(data: Path) -> tuple[tuple[str, int], ...]:
         return known_cluster(data).seeds
     except StartupError:
         return ()
+
+
+def was_alone(data: Path) -> bool:
+    """Whether DIR/cluster.json has a ring of only this peer; False if a file is missing, damaged or unreadable."""
+    try:
+        return known_cluster(data).members == {(read_json(data / PEER_FILE) or {}).get("id")}
+    except StartupError:
+        return False
 
 
 def address_book(directory: DataDir) -> AddressBook:

@@ -302,7 +302,8 @@ async def check_membership(
         log.warning("%s", _key_rejected(rejects))
     if refused and not answered:
         raise StartupError(
-            f"{refused}; find out which peers are in the right ring, and start this one on an empty directory with --join"
+            f"{refused}; find out which peers are in the right ring, and start this one on an empty directory with --join."
+            " Keep its present directory, which may hold writes that the others lack"
         )
     if newest.kind == "final" and newest.member(me) is None:
         own = epoch.member(me)

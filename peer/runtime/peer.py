@@ -157,8 +157,15 @@ class Peer:
         `before` is the epoch that it knew last. If it was removed after an operator asked it to leave, store the new
         epoch and raise Removed instead, so that it does not come back by itself. Raises StartupError if only peers of
         another ring respond. Returns the newest epoch that it has heard of."""
+        book, alone = self._parts.book, [one.id for one in before.everybody] == [self.me]
         try:
-            return await join.check_membership(before, self.me, self._parts.peers, self._parts.book.latest())
+            # A ring of one asks its seeds before it serves, as an override may have left it behind (DISK-6).
+            places = book.seeds if alone else book.latest()
+            return await join.check_membership(before, self.me, self._parts.peers, places)
+        except StartupError:
+            if alone:  # another ring has taken a former address
+                return before
+            raise
         except join.LeftOut as error:
             if not error.asked:
                 raise

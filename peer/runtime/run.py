@@ -231,8 +231,11 @@ async def _run_once(
 async def _come_back(config: PeerConfig, directory: DataDir, why: AtollError, stop: asyncio.Event) -> bool:
     """Rejoin the ring under a new id. The peer keeps its chunks, and gets a new database. `why` is the error that ended
     the peer; the ring of a LeftOut is first written to DIR/cluster.json. Return True once admitted, False if `stop` was
-    set first. Raises as `rejoin.come_back`."""
+    set first. Raises as `rejoin.come_back`, and StartupError if only this disk has what it served alone."""
     if isinstance(why, LeftOut):
+        if why.overrules and cluster_file.was_alone(directory.path):
+            problem, remedy = cluster_file.left_behind(directory.path, alone=True)
+            raise StartupError(f"{directory.path} does not join again: {problem}; {remedy}")  # DISK-6
         cluster_file.note_cluster(directory, "", why.epoch)
     keys = identity_files.cluster_keys(config, directory)
     return await _unless(stop, rejoin.come_back(config, directory, keys, why, keep=_overrules(why)))

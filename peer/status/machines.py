@@ -224,6 +224,8 @@ def regain(snapshot: Snapshot) -> str:
     disk = snapshot.disks.of_member.get(left[0].id) if left else None
     if one_of_two and snapshot.epoch.table.width > 1 and disk and not snapshot.coded:
         lost = _typed(snapshot, missing[0].zone) if missing[1:] else missing[0].name
+        if len(snapshot.machines) == 1:
+            back += f" If that disk went on alone, it holds writes that {disk['path']} lacks."
         return f"{back} {going_on(left[0].zone, disk['path'], lost)}"
     return f'{back} If that cannot be done, see "A lost majority" in docs/troubleshoot.md.'
 

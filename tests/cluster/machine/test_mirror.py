@@ -18,6 +18,7 @@ from tests.support.cluster_tools import Writer
 from tests.support.ledgers import NUMBER, Ledger, check_ledgers
 from tests.support.loop_disks import Shelf, cut_off, frozen
 from tests.support.machine_world import MachineWorld
+from tests.support.ports import free_port
 from tests.support.waiting import wait_until
 
 BUCKET = "load"
@@ -176,6 +177,48 @@ def test_of_two_disks_that_went_on_without_each_other_one_is_served(nas: Nas, tm
     for one in first.iterdir():
         shutil.rmtree(one) if one.is_dir() else one.unlink()
     nas.is_mirror()
+
+
+@pytest.mark.slow
+def test_a_disk_that_went_on_alone_keeps_its_writes_after_it_was_replaced(nas: Nas, tmp_path: Path) -> None:
+    first, second = nas.disks
+    cut_off(second)
+    content = bytes(range(256)) * 4000
+    nas.client.put(BUCKET, "on-the-first", content)
+    assert nas.machine.stop() == 0
+    image = nas.shelf.unmount(first)
+    nas.shelf.new(first)
+    nas.shelf.remount(second)
+    nas.machine.start()
+    wait_until(lambda: "atoll recover epoch" in str(nas.status()), "status names the command")
+    (remedy,) = {one["remedy"] for one in nas.status()["reasons"] if "recover epoch" in one.get("remedy", "")}
+    assert f"holds writes that {second} lacks" in remedy
+    assert nas.machine.stop() == 0
+    assert (
+        nas.world.atoll(*shlex.split(re.findall("`atoll (recover epoch [^`]+)`", remedy)[0])).returncode == 0
+    )
+    nas.machine.start()
+    nas.is_mirror()
+
+    (elsewhere := tmp_path / "elsewhere").mkdir()
+    nas.shelf.mount(image, elsewhere)
+    ports = [f"--{name}-port={free_port()}" for name in ("s3", "api", "peer")]
+    refused = nas.world.atoll("peer", "--data", str(elsewhere), *ports)
+    assert refused.returncode == 1 and "atoll recover export" in refused.stderr, refused.stderr
+    nas.shelf.unmount(elsewhere)
+
+    assert nas.machine.stop() == 0
+    nas.shelf.unmount(first)
+    nas.shelf.mount(image, first)
+    nas.machine.start()
+    wait_until(lambda: "disk_waiting" in str(nas.status()), "status names the disk")
+    told = nas.status()
+    (fault,) = (one for one in told["reasons"] + told["warnings"] if one["code"] == "disk_waiting")
+    assert "empty" not in fault["remedy"]
+    export = shlex.split(re.findall("`atoll (recover export [^`]+) OUT`", fault["remedy"])[0])
+    done = nas.world.atoll(*export, str(tmp_path / "out"))
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert (tmp_path / "out" / BUCKET / "on-the-first").read_bytes() == content
 
 
 @pytest.mark.slow

@@ -415,7 +415,9 @@ def with_rings(*rings: tuple[tuple[int, int], tuple[int, ...]]) -> Box:
     box = started(len(rings))
     media = list(box.mounted.values())
     for medium, (order, numbers) in zip(media, rings, strict=True):
-        members = frozenset(media[one].seen.member if one < len(media) else "absent" for one in numbers)
+        members = frozenset(
+            media[one].seen.member if one < len(media) else f"absent {one}" for one in numbers
+        )
         medium.set(known=replace(medium.seen.known, order=order, members=members))
     return box
 
@@ -438,3 +440,48 @@ def test_only_one_side_of_a_fork_is_served(rings: Any, wanted: list[str]) -> Non
 def test_the_side_of_a_fork_that_runs_stays() -> None:
     box = with_rings(((0, 9), (0,)), ((1, 2), (1,)))
     assert states(box.plan(running=[at(1)])) == ["member", "waiting"]
+
+
+@pytest.mark.parametrize("ring", [((0, 9), (0,)), ((0, 9), (0, 9))])
+def test_a_disk_that_an_override_left_behind_does_not_join_as_new(ring: Any) -> None:
+    """Also while one of the sides lacks its majority."""
+    assert states(with_rings(ring, ((1, 4), (1, 8))).plan()) == ["waiting", "member"]
+    assert states(with_rings(ring, ((1, 4), (1,))).plan()) == ["waiting", "member"]
+
+
+def test_a_stale_disk_that_runs_does_not_keep_out_the_newer_one() -> None:
+    box = with_rings(((0, 1), (0, 9)), ((1, 4), (1,)))
+    assert states(box.plan(running=[at(1)])) == ["member", "member"]
+
+
+@pytest.mark.parametrize(
+    ("old_ring", "own", "generation", "holds_more"),
+    [
+        ("alone", 0, 1, True),
+        ("alone", 0, None, True),
+        ("both", 0, 1, True),
+        ("both", 1, 0, True),
+        ("both", 0, 0, False),
+        ("both", 1, 1, False),
+    ],
+)
+def test_a_replaced_disk_is_to_be_emptied_only_if_the_cluster_has_its_writes(
+    old_ring: str, own: int, generation: int | None, holds_more: bool
+) -> None:
+    """`own` is its generation, `generation` that of the other disks; None if they have not noted it."""
+    box = started(2)
+    old, box.mounted[at(1)] = box.mounted[at(1)], Medium()
+    box.start()
+    members = {old.seen.member} | ({box.mounted[at(2)].seen.member} if old_ring == "both" else set())
+    old.set(known=replace(old.seen.known, order=(own, 2), members=frozenset(members)))
+    ours = frozenset(one.seen.member for one in box.mounted.values())
+    for medium in box.mounted.values() if generation is not None else ():
+        medium.set(known=replace(medium.seen.known, order=(generation, 5), members=ours))
+    box.paths.append(at(3))
+    box.mounted[at(3)] = old
+    for approved in (False, True):
+        old.set(approved=approved)
+        plan = box.plan()
+        remedy = plan.disks[2].remedy
+        assert states(plan) == ["member", "member", "waiting" if holds_more else "left"]
+        assert ("recover export" in remedy, "empty" in remedy) == (holds_more, not holds_more)

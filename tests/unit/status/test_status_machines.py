@@ -291,6 +291,7 @@ def test_after_the_loss_of_one_of_two_disks_the_command_goes_on_with_the_other(
         f"`atoll recover epoch --data /mnt/disk1 --lost {lost} --accept-data-loss`"
         in told["summary"]["advice"][0]
     )
+    assert ("holds writes that /mnt/disk1 lacks" in told["summary"]["advice"][0]) == (counts == (2,))
     assert "node remove" not in str(told) and "start the peers" not in str(told).lower()
 
 
