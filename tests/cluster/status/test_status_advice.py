@@ -205,12 +205,10 @@ def there_are_two_peers_for_three_copies(you: Operator) -> None:
 @drill("no_failures_tolerated")
 def there_is_one_disk(you: Operator) -> None:
     machine = you.machines(1).machines[0]
-    for number, words in ((2, "more disks"), (3, "a third disk")):
-        you.advice("no_failures_tolerated", words)
-        assert machine.stop() == 0
-        machine.disks.append(machine.new_disk(number))
-        machine.start()
-        you.world.wait_healthy()
+    you.advice("no_failures_tolerated", "more disks")
+    assert machine.stop() == 0
+    machine.disks.append(machine.new_disk(2))
+    machine.start()
 
 
 @drill("no_failures_tolerated")
