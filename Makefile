@@ -118,6 +118,7 @@ types: $(DEV)
 # The pictures in README and docs, taken of live clusters of five (ports from 7500 on). The first takes a quarter of an hour.
 picture: $(DEV)
 	$(BIN)/python -m tests.support.screens.first docs/control-room.png
+	$(BIN)/python -m tests.support.screens.manual docs
 	$(BIN)/python -m tools.dev.picture docs/atoll-top.svg
 
 # Every screen of the console, in build/screens/index.html (ports from 7600 on). `make screens ONLY=drive`: those that begin so.

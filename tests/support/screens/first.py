@@ -8,8 +8,6 @@ picture is a PNG of what an operator's browser shows.
 from __future__ import annotations
 
 import os
-import shutil
-import subprocess
 import tempfile
 import time
 from pathlib import Path
@@ -21,15 +19,13 @@ from tests.support.browser import browsers, until
 from tests.support.screens.__main__ import VICTIM, dev_cluster, kill
 from tests.support.screens.content import fill
 from tests.support.screens.scenes import SCENES
-from tests.support.screens.taking import Stage
+from tests.support.screens.taking import Stage, shrink
 from tools.lab.sim.background import Background
 
 SIZE = (1440, 1020)
 OBJECT_BYTES = 20_000
 KEYS = 40
 FILMS, FILM_BYTES = 50, 10_000_000
-SMALLER = (("pngquant", "--force", "--ext", ".png", "256"), ("optipng", "-quiet", "-o5"))
-"""Commands that make a PNG less than half as large. Both are packages of Debian."""
 
 
 class Reader(Background):
@@ -77,12 +73,7 @@ def main(file: Path, port: int, seconds: int) -> None:
                     until(page, "peer-2 is dead")
                     page.screenshot(path=file, animations="disabled")
                 stage.close()
-    for command in SMALLER:
-        if shutil.which(command[0]):
-            subprocess.run([*command, str(file)], check=True)
-        else:
-            click.echo(f"{command[0]} is not installed: the picture is larger than it could be", err=True)
-    click.echo(f"{file}: {file.stat().st_size / 1000:.0f} KB", err=True)
+    shrink(file)
 
 
 if __name__ == "__main__":

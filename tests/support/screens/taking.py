@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+import shutil
+import subprocess
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 
+import click
 from playwright.sync_api import Browser, BrowserContext, Page
 
 from tests.support.browser import PATIENCE_S, PLAIN_CHOOSER, until
 from tests.support.screens.content import PASSWORD, Content
 from tests.support.screens.scenes import Scene, stay
 from tests.support.waiting import wait_until
+
+SMALLER = (("pngquant", "--force", "--ext", ".png", "256"), ("optipng", "-quiet", "-o5"))
+"""Commands that make a PNG less than half as large. Both are packages of Debian."""
 
 
 class Stage:
@@ -86,11 +93,21 @@ class Stage:
         page.goto(self._url + (place if place.startswith("/") else f"/#/{place}"))
         until(page, scene.seen)
         scene.steps(page)
-        _settle(page)
+        settle(page)
 
 
-def _settle(page: Page) -> None:
+def settle(page: Page) -> None:
     """Wait until everything on the page is loaded, also the pictures down to the screen's end."""
     busy = """Boolean(document.querySelector('[aria-busy]'))
         || [...document.images].some(one => !one.complete && one.getBoundingClientRect().top < innerHeight)"""
     wait_until(lambda: not page.evaluate(busy), "everything is loaded")
+
+
+def shrink(file: Path) -> None:
+    """Compress a PNG that is to be committed, and print its size."""
+    for command in SMALLER:
+        if shutil.which(command[0]):
+            subprocess.run([*command, str(file)], check=True)
+        else:
+            click.echo(f"{command[0]} is not installed: the picture is larger than it could be", err=True)
+    click.echo(f"{file}: {file.stat().st_size / 1000:.0f} KB", err=True)
