@@ -1,4 +1,4 @@
-"""The metrics of a peer in Prometheus' formats (GET /metrics; docs/monitoring.md lists every metric).
+"""The metrics of a peer in Prometheus' formats (GET /metrics; docs/internals/metrics.md lists every metric).
 
 These modules count nothing themselves. Each part of a peer counts its own work in plain integers, which takes almost no
 time. The modules read these numbers for each request:
@@ -20,8 +20,8 @@ time. The modules read these numbers for each request:
 Every label has a fixed set of values: operations, states, codes of this program, workers. No label holds a bucket, key,
 client or peer, so the number of a peer's series depends on the version alone, and on the few backups.
 
-To add a metric, `yield` it in the module of its subject and add a row to docs/monitoring.md. If the module needs another
-part of the peer, pass that part in `page`.
+To add a metric, `yield` it in the module of its subject and add a row to docs/internals/metrics.md. If the module needs
+another part of the peer, pass that part in `page`.
 
 May import every package of `peer` but `runtime`. Start reading at `page`.
 """

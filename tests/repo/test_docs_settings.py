@@ -1,4 +1,4 @@
-"""Goal: docs/settings.md agrees with `atoll peer`: options, variables, keys, defaults, limits, and the example."""
+"""Goal: docs/settings.md agrees with `atoll peer`: options, variables, defaults, limits, and the example."""
 
 from __future__ import annotations
 
@@ -28,17 +28,15 @@ class Row(NamedTuple):
     """A row of the table of options, with the text of its cells."""
 
     option: str
-    variable: str
-    key: str
     default: str
     limits: str
 
 
 def rows() -> list[Row]:
-    """The rows of the table of options."""
-    table = PAGE.read_text().partition("| option | variable | key |")[2].partition("\n\n")[0]
-    cells = [[cell.strip() for cell in line.strip("|").split(" | ")] for line in table.splitlines()[2:]]
-    return [Row(line[0].strip("` "), line[1].strip("`"), line[2].strip("`"), *line[3:5]) for line in cells]
+    """The rows of all tables under "Options"."""
+    section = PAGE.read_text().partition("\n## Options\n")[2].partition("\n## ")[0]
+    cells = re.findall(r"^\| `(--[a-z0-9-]+)` \|(.*?)\|(.*?)\|", section, re.MULTILINE)
+    return [Row(option, default.strip(), limits.strip()) for option, default, limits in cells]
 
 
 def command() -> click.Command:
@@ -74,16 +72,14 @@ def _elsewhere(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 
 def test_the_table_lists_exactly_the_options_of_atoll_peer() -> None:
-    """Goal: the table has one row for each option, with its variable and its key."""
+    """Goal: each option has one row, and its variable follows from its name."""
     known = {}
     for param in command().params:
         if isinstance(param, click.Option):
             known[param.opts[-1]] = param.envvar
     told = rows()
-    assert {row.option: row.variable for row in told} == known
+    assert {row.option: "ATOLL_" + row.option[2:].upper().replace("-", "_") for row in told} == known
     assert len(told) == len(known)
-    for row in told:
-        assert row.key == ("–" if row.option == "--config" else row.option.removeprefix("--"))
 
 
 def test_documented_defaults_match_the_code() -> None:
@@ -125,7 +121,7 @@ def test_documented_limits_are_accepted_and_values_beyond_them_refused() -> None
             seen += 1
             assert not refused(row.option, "x" * int(most[1])), row
             assert refused(row.option, "x" * (int(most[1]) + 1)), row
-        elif row.limits.startswith("`") and row.option != "--join":
+        elif row.limits.startswith("`"):
             seen += 1
             (choice,) = (param.type for param in command().params if row.option in param.opts)
             assert isinstance(choice, click.Choice)

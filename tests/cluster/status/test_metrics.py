@@ -18,7 +18,8 @@ from peer.s3.routes import KINDS
 from tests import ROOT
 from tests.support.cluster_world import ClusterWorld
 
-DOCUMENT = ROOT / "docs" / "monitoring.md"
+DOCUMENT = ROOT / "docs" / "internals" / "metrics.md"
+MANUAL = ROOT / "docs" / "monitoring.md"
 LIBRARY = ("process_", "python_")
 """Prefixes of the metrics that prometheus_client adds about the process."""
 STATUS = re.compile(r"[1-5][0-9][0-9]")
@@ -94,13 +95,14 @@ def test_metric_names_follow_the_prometheus_conventions(cluster: ClusterWorld) -
 
 
 def test_every_metric_is_documented(cluster: ClusterWorld) -> None:
-    """Goal: docs/monitoring.md lists exactly the metrics that a peer exports."""
+    """Goal: docs/internals/metrics.md lists exactly the metrics that a peer exports, and the manual names no other."""
     told = set()
     for family in families(cluster):
         if not family.name.startswith(LIBRARY):
             told.add(family.name + ("_total" if family.type == "counter" else ""))
     named = set(re.findall(r"^\| `(atoll_[a-z_]+)", DOCUMENT.read_text(), re.MULTILINE))
     assert told == named
+    assert set(re.findall(r"`(atoll_[a-z_]+)", MANUAL.read_text())) <= told
 
 
 def test_requests_are_counted_by_operation_and_status(cluster: ClusterWorld, bucket: str) -> None:
