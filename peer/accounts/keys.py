@@ -36,6 +36,7 @@ from peer.accounts.records import (
 from peer.accounts.sealing import Sealer
 from peer.accounts.tables import GIVEN_LEVEL, IDENTITY_LEVEL, Page, Tables, in_batches
 from peer.base.times import SECOND_US
+from peer.base.words import is_one_line
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
 from peer.objects.levels import need
 from peer.objects.names import check_bucket_name
@@ -70,8 +71,11 @@ def mark_of(secret: str) -> bytes:
 
 def check_key(label: str, grants: Sequence[Grant] | None, unlock: bool | None) -> None:
     """Raise Invalid unless a key can have this label and these rights."""
-    if len(label) > LABEL_CHARACTERS or not (label.isprintable() or not label):
-        raise Invalid(f"a label has up to {LABEL_CHARACTERS} printable characters", code="InvalidArgument")
+    if len(label) > LABEL_CHARACTERS or not is_one_line(label):
+        raise Invalid(
+            f"a label is one line of up to {LABEL_CHARACTERS} characters, without control characters",
+            code="InvalidArgument",
+        )
     if grants is not None and not 1 <= len(grants) <= GRANTS_MOST:
         raise Invalid(f"a key can have 1 to {GRANTS_MOST} grants", code="InvalidArgument")
     if grants is None and unlock is False:

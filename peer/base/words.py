@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Sequence
 from typing import Final
 
 NAMED_MOST: Final = 3
+_NOT_IN_A_LINE: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufffe\uffff]")
+
+
+def is_one_line(text: str) -> bool:
+    """Whether a title or label is free of line breaks and control characters, including those that reorder text.
+    `str.isprintable` would also refuse no-break spaces, composed emoji, and characters newer than this Python."""
+    return not _NOT_IN_A_LINE.search(text)
 
 
 def names(peers: Collection[str]) -> str:

@@ -19,6 +19,7 @@ from peer.access.gate import need_to_open
 from peer.access.layers import opened_by_acl
 from peer.accounts.records import UNLIMITED, Limits
 from peer.base.shapes import Count, about
+from peer.base.words import is_one_line
 from peer.bucketsettings import cors, policies, rules
 from peer.bucketsettings.places import ForUpkeep, InField, InRecord, InRegister, InRights, InRightsWith
 from peer.bucketsettings.setting import Change, Missing, OwnJson, Setting
@@ -265,9 +266,10 @@ TITLE_CHARACTERS: Final = 100
 
 def checked_title(given: str) -> str:
     """Return a title without spaces at its ends. Raises Invalid."""
-    if not given.isprintable() or len(given) > TITLE_CHARACTERS:
+    if not is_one_line(given) or len(given) > TITLE_CHARACTERS:
         raise Invalid(
-            f"title is a text of up to {TITLE_CHARACTERS} printable characters", code="InvalidArgument"
+            f"a title is one line of up to {TITLE_CHARACTERS} characters, without control characters",
+            code="InvalidArgument",
         )
     return given.strip()
 
