@@ -3,6 +3,8 @@ sets the exit code."""
 
 from __future__ import annotations
 
+import copy
+import inspect
 import os
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,72 +21,72 @@ from tools.clikit.config_file import check_tables, defaults_for, has_strangers, 
 from tools.clikit.exits import INTERRUPTED, OTHER, USAGE, code_of, remedy, sentence
 from tools.clikit.output import clean_lines
 
-# name -> (module:attribute, short help), in the order of `atoll --help`
-COMMANDS: dict[str, tuple[str, str]] = {
-    "serve": ("tools.cli.machine.serve_command:serve", "Run this machine, with all its disks."),
-    "peer": ("tools.cli.machine.peer_command:peer", "Run one peer in the foreground."),
-    "init": ("tools.cli.machine.init_command:init", "Found a cluster once, for containers."),
-    "dev": ("tools.dev.command:dev", "Found and run a local cluster."),
-    "demo": ("tools.dev.demo:demo", "A tour: found, store, kill, read back, heal."),
-    "status": ("tools.cli.cluster.status:status", "The state of the cluster."),
-    "health": ("tools.cli.cluster.status:health", "Exit 0 healthy, 10 degraded, 11 unavailable."),
-    "events": ("tools.cli.cluster.events:events", "Events, as they happen."),
-    "top": ("tools.cli.cluster.top:top", "The terminal UI."),
-    "mb": ("tools.cli.data.buckets:mb", "Make a bucket."),
-    "rb": ("tools.cli.data.buckets:rb", "Remove an empty bucket."),
-    "bucket": ("tools.cli.data.bucket_settings:bucket", "Settings of buckets."),
-    "user": ("tools.cli.admin.users:user", "Users who can sign in."),
-    "tenant": ("tools.cli.admin.tenants:tenant", "Tenants, which own buckets."),
-    "key": ("tools.cli.admin.keys:key", "Access keys for programs."),
-    "policy": ("tools.cli.admin.policies:policy", "Policies that narrow users and keys."),
-    "group": ("tools.cli.admin.policies:group", "Groups of users with the same policies."),
-    "provider": ("tools.cli.admin.providers:provider", "Single sign-on, and the tokens of programs."),
-    "apply": ("tools.cli.apply.command:apply", "Buckets, users and keys from a file."),
-    "target": ("tools.cli.admin.targets:target", "Webhooks that buckets may notify."),
-    "ls": ("tools.cli.data.buckets:ls", "List buckets, or objects."),
-    "put": ("tools.cli.data.put:put", "Store files or a tree."),
-    "uploads": ("tools.cli.data.uploads:uploads", "Large uploads that were interrupted."),
-    "get": ("tools.cli.data.get:get", "Fetch an object or a tree."),
-    "cat": ("tools.cli.data.objects:cat", "Write objects to stdout."),
-    "stat": ("tools.cli.data.objects:stat", "Describe an object or a bucket."),
-    "cp": ("tools.cli.data.copy:cp", "Copy objects within the cluster."),
-    "mv": ("tools.cli.data.copy:mv", "Move or rename objects."),
-    "versions": ("tools.cli.data.versions:versions", "Old versions of an object."),
-    "restore": ("tools.cli.data.versions:restore", "Restore deleted objects or old versions."),
-    "rewind": ("tools.cli.data.rewind:rewind", "Go back to an earlier time."),
-    "backup": ("tools.cli.backup.commands:backup", "A copy elsewhere, and the way back."),
-    "tag": ("tools.cli.data.tag:tag", "Tags of an object."),
-    "share": ("tools.cli.data.share:share", "Links for people without an account."),
-    "rm": ("tools.cli.data.objects:rm", "Remove objects."),
-    "du": ("tools.cli.data.du:du", "Size of buckets and folders."),
-    "usage": ("tools.cli.admin.usage:usage", "What is stored, and the limits."),
-    "import": ("tools.cli.data.import_command:import_", "Copy buckets from another S3 store."),
-    "sync": ("tools.cli.data.sync:sync", "Make a folder like a bucket, or a bucket like a folder."),
-    "node": ("tools.cli.cluster.commands:node", "The peers."),
-    "ring": ("tools.cli.cluster.commands:ring", "The ring: which peers own what."),
-    "repair": ("tools.cli.cluster.repair:repair", "Background repairs."),
-    "cluster": ("tools.cli.cluster.commands:cluster", "The cluster as a whole."),
-    "doctor": ("tools.cli.cluster.doctor:doctor", "Check machine, directory and cluster; with remedies."),
-    "encryption": ("tools.cli.admin.encryption:encryption", "Encryption at rest."),
-    "recover": ("tools.cli.machine.recover:recover", "Read stopped peers' disks; override a lost majority."),
-    "bench": ("tools.lab.bench.command:bench", "Generate load and measure."),
-    "sim": ("tools.lab.simulators:sim", "The deterministic simulator."),
-    "chaos": ("tools.lab.chaos.command:chaos", "Fault injection on a local cluster."),
-    "login": ("tools.cli.admin.login:login", "Sign in, and keep the session in the profile."),
-    "logout": ("tools.cli.admin.login:logout", "End the session of the profile."),
-    "audit": ("tools.cli.admin.audit:audit", "Log of sign-ins and changes."),
-    "profile": ("tools.cli.profile_commands:profile", "Clusters this machine knows."),
-    "env": ("tools.cli.env_command:env", "Variables for S3 clients."),
-    "completion": ("tools.cli.misc:completion", "Completion for your shell."),
-    "version": ("tools.cli.misc:version", "The version of this program."),
+# name -> module:attribute. The docstring of `cli` describes them.
+COMMANDS: dict[str, str] = {
+    "serve": "tools.cli.machine.serve_command:serve",
+    "peer": "tools.cli.machine.peer_command:peer",
+    "init": "tools.cli.machine.init_command:init",
+    "dev": "tools.dev.command:dev",
+    "demo": "tools.dev.demo:demo",
+    "status": "tools.cli.cluster.status:status",
+    "health": "tools.cli.cluster.status:health",
+    "events": "tools.cli.cluster.events:events",
+    "top": "tools.cli.cluster.top:top",
+    "mb": "tools.cli.data.buckets:mb",
+    "rb": "tools.cli.data.buckets:rb",
+    "bucket": "tools.cli.data.bucket_settings:bucket",
+    "user": "tools.cli.admin.users:user",
+    "tenant": "tools.cli.admin.tenants:tenant",
+    "key": "tools.cli.admin.keys:key",
+    "policy": "tools.cli.admin.policies:policy",
+    "group": "tools.cli.admin.policies:group",
+    "provider": "tools.cli.admin.providers:provider",
+    "apply": "tools.cli.apply.command:apply",
+    "target": "tools.cli.admin.targets:target",
+    "ls": "tools.cli.data.buckets:ls",
+    "put": "tools.cli.data.put:put",
+    "uploads": "tools.cli.data.uploads:uploads",
+    "get": "tools.cli.data.get:get",
+    "cat": "tools.cli.data.objects:cat",
+    "stat": "tools.cli.data.objects:stat",
+    "cp": "tools.cli.data.copy:cp",
+    "mv": "tools.cli.data.copy:mv",
+    "versions": "tools.cli.data.versions:versions",
+    "restore": "tools.cli.data.versions:restore",
+    "rewind": "tools.cli.data.rewind:rewind",
+    "backup": "tools.cli.backup.commands:backup",
+    "tag": "tools.cli.data.tag:tag",
+    "share": "tools.cli.data.share:share",
+    "rm": "tools.cli.data.objects:rm",
+    "du": "tools.cli.data.du:du",
+    "usage": "tools.cli.admin.usage:usage",
+    "import": "tools.cli.data.import_command:import_",
+    "sync": "tools.cli.data.sync:sync",
+    "node": "tools.cli.cluster.commands:node",
+    "ring": "tools.cli.cluster.commands:ring",
+    "repair": "tools.cli.cluster.repair:repair",
+    "cluster": "tools.cli.cluster.commands:cluster",
+    "doctor": "tools.cli.cluster.doctor:doctor",
+    "encryption": "tools.cli.admin.encryption:encryption",
+    "recover": "tools.cli.machine.recover:recover",
+    "bench": "tools.lab.bench.command:bench",
+    "sim": "tools.lab.simulators:sim",
+    "chaos": "tools.lab.chaos.command:chaos",
+    "login": "tools.cli.admin.login:login",
+    "logout": "tools.cli.admin.login:logout",
+    "audit": "tools.cli.admin.audit:audit",
+    "profile": "tools.cli.profile_commands:profile",
+    "env": "tools.cli.env_command:env",
+    "completion": "tools.cli.misc:completion",
+    "version": "tools.cli.misc:version",
 }
 
 
 class LazyGroup(click.Group):
     """A group that imports a command only when it is called. Listing the commands needs no import."""
 
-    def __init__(self, *args: Any, lazy: Mapping[str, tuple[str, str]], **options: Any) -> None:
-        """`lazy`: for the name of each command, "module:attribute" and its short help."""
+    def __init__(self, *args: Any, lazy: Mapping[str, str], **options: Any) -> None:
+        """`lazy`: "module:attribute" for the name of each command."""
         super().__init__(*args, **options)
         self.lazy = lazy
 
@@ -96,26 +98,67 @@ class LazyGroup(click.Group):
         """The command, which is imported now if it is lazy; None if there is no such command."""
         if cmd_name not in self.lazy:
             return super().get_command(ctx, cmd_name)
-        return load(cmd_name, self.lazy[cmd_name][0])
-
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write the list of commands for the help, without importing the lazy ones."""
-        rows = [(name, says) for name, (_, says) in self.lazy.items()]
-        rows += [(name, command.get_short_help_str()) for name, command in sorted(self.commands.items())]
-        with formatter.section("Commands"):
-            formatter.write_dl(rows)
+        return load(cmd_name, self.lazy[cmd_name])
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Resolve as click does, but suggest up to two similar names in the error for an unknown command."""
-        if args and args[0] not in self.list_commands(ctx) and not args[0].startswith("-"):
-            import difflib
+        """Resolve as click does, but with advice for an unknown command, also one of the group that is named."""
+        _refuse_unknown(self, ctx, ctx.command_path.split()[1:], args)
+        name, command, rest = super().resolve_command(ctx, args)
+        if type(command) is click.Group:
+            _refuse_unknown(command, ctx, args[:1], rest)
+        return name, command and _with_spare_flags(command), rest
 
-            near = difflib.get_close_matches(args[0], self.list_commands(ctx), 2)
-            hint = f"; did you mean {' or '.join(near)}?" if near else f"; see `{ctx.command_path} --help`"
-            ctx.fail(f"there is no command {args[0]!r}{hint}")
+
+class Root(LazyGroup):
+    """`atoll` itself."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Take --version for the command `version`. As an option it would share its config key with that of objects."""
+        if args[:1] in (["--version"], ["-V"]):
+            args = ["version", *args[1:]]
+        return super().parse_args(ctx, args)
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Take `help COMMAND` for `COMMAND --help`."""
+        if args == ["help"] and not ctx.resilient_parsing:
+            click.echo(ctx.get_help())
+            ctx.exit()
+        if args[0] == "help":
+            args = [*args[1:], "--help"]
         return super().resolve_command(ctx, args)
+
+    def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the docstring as it is. Each command's help lists the shared options."""
+        self.format_usage(ctx, formatter)
+        formatter.write(f"\n{inspect.cleandoc(self.help or '')}\n")
+
+
+def _refuse_unknown(group: click.Group, context: click.Context, path: list[str], words: list[str]) -> None:
+    """Raise UsageError if `words` begin with a name that is no command of the group at `path`."""
+    known = group.list_commands(context)
+    if words and words[0] not in known and not words[0].startswith("-") and not context.resilient_parsing:
+        from tools.clikit.habits import unknown_command
+
+        context.fail(unknown_command(path, words, known))
+
+
+def _with_spare_flags(command: click.Command) -> click.Command:
+    """A copy of the command that takes -o, --yes and --no-input, as do its subcommands. Scripts give them to every
+    command. Where they have no effect, the help leaves them out."""
+    command = copy.copy(command)
+    taken = {flag for param in command.params for flag in param.opts}
+    spare = shared.lists(shared.confirms(click.Command(None))).params
+    for option in spare:
+        assert isinstance(option, click.Option)
+        option.hidden = True
+    command.params = [*command.params, *(option for option in spare if taken.isdisjoint(option.opts))]
+    if isinstance(command, click.Group):
+        command.commands = {name: _with_spare_flags(child) for name, child in command.commands.items()}
+    return command
 
 
 def load(name: str, target: str) -> click.Command:
@@ -152,21 +195,16 @@ def adopt(command: click.Command) -> click.Command:
 
 
 def _refuse_strangers(context: click.Context) -> None:
-    """Raise UsageError if a shared flag was given before the command's name and the command lacks that option. --yes
-    and --no-input are always accepted."""
+    """Raise UsageError if a shared flag was given before the command's name and the command lacks that option."""
     command = context.command
     if isinstance(command, click.Group) and not command.invoke_without_command:
         return  # the command of the group checks it
-    strangers = shared.of(context).flagged - _names(command) - _HARMLESS
+    strangers = shared.of(context).flagged - _names(command)
     if context.parent is not None and strangers:
         flag = "--" + min(strangers).replace("_", "-")
         raise click.UsageError(
             f"`{context.command_path}` does not have the option {flag}; leave it out", context
         )
-
-
-_HARMLESS = frozenset({"yes", "no_input"})
-"""These flags are accepted by all commands: an answer does no harm if no question is asked."""
 
 
 def _names(command: click.Command) -> set[str]:
@@ -230,15 +268,56 @@ def _all_keys(context: click.Context) -> Iterator[str]:
                     todo.append(child)
 
 
-@click.group(cls=LazyGroup, lazy=COMMANDS, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(cls=Root, lazy=COMMANDS, context_settings={"help_option_names": ["-h", "--help"]})
 @shared.connects
 @shared.lists
 @shared.confirms
 def cli() -> None:
-    """Atoll: a leaderless, self-healing object store.
+    """Atoll is a self-healing object store that speaks S3.
 
-    Start with `atoll dev`. Every option can also be given as ATOLL_<OPTION>, or in the TOML file that --config names.
-    The variable for an object's --version is ATOLL_OBJECT_VERSION.
+      atoll dev                        # a test cluster; then, in another terminal:
+      atoll mb s3://demo               # create a bucket
+      atoll cp a.txt s3://demo/        # upload a file
+
+    Files and buckets:
+      ls, du, stat, cat          List objects; show their size, details or content
+      cp, put, get               Copy, upload and download; -r for folders
+      sync                       Mirror a folder to a bucket, or the reverse
+      mv, rm                     Move and delete objects
+      mb, rb, bucket             Create, remove and configure buckets
+      share                      Create a download link, like a presigned URL
+      versions, restore, rewind  List old versions; undelete; go back in time
+      tag, uploads               Tags of an object; incomplete uploads
+      import                     Copy buckets from MinIO or another S3 store
+
+    Connect:
+      profile                    Save a cluster's address and keys, like an alias
+      login, logout              Sign in as a user, and out
+      env                        Print the variables for aws and other S3 clients
+      completion, version        Set up shell completion; print Atoll's version
+
+    Users and access:
+      user, group, tenant        Users, their groups, and who owns the buckets
+      key, policy, provider      Access keys, IAM policies, single sign-on
+      usage, audit, target       Quotas, the audit log, webhooks
+      apply                      Create buckets, users and keys from a file
+
+    Run a cluster:
+      serve                      Run the server on this machine's disks
+      status, health, doctor     Is it healthy? If not, why, and what to do
+      top, events                Watch the cluster live
+      backup                     Back up and restore
+      node, ring, cluster        Manage disks, machines and redundancy
+      repair, encryption         Scrub and healing; encryption at rest
+      recover                    Last resorts after lost machines or a lost root key
+      peer, init                 Run a single peer; create a cluster for containers
+
+    Try and test:
+      dev, demo                  Start a test cluster on this machine; watch a tour
+      bench, chaos, sim          Benchmark; inject faults; simulate
+
+    Common options: --profile NAME, --endpoint URL, -o json, -y, --config FILE.
+    Options can also be set as ATOLL_<OPTION>. For more: atoll help COMMAND
     """
 
 
@@ -266,7 +345,7 @@ def run(arguments: Sequence[str] | None = None) -> int:
     except click.exceptions.Exit as ended:
         return ended.exit_code
     except click.UsageError as problem:
-        problem.show()
+        _advised(problem).show()
         return USAGE
     except click.ClickException as problem:
         click.echo(f"atoll: {problem.format_message()}", err=True)
@@ -280,6 +359,15 @@ def run(arguments: Sequence[str] | None = None) -> int:
     except (AtollError, OSError) as problem:
         return tell(problem)
     return result if isinstance(result, int) else 0
+
+
+def _advised(problem: click.UsageError) -> click.UsageError:
+    """The error, with Atoll's way if it is about an option that other programs have."""
+    from tools.clikit.habits import OPTIONS, way
+
+    if isinstance(problem, click.NoSuchOption) and (advice := way(OPTIONS, problem.option_name)):
+        return click.UsageError(f"No such option {problem.option_name}: {advice}", problem.ctx)
+    return problem
 
 
 def tell(problem: BaseException) -> int:

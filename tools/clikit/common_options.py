@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 from click.core import ParameterSource
@@ -16,6 +16,9 @@ from click.core import ParameterSource
 from peer.errors import Invalid
 from tools.clikit.config_file import ConfigFile
 from tools.clikit.rules import excludes
+
+if TYPE_CHECKING:
+    from peer.client.profile import Profile
 
 COMPLETE = "_ATOLL_COMPLETE"
 """The environment variable by which a shell's completion script asks for candidates."""
@@ -81,6 +84,8 @@ class Settings:
     output: str = "table"
     yes: bool = False
     no_input: bool = False
+    resolved: Profile | None = None
+    """Set by a command that connects twice, as keys from stdin or a pipe can be read only once."""
     flagged: set[str] = field(default_factory=set)
     """Names of options that were given as flags. Only another flag overrides them."""
 

@@ -75,6 +75,10 @@ def remedy(error: BaseException) -> str | None:
     """What to do about an error, if the command line knows more than the error itself; otherwise None."""
     if not isinstance(error, AtollError):
         return None
+    from tools.clikit.habits import misread_name
+
+    if advice := misread_name(error):
+        return advice
     if error.code == "NoSuchProfile":
         return (
             "start a local cluster with `atoll dev`, or add a running one:\n"

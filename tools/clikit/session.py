@@ -73,7 +73,7 @@ def connect(settings: Settings | None = None) -> Client:
     if there is neither an endpoint nor a profile, Invalid for options that are not valid.
     """
     settings = settings or current()
-    return client_of(resolve(settings), settings)
+    return client_of(settings.resolved or resolve(settings), settings)
 
 
 def client_of(profile: Profile, settings: Settings) -> Client:

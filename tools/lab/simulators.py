@@ -33,7 +33,7 @@ class SimGroup(LazyGroup):
 
         They are left out before a command, whose variables they would misread, unless a config file may have them.
         """
-        self.params = [param for param in self.params if param.name == "config"]
+        self.params = [param for param in self.params if not param.expose_value]
         if not args or args[0].startswith("-") or of(ctx).config is not None:
             self.params[:0] = (param for param in _replication().params if param.name != "config")
         return super().parse_args(ctx, args)
@@ -53,7 +53,7 @@ class SimGroup(LazyGroup):
         rows = []
         for name in self.list_commands(ctx):
             command = None if name in self.lazy else self.get_command(ctx, name)
-            rows.append((name, command.get_short_help_str() if command else self.lazy[name][1]))
+            rows.append((name, command.get_short_help_str() if command else _SIMULATORS[name][1]))
         with formatter.section("Commands"):
             formatter.write_dl(rows)
 
@@ -65,7 +65,11 @@ def _replication() -> click.Group:
     return group
 
 
-@click.group(cls=SimGroup, lazy=_SIMULATORS, invoke_without_command=True)
+@click.group(
+    cls=SimGroup,
+    lazy={name: target for name, (target, _) in _SIMULATORS.items()},
+    invoke_without_command=True,
+)
 @click.pass_context
 def sim(ctx: click.Context, /, **options: Any) -> None:
     """Simulate parts of Atoll under virtual time. The same seed gives the same run.

@@ -101,5 +101,5 @@ def test_abort_names_the_change(
 def test_no_summary_of_a_command_is_cut_off(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    if isinstance(root.load(name, root.COMMANDS[name][0]), click.Group):
+    if isinstance(root.load(name, root.COMMANDS[name]), click.Group):
         assert "..." not in Atoll(tmp_path, monkeypatch)(name, "--help").out.partition("Commands:")[2]

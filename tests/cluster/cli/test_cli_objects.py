@@ -342,7 +342,7 @@ def test_cp_and_mv_name_targets_like_unix_and_copy_within_the_cluster(
     ("line", "code", "said"),
     [
         ("cp box/a", 2, "source and target"),
-        ("cp ./a box/a", 2, "atoll put"),
+        ("mv ./a box/a", 2, "atoll cp"),
         ("cp box/a box/x/a other/", 2, "the same key: a"),
         ("cp -r box/p box/p/q", 2, "overlap"),
         ("mv -r box box/p", 2, "overlap"),

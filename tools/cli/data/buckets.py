@@ -17,6 +17,7 @@ from tools.cli.data.earlier import Earlier, at_time
 from tools.clikit.candidates import buckets, objects
 from tools.clikit.common_options import connects, current, lists
 from tools.clikit.exits import PARTLY
+from tools.clikit.habits import NO_WILDCARDS
 from tools.clikit.limits import limits_text
 from tools.clikit.output import Column, clean, emit, shown, size_text, time_text, write
 from tools.clikit.rules import Case, needs
@@ -114,6 +115,8 @@ def _objects(
             yield entry
 
     _print(wanted())
+    if "*" in prefix and not last:
+        note(NO_WILDCARDS)
     if next(entries, None) is not None:
         _more_follow(last)
     return PARTLY if earlier and earlier.missing else 0

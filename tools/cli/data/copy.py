@@ -1,12 +1,12 @@
-"""`atoll cp` and `atoll mv`: copy and move objects within the cluster."""
+"""`atoll cp` and `atoll mv`: copy and move objects within the cluster. `cp` passes local files on to `put` and `get`."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
-from pathlib import Path
-from typing import TypeVar
+from itertools import compress
+from typing import Any, TypeVar
 
 import click
 
@@ -15,8 +15,9 @@ from peer.client.sync import Client
 from peer.errors import Conflict, NotFound, UnknownArgument
 from tools.cli.data.describing import of_version, pairs_in
 from tools.cli.data.measure import COUNT_S, measure
-from tools.cli.data.places import Below, below, is_path
+from tools.cli.data.places import Below, below, local_names
 from tools.cli.data.share import cannot_rename, links_following
+from tools.cli.root import tell
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import connects, lists
 from tools.clikit.output import Records, clean, size_text
@@ -54,9 +55,7 @@ def _names(command: Callable[..., int]) -> Callable[..., int]:
             is_flag=True,
             help="Everything below KEY/; it keeps its names below the target.",
         ),
-        click.argument(
-            "names", metavar="BUCKET/KEY... BUCKET[/KEY]", nargs=-1, required=True, shell_complete=objects
-        ),
+        click.argument("names", metavar="SOURCE... TARGET", nargs=-1, required=True, shell_complete=objects),
     ):
         command = decorate(command)
     return command
@@ -79,16 +78,26 @@ def cp(
     content_type: str | None,
     meta: tuple[str, ...],
 ) -> int:
-    """Copy objects within the cluster. The data does not pass through this machine.
+    """Upload, download, or copy within the cluster. An existing target is replaced.
 
     \b
-      atoll cp photos/a.jpg photos/b.jpg
-      atoll cp photos/a.jpg photos/b.jpg backup/    # both keep their names
+      atoll cp a.jpg s3://photos/                   # upload, as `atoll put`
+      atoll cp s3://photos/a.jpg .                  # download, as `atoll get`
+      atoll cp photos/a.jpg photos/b.jpg backup/    # into the bucket backup
       atoll cp -r photos/2026 backup/2026
 
-    Without --if-none-match, an object at the target is replaced. The source's ACL and lock are not copied. To store
-    local files use `atoll put`, to fetch objects `atoll get`.
+    A name that begins with the name of a bucket means that bucket, so write ./NAME for a local file or folder if in doubt.
+    A copy within the cluster does not pass through this machine, and does not get the source's ACL and lock.
     """
+    local = _local(names, recursive)
+    if any(local):
+        options = {
+            "version": version,
+            "if_none_match": if_none_match,
+            "content_type": content_type,
+            "meta": meta,
+        }
+        return _transfer(names, local, {"recursive": recursive, "jobs": jobs, **options})
     metadata = pairs_in("--meta", meta) or None
 
     def copy(client: Client, pair: Pair) -> Stored:
@@ -102,7 +111,13 @@ def cp(
             metadata=metadata,
         )
 
-    return _run("copied", names, recursive, jobs, copy)
+    try:
+        return _run("copied", names, recursive, jobs, copy)
+    except NotFound as problem:
+        code = tell(problem)
+        if problem.code == "NoSuchBucket":
+            note("  for a file or folder on this machine, write ./NAME")
+        return code
 
 
 @click.command()
@@ -125,6 +140,10 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
     In a bucket with versions the source stays as an old version, and counts twice. With --rename it is removed, as in
     the page; a locked object is refused then. Share links follow; those that cannot are named, and end.
     """
+    if any(_local(names, recursive)):
+        raise click.UsageError(
+            "mv moves only within the cluster; upload or download with `atoll cp`, then remove the source"
+        )
 
     def move(client: Client, pair: Pair) -> Moved:
         """Move one object. Raises Conflict if the source has changed meanwhile; the copy stays then."""
@@ -141,6 +160,34 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
     return _run("moved", names, recursive, jobs, move, with_links=rename)
 
 
+def _local(names: tuple[str, ...], recursive: bool) -> list[bool]:
+    if len(names) < 2:
+        raise click.UsageError("give source and target: BUCKET/KEY... BUCKET[/KEY]")
+    return local_names(names, recursive)
+
+
+def _transfer(names: tuple[str, ...], local: list[bool], options: dict[str, Any]) -> int:
+    """Run `put` or `get` for a `cp` with local names. Raises UsageError for an option that it lacks."""
+    from tools.cli.data.get import get
+    from tools.cli.data.put import put
+
+    arguments: dict[str, Any]
+    if all(local[:-1]) and not local[-1]:
+        command, what, arguments = put, "an upload", {"names": names}
+    elif local == [False, True]:
+        command, what, arguments = get, "a download", {"source": names[0], "target": names[1]}
+    else:
+        raise click.UsageError(
+            "cp uploads local files to s3://BUCKET/, or downloads one object or, with -r, one folder; "
+            f"here these names are local: {', '.join(compress(names, local))}"
+        )
+    given = {name: value for name, value in options.items() if value not in (None, ())}
+    if lacking := given.keys() - {param.name for param in command.params}:
+        raise click.UsageError(f"--{min(lacking).replace('_', '-')} cannot be used with {what}")
+    code: int = click.get_current_context().invoke(command, **arguments, **given)
+    return code
+
+
 def _run(
     verb: str, names: tuple[str, ...], recursive: bool, jobs: int, work: Work, *, with_links: bool = False
 ) -> int:
@@ -148,13 +195,6 @@ def _run(
     the target. `verb`: "copied" or "moved", for messages. Raises UsageError if the names cannot be used, NotFound if the
     target's bucket is missing or nothing is below the source's prefix. If a single object is named without `recursive`, its
     error is raised; otherwise failures of objects are printed and counted (`copy_each`, which may give up)."""
-    if len(names) < 2:
-        raise click.UsageError("give source and target: BUCKET/KEY... BUCKET[/KEY]")
-    for name in names:
-        if is_path(name):
-            raise click.UsageError(
-                f"{name} is a path on this machine: `atoll put` stores files, `atoll get` fetches objects"
-            )
     with terminable(), connect() as client, ExitStack() as stack:
         pairs: Iterator[Pair]
         if recursive:
@@ -209,15 +249,9 @@ def copy_each(
 
 
 def _single(verb: str, name: str, work: Callable[[], Stored]) -> int:
-    """Call `work` to copy or move the object `name`, print the result and return 0. Errors are raised; a missing bucket
-    becomes UsageError if `name` is an existing local path."""
+    """Call `work` to copy or move the object `name`, print the result and return 0. Errors are raised."""
     records = Records()
-    try:
-        stored = work()
-    except NotFound as problem:
-        if problem.code == "NoSuchBucket" and Path(name).exists():
-            raise click.UsageError(f"{name} is a path on this machine: `atoll put` stores files") from None
-        raise
+    stored = work()
     records.add(stored.to_json(), stored.key)
     records.end()
     note(clean(f"{verb} {name} to {stored.bucket}/{stored.key}, {size_text(stored.size)}"))

@@ -15,9 +15,10 @@ from tools.cli.root import tell
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import confirms, connects, lists
 from tools.clikit.exits import PARTLY, OfOtherTenant
+from tools.clikit.habits import NO_WILDCARDS
 from tools.clikit.output import emit_one, size_text, time_text
 from tools.clikit.rules import Case, excludes, needs
-from tools.clikit.session import connect, explain_folder, need_key, split_target
+from tools.clikit.session import connect, explain_folder, need_key, note, split_target
 
 _AN_OBJECT = Case("a key", lambda given: split_target(given["target"])[1])
 _SEVERAL = Case("several objects", lambda given: len(given["targets"]) > 1)
@@ -124,6 +125,8 @@ def rm(
                     # Deleting a missing object succeeds, so check first whether it exists.
                     with explain_folder(client, bucket, key):
                         _described(client, bucket, key, version)
+                elif "*" in key:
+                    note(NO_WILDCARDS)
                 client.delete(bucket, key, version=version)
                 done += 1
             except AtollError as problem:

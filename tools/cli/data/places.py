@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import os
+from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 
 import click
 
 from peer.client.sync import Client
 from peer.errors import Invalid, NotFound
+from tools.clikit import session
+from tools.clikit.common_options import current
 from tools.clikit.session import SCHEMES, split_target
 
 _PATHS = ("/", "./", "../", "~/")
@@ -35,6 +40,35 @@ class Below:
 def is_path(name: str) -> bool:
     """Whether a name can only be a local path: it begins with `/`, or its first part is `.`, `..` or `~`."""
     return name in (".", "..", "~") or name.startswith(_PATHS)
+
+
+def local_names(names: Sequence[str], recursive: bool) -> list[bool]:
+    """Which of the sources and the target of `cp` are on this machine.
+
+    Paths such as ./x are, and `-`. A bare name is if it exists here or the other side has s3://, unless it can mean
+    something in a bucket: the bucket always wins. Only such names make this ask the cluster.
+    """
+
+    @cache
+    def may_be_bucket(bucket: str) -> bool:
+        current().resolved = current().resolved or session.resolve(current())
+        with session.connect() as client:
+            try:
+                client.bucket(bucket)
+            except Invalid as problem:
+                return problem.code not in ("NoSuchBucket", "InvalidBucketName")
+        return True
+
+    def is_local(name: str, other: str, needs_key: bool) -> bool:
+        if is_path(name) or name == "-":
+            return True
+        if not name or name.startswith(SCHEMES) or not (os.path.lexists(name) or other.startswith(SCHEMES)):
+            return False
+        bucket, key = split_target(name)
+        return (needs_key and not key) or not may_be_bucket(bucket)
+
+    sources = [is_local(name, names[-1], not recursive) for name in names[:-1]]
+    return [*sources, is_path(names[-1]) if any(sources) else is_local(names[-1], names[0], False)]
 
 
 def below(name: str) -> Below:

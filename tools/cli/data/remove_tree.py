@@ -11,6 +11,7 @@ from tools.cli.data.measure import COUNT_S, measure
 from tools.cli.data.places import Below, below
 from tools.clikit.common_options import current
 from tools.clikit.exits import NOT_FOUND
+from tools.clikit.habits import NO_WILDCARDS
 from tools.clikit.output import clean
 from tools.clikit.parallel import Tally, pages, run_parallel, terminable
 from tools.clikit.progress import Steps, has_terminal
@@ -51,6 +52,8 @@ def _remove(client: Client, place: Below, jobs: int, force: bool, versions: bool
         keys = (name_of(entry) for entry in client.list(place.bucket, place.prefix))
     if not extent.objects:
         note(clean(f"there is nothing below {place}"))
+        if "*" in place.prefix:
+            note(NO_WILDCARDS)
         return (0 if force or not place.prefix else NOT_FOUND), False
     confirm(clean(f"Remove {extent} below {place}{' for good' if versions else ''}?"))
     with Steps("removed", extent.objects if extent.whole else None) as steps:

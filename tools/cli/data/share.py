@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import timedelta
@@ -16,6 +17,7 @@ from peer.errors import AtollError, Conflict, Denied, NotFound
 from tools.cli.data.describing import of_version
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import DAY_S, LIFETIME, connects, current, lists
+from tools.clikit.habits import unknown_command
 from tools.clikit.output import Column, clean, emit, emit_one, time_text, write
 from tools.clikit.rules import Case, excludes, needs, overrides
 from tools.clikit.session import connect, note, read_secret, split_target
@@ -36,6 +38,8 @@ class ShareGroup(click.Group):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Assume the subcommand `create` if the first argument is neither a subcommand nor a request for help."""
+        if args[:1] in (["download"], ["upload"]) and re.match(r"[^-].*/", "".join(args[1:2])):  # as in `mc`
+            ctx.fail(unknown_command(["share"], args[:1], []))
         if args and args[0] not in self.commands and args[0] not in ("--help", "-h"):
             args = ["create", *args]
         return super().parse_args(ctx, args)
@@ -47,7 +51,7 @@ def share() -> None:
 
     \b
       atoll share photos/a.jpg                      # for 7 days; prints the link
-      atoll share photos/2026/ --for 30d           # a folder
+      atoll share photos/2026/ --for 30d            # a folder
       atoll share photos/a.jpg --downloads 1
       atoll share list
       atoll share revoke LINK

@@ -1,0 +1,149 @@
+"""Goal: what users of `aws s3`, `mc` and `rclone` type works, or the error names Atoll's way."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+import click
+import pytest
+
+from peer.accounts.keys import check_key
+from peer.bucketsettings.table import checked_title
+from peer.errors import Invalid
+from tests.support.cli_runner import Atoll
+from tests.support.documents import every_option, parse
+from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
+from tests.support.option_world import commands
+from tools.cli import root
+from tools.clikit import habits
+
+
+@pytest.fixture
+def cluster() -> Iterator[FakeCluster]:
+    with fake_cluster(bucket="box") as running:
+        yield running
+
+
+@pytest.fixture
+def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cluster: FakeCluster) -> Atoll:
+    atoll = Atoll(tmp_path, monkeypatch)
+    atoll.use(cluster, "dev")
+    Path("docs").mkdir()
+    Path("docs/b.txt").write_text("b")
+    Path("a.txt").write_text("a")
+    assert atoll("put", "-", "box/k", stdin=b"k").code == 0
+    return atoll
+
+
+def test_the_help_fits_two_screens_and_lists_every_command(atoll: Atoll) -> None:
+    lines = atoll("--help").lines
+    assert len(lines) <= 48 and max(map(len, lines)) <= 80
+    rows = re.findall(r"^  (\w+(?:, \w+)*)  ", "\n".join(lines), re.MULTILINE)
+    assert sorted(", ".join(rows).split(", ")) == sorted(root.COMMANDS)
+
+
+def test_help_and_version_are_both_commands_and_options(atoll: Atoll) -> None:
+    assert atoll("--version") == atoll("version")
+    for words in ([], ["put"], ["user", "create"], ["share"]):
+        assert atoll("help", *words) == atoll(*words, "--help")
+
+
+def test_every_command_takes_output_and_yes_after_its_name(atoll: Atoll) -> None:
+    for name, _ in commands():
+        with pytest.raises(click.exceptions.Exit):
+            parse([*name.split(), "-o", "json", "-y", "--no-input", "--help"])
+    assert atoll("-o", "json", "cat", "box/k", "-y").out == "k"
+    assert atoll("profile", "-o", "name", "list").lines == ["dev"]
+
+
+@pytest.mark.parametrize(
+    ("line", "key", "content"),
+    [
+        ("a.txt s3://box/", "a.txt", "a"),
+        ("a.txt box", "a.txt", "a"),
+        ("./a.txt box/new", "new", "a"),
+        ("a.txt docs/b.txt s3://box/in/", "in/b.txt", "b"),
+        ("--recursive docs s3://box/in", "in/b.txt", "b"),
+        ("- s3://box/new", "new", "piped"),
+    ],
+)
+def test_cp_uploads(atoll: Atoll, line: str, key: str, content: str) -> None:
+    assert atoll("cp", *line.split(), stdin=b"piped").code == 0
+    assert atoll("cat", f"box/{key}").out == content
+
+
+@pytest.mark.parametrize(
+    ("line", "file"),
+    [
+        ("s3://box/k .", "k"),
+        ("s3://box/k new.txt", "new.txt"),
+        ("box/k docs", "docs/k"),
+        ("-r s3://box out", "out/k"),
+    ],
+)
+def test_cp_downloads(atoll: Atoll, line: str, file: str) -> None:
+    assert atoll("cp", *line.split()).code == 0 and Path(file).read_text() == "k"
+
+
+def test_cp_prefers_a_bucket_to_a_local_name(atoll: Atoll) -> None:
+    atoll("mb", "docs")
+    assert atoll("cp", "s3://box/k", "docs/b.txt").code == atoll("cp", "docs/b.txt", "s3://box/c").code == 0
+    assert atoll("cat", "box/c").out == "k" and Path("docs/b.txt").read_text() == "b"
+
+
+def test_cp_reads_a_secret_from_stdin_once(atoll: Atoll) -> None:
+    keys = ("--access-key", ACCESS_KEY, "--secret-key-file", "-")
+    assert atoll("cp", "s3://box/k", "box/c", *keys, stdin=SECRET_KEY.encode()).code == 0
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "said"),
+    [
+        ("presign s3://box/k", 2, "atoll share"),
+        ("share download dev/box/k", 2, "atoll share BUCKET/KEY"),
+        ("admin info dev", 2, "atoll status"),
+        ("admin user add", 2, "leave out `admin`"),
+        ("user add ann", 2, "did you mean create?"),
+        ("key rm k", 2, "did you mean revoke?"),
+        ("help mirror", 2, "atoll sync"),
+        ("ls --json", 2, "-o json"),
+        ("--json ls", 2, "-o json"),
+        ("rm -r box --dryrun", 2, "atoll ls -r"),
+        ("ls dev:box", 2, "--profile dev"),
+        ("mb dev/new", 2, "--profile dev"),
+        ("rm box/*.txt", 3, "does not expand"),
+        ("rm -f box/*.txt", 0, "does not expand"),
+        ("rm -r box/*", 3, "does not expand"),
+        ("ls box/*.txt", 0, "does not expand"),
+        ("cp missing.txt s3://box/", 3, "missing.txt: No such file"),
+        ("cp ./a.txt ./b.txt", 2, "are local"),
+        ("cp a.txt box/k box/in/", 2, "are local: a.txt"),
+        ("cp box/k ./a.txt --if-none-match *", 2, "cannot be used with a download"),
+        ("cp a.txt box/k --version 1", 2, "cannot be used with an upload"),
+        ("mv a.txt s3://box/", 2, "atoll cp"),
+    ],
+)
+def test_a_habit_that_fails_names_the_way(atoll: Atoll, line: str, code: int, said: str) -> None:
+    ran = atoll(*line.split())
+    assert ran.code == code and said in ran.err
+    assert atoll("ls", "-r", "box", "-o", "name").lines == ["k"] and Path("a.txt").read_text() == "a"
+
+
+def test_the_advice_names_commands_and_options_that_exist(atoll: Atoll) -> None:
+    known = every_option()
+    for advice in (*habits.COMMANDS.values(), *habits.OPTIONS.values(), habits.NO_WILDCARDS):
+        assert set(re.findall(r"--[a-z-]+", advice)) <= known
+        for line in re.findall(r"`atoll ([^`|]+)", advice):
+            assert atoll(*shlex.split(line), "--help").code == 0, line
+
+
+def test_titles_and_labels_may_have_what_people_paste() -> None:
+    for text in ("Fotos\u00a02026", "\U0001f468\u200d\U0001f469\u200d\U0001f467", "a\u3000b", "\U0001faea"):
+        assert checked_title(text) == text
+        check_key(text, None, None)
+    for text in ("a\nb", "\x1b[0m", "a\u2028b", "\u202egpj.exe", "\ud800"):
+        with pytest.raises(Invalid):
+            checked_title(text)
