@@ -30,8 +30,8 @@ if TYPE_CHECKING:
 
 CALLED_AT: Final = "; its last known address is"
 """Precedes the address of a missing peer, at the end of its reason."""
-PAUSED: Final = "Healing is paused: atoll repair resume"
-BY_ITSELF: Final = "It heals by itself."
+PAUSED: Final = "Repair is paused: atoll repair resume"
+BY_ITSELF: Final = "Wait. Atoll repairs this by itself."
 MOVING: Final = frozenset(
     {"ring_changing", "chunks_moving", "catching_up", "changes_missed", "hints_dropped", "fragments_moving"}
 )
@@ -289,7 +289,7 @@ def _title(cluster: ClusterFacts, work: Look, hangs: Sequence[Reason]) -> tuple[
     if codes and codes <= TOO_FEW:
         return "Working, with too few peers", MIND
     if cluster["verdict"] != "healthy":
-        return "Working, but not everything is in order", MIND
+        return "Working, but degraded", MIND
     warned = _codes(cluster["warnings"])
     if not warned.isdisjoint(OF_DISKS):
         return "Working, with a disk out of use", MIND
@@ -332,7 +332,7 @@ def _subtitle(cluster: ClusterFacts, hangs: Sequence[Reason]) -> str:
         others = "the other one" if left == 1 else f"the other {left:,}"
         if "machines" in cluster:
             others = "the others" if len(_dead_machines(cluster)) == len(down) else "the other disks"
-        return f"{with_verb(down)} {_down_word(cluster)}. Clients go on through {others}."
+        return f"{with_verb(down)} {_down_word(cluster)}. Clients are served by {others}."
     if down:
         since = [
             f"{name} (for {_span(for_s) if for_s >= 10 else f'{for_s:.0f} s'})" if for_s else name
@@ -373,13 +373,13 @@ def _work(cluster: ClusterFacts) -> Answer:
         cluster["partitions"]["unavailable"],
     )
     if out:
-        answer = "No" if _offline(cluster) else "Not all"
+        answer = "No" if _offline(cluster) else "Partly"
         return _answer(question, answer, f"{out:,} of {total:,} partitions do not answer", ACT)
     if _stuck(cluster) and _read_only(cluster):
-        return _answer(question, "Only read", _no_writes(cluster), ACT)
+        return _answer(question, "Read only", _no_writes(cluster), ACT)
     if failing := _failing(cluster):
         at = names([reason["node"] for reason in failing])
-        return _answer(question, "Not all", f"requests keep failing because of {at}", ACT)
+        return _answer(question, "Partly", f"requests keep failing because of {at}", ACT)
     return _answer(question, "Yes", f"all {total:,} partitions answer", FINE)
 
 
@@ -426,19 +426,21 @@ def _damaged(cluster: ClusterFacts) -> str:
 
 
 def _yes(cluster: ClusterFacts, question: str, some: int, but: str = "") -> Answer:
-    because = "every partition would keep a majority" if _failing(cluster) else "people would go on working"
+    because = (
+        "every partition would keep a majority" if _failing(cluster) else "reads and writes would continue"
+    )
     return _answer(question, f"Yes, {'one' if some == 1 else some}", because + but, FINE)
 
 
 def _another(cluster: ClusterFacts) -> Answer:
-    """The answer to "May another peer fail?". It is "Only to read" if full or read-only peers use up the tolerance."""
+    """The answer to "May another peer fail?". Full and read-only peers count as failed for writes."""
     question, tolerates = "May another peer fail?", cluster.get("tolerates")
     if tolerates is None:
         return _answer(question, "Not known", "the peer does not say", MIND)
     if tolerates > 0 and _stuck(cluster):
         tolerates = min(tolerates, _spare(cluster))
         if tolerates <= 0:
-            return _answer(question, "Only to read", _no_writes(cluster), MIND)
+            return _answer(question, "No, writes would fail", _no_writes(cluster), MIND)
     if tolerates > 0:
         together = (
             len(cluster["nodes"]) > len({one.get("zone") or one["name"] for one in cluster["nodes"]}) == 1
@@ -446,7 +448,7 @@ def _another(cluster: ClusterFacts) -> Answer:
         return _yes(cluster, question, tolerates, "; but all peers are on one machine" * together)
     if len(cluster["nodes"]) == 1:
         return _answer(question, "No", "there is only one peer", MIND)
-    return _answer(question, "Not now", "some data would be out of reach", ACT)
+    return _answer(question, "Not now", "some data would be unavailable", ACT)
 
 
 def _machine(cluster: ClusterFacts, machines: Machines) -> Answer:
@@ -456,36 +458,39 @@ def _machine(cluster: ClusterFacts, machines: Machines) -> Answer:
     if safe and (some := min(machines["tolerates"], machines["tolerates_writing"])) > 0:
         return _yes(cluster, question, some)
     if machines["tolerates"]:
-        return _answer(question, "Only to read", _no_writes(cluster), MIND)
+        return _answer(question, "No, writes would fail", _no_writes(cluster), MIND)
     owners = [node for node in cluster["nodes"] if node["partitions"]]
     owning = {node["zone"] for node in owners}
     may = names(
         [one["name"] for one in each if one["may_fail"] and not one["down"] and one["name"] in owning]
     )
     if cluster["partitions"]["unavailable"]:
-        return _answer(question, "No", "some data is out of reach already", ACT)
+        return _answer(question, "No", "some data is unavailable already", ACT)
     if cluster["tolerates"] and all(node["whole"] for node in owners):
         because = "there is only one machine" if len(owning) == 1 else f"{_forms(cluster)} share a machine"
         if len(owning) > 1 and "coding" in cluster and not cluster["redundancy"]["whole"]:
             because = "fragments are missing"
         because += f"; only {may} may fail" if may else ""
-        return _answer(question, "No" if stuck else "No, but a disk may", because, MIND)
+        disks = f"{cluster['tolerates']} disks" if cluster["tolerates"] > 1 else "a disk"
+        return _answer(question, "No" if stuck else f"No, but {disks} may", because, MIND)
     if min(cluster["replicas"], len(owners)) < 3:
         few = {1: "there is only one disk", 2: "both disks are needed to answer"}
-        return _answer(question, "No", few.get(len(owners), "that takes three copies"), MIND)
+        return _answer(question, "No", few.get(len(owners), "that needs three replicas"), MIND)
     if len(owning) == 1:
         return _answer(question, "No", "there is only one machine, and no further disk may fail now", ACT)
     only = f"; only {may} may be stopped" if may else ""
-    return _answer(question, "Not now", f"some data would be out of reach{only}", ACT)
+    return _answer(question, "Not now", f"some data would be unavailable{only}", ACT)
 
 
 def _whole(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Answer:
-    """The answer to "When is it whole again?": "Now", the estimated time, or "Not yet" with what the cluster waits for."""
-    question, redundancy, down = "When is it whole again?", cluster["redundancy"], _down(cluster)
+    """The answer to "When is repair done?": "Now", the estimated time, or "Not yet" with what the cluster waits for."""
+    question, redundancy, down = "When is repair done?", cluster["redundancy"], _down(cluster)
     if redundancy["whole"] and cluster["reasons"] == _failing(cluster):
         return _answer(question, "Now", "nothing waits for repair", FINE)
     if _damaged(cluster):
-        return _answer(question, "Not yet", "when the damaged objects are mended, replaced or deleted", MIND)
+        return _answer(
+            question, "Not yet", "when the damaged objects are restored, replaced or deleted", MIND
+        )
     if not down and hangs:
         which = names(_places(cluster, [one["node"] for one in hangs]))
         return _answer(question, "Not yet", f"when the disk of {which} answers again", MIND)
@@ -502,7 +507,7 @@ def _whole(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Answer:
         return _answer(question, "Not yet", "when there are more peers", MIND)
     if "fragments_moving" in _codes(cluster["reasons"]):
         return _answer(question, "Not yet", "when all fragments are in their places", MIND)
-    return _answer(question, "Not yet", "peers compare what they hold", MIND)
+    return _answer(question, "Not yet", "the peers are comparing their copies", MIND)
 
 
 def _span(seconds: float) -> str:

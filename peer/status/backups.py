@@ -35,7 +35,7 @@ CAUSES: Final = {
     ),
     "tls": (
         "its target's certificate is not trusted",
-        f"Renew the target's certificate, or give its authority: {_AGAIN} --to-ca-file FILE`.",
+        f"Renew the target's certificate, or name its CA certificate: {_AGAIN} --to-ca-file FILE`.",
     ),
     "keys": ("its target refuses the keys", f"Give valid keys: {_AGAIN} --to-credentials-file FILE`."),
     "forbidden": ("its target denies access", "Allow the backup to list, read and write at its target."),
@@ -51,7 +51,7 @@ CAUSES: Final = {
     "damaged": ("its target returns wrong bytes", "Check the target, then run `atoll backup check {name} --all`."),
     "archived": (
         "its target keeps files in an archive class",
-        "Have the target bring them back, and end the rule that archives them.",
+        "Restore them from the archive class, and remove the rule that archives them.",
     ),
     "writer": (
         "another cluster has taken its target over",

@@ -86,13 +86,13 @@ class Coded:
         if unreadable := self.seatmap.unreadable(snapshot.non_voting):
             message = (
                 f"the large objects of {counted(unreadable, 'partition')} cannot be read:"
-                f" fewer than {self.seatmap.k} of their {self.seatmap.width} holders live"
+                f" fewer than {self.seatmap.k} of their {self.seatmap.width} fragments are on peers that answer"
             )
             found.append({"code": "fragments_unreadable", "message": message})
         if vacant := self._vacant():
             message = (
-                f"{self._code} needs {self.seatmap.width} peers, and {len(self.seatmap.spread.owners)} hold fragments:"
-                f" {counted(vacant, 'seat is', 'seats are')} vacant"
+                f"the code {self._code} needs {self.seatmap.width} peers, but only {len(self.seatmap.spread.owners)}"
+                f" hold fragments: {counted(vacant, 'more is', 'more are')} needed"
             )
             found.append({"code": "seats_vacant", "message": message})
         if moving := self.moving():
@@ -127,7 +127,7 @@ class Coded:
         if crowded := sorted(machine for machine, held in spread.most.items() if held > self._code.m):
             message = (
                 f"up to {max(spread.most.values())} of the {self._code.width} fragments lie on one machine"
-                f" ({names(crowded)}), and {self._code} makes up for {self._code.m};"
+                f" ({names(crowded)}), and {self._code} survives the loss of only {self._code.m};"
                 " if that machine fails, some data cannot be read"
             )
             remedy = "Add a machine, or choose a code that fits: `atoll ring set-code auto`."
@@ -303,7 +303,7 @@ def _may_fail(peers: int, machines: int | None) -> str:
     if machines:
         some += f" or {'machine' if peers == 1 else counted(machines, 'machine')}"
     but = ", but not if a machine does" if machines == 0 else ""
-    return f"Clients go on if any {some} {'fails' if peers == 1 else 'fail'}{but}"
+    return f"Reads and writes continue if any {some} {'fails' if peers == 1 else 'fail'}{but}"
 
 
 def percent(part: float) -> str:

@@ -34,7 +34,7 @@ START = (
     "start the peers that are down: they find each other, even at new addresses. If they are running, restart this one"
     " with --join HOST:PEERPORT of one of them"
 )
-LOST = "If no majority can be restored, go on without the lost peers: `atoll recover epoch`"
+LOST = "If no majority can be restored, continue without the lost peers: `atoll recover epoch`"
 OF_GROWTH = (
     "too_few_peers",
     "seats_vacant",
@@ -229,7 +229,7 @@ def _down(snapshot: Snapshot, majority: bool) -> list[Reason]:
         if state in LIVING or snapshot.disks.ails(member.id) or (whole and member is not own[0]):
             continue
         unheard = state == "unknown"
-        words = f"has not been heard of since {me} started" if unheard else f"is {DOWN.get(state, state)}"
+        words = f"has not been seen since {me} started" if unheard else f"is {DOWN.get(state, state)}"
         subject = member.zone if whole else member.name
         if not whole and (disk := snapshot.disks.of_member.get(member.id)):
             subject += f" ({disk['path']} on {member.zone})"
@@ -241,7 +241,7 @@ def _down(snapshot: Snapshot, majority: bool) -> list[Reason]:
             if member.id in snapshot.disks.served
             else ""
         ):
-            message += f"; it ended with: {problem}"
+            message += f"; it exited with: {problem}"
         if place := snapshot.called_at(member.id):
             message += f"{CALLED_AT} {address_text(*place)}"
         reason: Reason = {"code": "peer_down", "node": member.name, "message": message}
@@ -288,9 +288,7 @@ def moves(snapshot: Snapshot) -> list[Reason]:
     found: list[Reason] = []
     if snapshot.epoch.kind == "joint":
         left = sum(info.get("merging", 0) for info in healing)
-        message = (
-            f"the ring is being changed; new owners still have to merge {counted(left, 'partition replica')}"
-        )
+        message = f"the ring is being changed; new owners still fetch the metadata of {counted(left, 'partition replica')}"
         if queued := machines.queued(snapshot):
             message += f"; {with_verb(queued, 'waits for its', 'wait for their')} turn to join"
         found.append({"code": "ring_changing", "message": message})
@@ -393,7 +391,7 @@ def _missed(snapshot: Snapshot, healing: list[HealingReport]) -> list[Reason]:
         message = f"{what} not reached every owner yet; the owners that were away fetch what they missed"
         found.append({"code": "changes_missed", "message": message})
     if snapshot.hints_dropped:
-        message = "a peer has missed more changes than the others could keep for it; all peers compare what they hold"
+        message = "a peer has missed more changes than the others could keep for it; all peers are comparing their copies"
         found.append({"code": "hints_dropped", "message": message})
     missing = sum(info.get("missing", 0) for info in healing)
     if missing:

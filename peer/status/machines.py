@@ -168,7 +168,7 @@ def _removal(snapshot: Snapshot, gone: Sequence[Member], name: str) -> str:
     """A sentence with the command that removes these members; "" unless they are `removable`."""
     if not removable(snapshot, {one.id for one in gone}):
         return ""
-    return f" To go on without it: `atoll node remove {quote(name)}`."
+    return f" If it will not return: `atoll node remove {quote(name)}`."
 
 
 def removable(snapshot: Snapshot, gone: Collection[str]) -> bool:
@@ -215,7 +215,7 @@ def regain(snapshot: Snapshot) -> str:
     verb = "Bring back" if snapshot.by_machine else "Start"
     back = f"{verb} {snapshot.named({one.id for one in missing})}."
     if _one_is_enough(snapshot, missing):
-        back += " One of them is enough to go on."
+        back += " One of them is enough."
     left = [one for one in chain(*snapshot.machines.values()) if one not in missing]
     # Each of two disks, or of two machines, has a copy of everything.
     one_of_two = len(snapshot.epoch.members) == 2 or (
@@ -225,7 +225,7 @@ def regain(snapshot: Snapshot) -> str:
     if one_of_two and snapshot.epoch.table.width > 1 and disk and not snapshot.coded:
         lost = _typed(snapshot, missing[0].zone) if missing[1:] else missing[0].name
         if len(snapshot.machines) == 1:
-            back += f" If that disk went on alone, it holds writes that {disk['path']} lacks."
+            back += f" If that disk ran alone, it holds writes that {disk['path']} lacks."
         return f"{back} {going_on(left[0].zone, disk['path'], lost)}"
     return f'{back} If that cannot be done, see "A lost majority" in docs/troubleshoot.md.'
 
@@ -293,11 +293,11 @@ def waiting(epoch: Epoch) -> list[Reason]:
 def _few_copies(snapshot: Snapshot, disks: int) -> Reason:
     epoch, copies = snapshot.epoch, snapshot.epoch.table.width
     if copies == 2 and snapshot.info(snapshot.me).get("mirrors") is not None:
-        message = "both disks are needed to answer, until each is known to hold all that the other does"
+        message = "both disks are needed to answer, until they have compared their data"
         return {
             "code": "no_failures_tolerated",
             "message": message,
-            "remedy": "Wait until they have compared.",
+            "remedy": "Wait until the two disks have compared their data.",
         }
     if copies == 1:
         which = "this" if disks == 1 else "a"

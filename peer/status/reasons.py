@@ -32,8 +32,8 @@ def reasons_of(reports: Iterable[Reported]) -> list[Reason]:
     for name, info, flags in reports:
         if info.get("healing", {}).get("recovering"):
             message = (
-                f"{name} does not vote until it has merged the data of all other surviving peers; start those that are down,"
-                " or declare them lost, too (`atoll recover epoch`)"
+                f"{name} answers no requests until it has merged the data of all other surviving peers;"
+                " start those that are down, or declare them lost, too (`atoll recover epoch`)"
             )
             found.append(_sentence("recovering", name, message))
         if why := info.get("damage"):
@@ -106,10 +106,10 @@ def _refusing(reports: Iterable[Reported]) -> list[Reason]:
         name, worst = min(several, key=lambda one: one[1]["refuses_since_us"])
         since, waiting = iso_time(worst["refuses_since_us"])[:19], sum(part["waiting"] for _, part in several)
         oldest = min((part["oldest_us"] for _, part in several if part["oldest_us"]), default=0)
-        message = f"the target {target} has taken no notification since {since}Z ({worst['problem']})"
+        message = f"the target {target} has accepted no notification since {since}Z ({worst['problem']})"
         if waiting:
             message += f"; {counted(waiting, 'event')} to send, the oldest of {iso_time(oldest)[:19]}Z"
-        todo = f"Mend the webhook, and test it with `atoll target test {target}`. Events wait for it for three days."
+        todo = f"Repair the webhook, and test it with `atoll target test {target}`. Events wait for it for three days."
         found.append(_sentence("target_refusing", name, message) | {"remedy": todo})
     return found
 
@@ -160,9 +160,9 @@ def read_only(info: Report, flags: Iterable[str] = ()) -> str:
 
 
 def _gossip(flag: str, flags: Iterable[str]) -> str:
-    """Return "reported in gossip" if `flag` is in `flags`, else "". It stands in for the cause of a fault while the
+    """Return "no details yet" if `flag` is in `flags`, else "". It stands in for the cause of a fault while the
     peer's own report, which may be a second older, does not have it."""
-    return "reported in gossip" if flag in flags else ""
+    return "no details yet" if flag in flags else ""
 
 
 def span(seconds: float) -> str:

@@ -64,7 +64,7 @@ class Redundancy:
             or Lack("")
         )
         copies = "copy" if self._epoch.replicas == 1 else f"{self._epoch.replicas} copies"
-        whole = f"is whole: {self._epoch.code}" if self._epoch.code else f"has its {copies}"
+        whole = f"has its full redundancy: {self._epoch.code}" if self._epoch.code else f"has its {copies}"
         return {
             "whole": not message,
             "lacking": lacking,
@@ -135,7 +135,7 @@ class Redundancy:
         if rows:
             what = counted(rows, "row of metadata is", "rows of metadata are")
             return Lack(f"{what} damaged; other peers have good copies{self._pauses(self._told)}.", rows)
-        return Lack(f"Some objects may lack {self._one}; all peers compare what they hold.")
+        return Lack(f"Some objects may lack {self._one}; all peers are comparing their copies.")
 
     def _of_few_peers(self) -> Lack | None:
         """Fewer owners than replicas, or vacant seats."""
@@ -236,7 +236,7 @@ class Redundancy:
         if info.get("full"):
             return f"the disk of {name} is full"
         if any(one.get("state") == "paused" for one in self._workers(member, {*CATCHING_UP, *MOVING})):
-            return f"healing is paused on {name}"
+            return f"repair is paused on {name}"
         return ""
 
     def _subjects(self, ids: Collection[str]) -> list[str]:

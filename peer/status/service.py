@@ -110,7 +110,7 @@ def failing_requests(reports: Iterable[Reported]) -> list[Reason]:
         if failed := _told(info, "failed"):
             why = f"requests keep failing by internal errors ({listed(failed)})" + (fault and f": {fault}")
         elif CLIENT_POOL in _told(info, "stuck"):
-            why = "large requests hang, because its buffers do not come back"
+            why = "large requests hang, because all its buffers stay in use"
         elif refused and pools:
             why = (
                 f"requests keep being refused ({listed(refused)}), and it has no free {listed(pools)} buffers"

@@ -29,7 +29,7 @@ DISKS: Final = {
     "new": "joining",
     "failed": "disk failed",
     "not_mounted": "not mounted",
-    "waiting": "disk waits",
+    "waiting": "needs a command",
     "left": "removed",
 }
 """Words for the states of a disk on which no member answers."""
@@ -89,7 +89,7 @@ def _worst(node: NodeFacts) -> tuple[str, Look]:
     if ailing(node):
         return node["disk"]["word"], ACT
     if state not in LIVING:
-        return DOWN.get(state, "not heard of"), ACT
+        return DOWN.get(state, "not seen yet"), ACT
     if state == "suspect":
         return "suspected", MIND
     for flag, word in FLAGS.items():

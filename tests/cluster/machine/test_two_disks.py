@@ -88,7 +88,7 @@ def test_with_three_replicas_two_disks_stop_clients_and_nobody_said_otherwise(
     assert re.search(r"^afterwards +4\+2 .* 1 disk$", plan, re.MULTILINE) and "set-replicas 5" in plan
     for command in ("status", "doctor"):
         shown = world.atoll(command).stdout
-        assert "Clients go on if any disk fails" in shown and "set-replicas 5" in shown
+        assert "Reads and writes continue if any disk fails" in shown and "set-replicas 5" in shown
 
     machine = world.machines[0]
     with ExitStack() as stack:
@@ -123,7 +123,8 @@ def test_with_the_offered_replicas_clients_go_on_and_both_disks_are_replaced(
         assert world.atoll(*command.split(), "--yes").returncode == 0
         told = whole(world, survives=2)
         assert (
-            "Clients go on if any 2 disks fail" in told["summary"]["told"] and "offer" not in told["coding"]
+            "Reads and writes continue if any 2 disks fail" in told["summary"]["told"]
+            and "offer" not in told["coding"]
         )
 
         with ExitStack() as stack:

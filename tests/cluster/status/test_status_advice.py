@@ -241,7 +241,7 @@ def two_machines_join_at_once(you: Operator) -> None:
     told = you.sees(lambda told: sorted(told.get("joining", ())) == ["m2", "m3"], "both are known")
     assert "waits for its turn" in you.run("status") and "Add " not in str(told["summary"])
     you.advice("no_machine_may_fail", "have joined")
-    assert "Healing is paused: atoll repair resume" in you.run("status")
+    assert "Repair is paused: atoll repair resume" in you.run("status")
     you.run("repair", "resume")
     world.wait_healthy()
 
@@ -400,7 +400,7 @@ def a_version_fails(you: Operator) -> None:
     world.restart(1)
     for _ in range(3):
         assert world.call("GET", "/v1/buckets/kept/objects/a", peer=1).status == 500
-    you.advice("requests_failing", "go back a version")
+    you.advice("requests_failing", "downgrade Atoll")
     you.advice("software_failing", "Restart peer-2")
     broken.unlink()
     world.restart(1)

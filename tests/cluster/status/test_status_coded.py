@@ -56,7 +56,7 @@ def test_status_follows_copies_into_fragments_and_back(tmp_path: Path) -> None:
             "all is coded",
         )
         assert told()["coding"]["used_bytes"] > 12 * MIB
-        assert told()["summary"]["told"].startswith("Every object is whole: 2+1")
+        assert told()["summary"]["told"].startswith("Every object has its full redundancy: 2+1")
         shown = world.atoll("ring", "lookup", "some/big").stdout
         assert len(re.findall(r"2\+1 +0:\S+\d 1:\S+\d 2:\S+\d$", shown, re.MULTILINE)) == 3, shown
         assert re.search(r"3 copies +\S+ \S+ \S+$", shown), "the short last chunk"
@@ -105,7 +105,9 @@ def test_status_tells_what_a_dead_disk_and_a_dead_machine_cost(tmp_path: Path) -
         body = os.urandom(MIB)
         client.create_bucket("some")
         client.put("some", "old", body)
-        says("Every object is whole: 4+2. Clients go on if any disk or machine fails.")
+        says(
+            "Every object has its full redundancy: 4+2. Reads and writes continue if any disk or machine fails."
+        )
         wait_until(lambda: stored_as("old") == "4+2", "it is coded")
         wait_until(lambda: first.call("GET", "/health/cluster?maintenance=m3").status == 200, "m3 may stop")
 
@@ -118,7 +120,7 @@ def test_status_tells_what_a_dead_disk_and_a_dead_machine_cost(tmp_path: Path) -
 
         third.kill()
         says(
-            "m3 is down. Clients go on through the others. No further disk may fail. New data is stored as copies."
+            "m3 is down. Clients are served by the others. No further disk may fail. New data is stored as copies."
         )
         client.put("some", "new", os.urandom(MIB))
         assert "copies, to be coded" in stored_as("new")

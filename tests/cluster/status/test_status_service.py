@@ -151,15 +151,15 @@ def test_failing_large_gets_and_lost_buffers_show_at_every_peer_until_they_stop(
             world.call("GET", path + "large", peer=1)
         with pytest.raises(Exception, match=r"IncompleteRead|[Cc]onnection"):
             boto(world, 1).get_object(Bucket="box", Key="large")["Body"].read()
-        all_say("degraded", "Not all")
+        all_say("degraded", "Partly")
         status = world.atoll("status").stdout
-        assert "peer-2: requests keep failing by internal errors" in status and "Not all" in status
+        assert "peer-2: requests keep failing by internal errors" in status and "Partly" in status
         mode("later")
         all_say("healthy", "Yes")
 
         mode("hoard")
         hanging = world.connection(1, 30)
         hanging.request("PUT", path + "more", os.urandom(25 * 65536), {"Authorization": world.authorization})
-        all_say("degraded", "Not all")
+        all_say("degraded", "Partly")
         assert "peer-2: large requests hang" in world.json_of("/v1/cluster")["summary"]["told"]
         hanging.close()

@@ -448,9 +448,7 @@ def test_recover_epoch_is_advised_only_if_a_peer_lost_its_database() -> None:
     assert told["verdict"] == "unavailable" and codes(told) == ["peer_down", "peer_down", "no_quorum"]
     two, three, majority = (reason["message"] for reason in told["reasons"])
     assert two == "two is dead; its last known address is [::1]:7402"
-    assert (
-        three == "three has not been heard of since one started; its last known address is new.example:7402"
-    )
+    assert three == "three has not been seen since one started; its last known address is new.example:7402"
     assert "start the peers that are down" in majority and "recover epoch" not in str(told)
     peers.infos["one"]["forgetful"] = ["three"]
     majority = peers.told()["reasons"][-1]["message"]

@@ -45,7 +45,7 @@ def test_with_one_peer_down_the_answers_name_the_peer_to_start() -> None:
     """Goal: with one peer down the answers say what this means for users and which peer to start."""
     told = answers_of(cluster(node(1), node(2, "dead"), node(3), codes=(("peer_down", "peer-2"),)))
     assert short(told) == ("Working, with one peer down", "Yes", "No", "Not now", "Not yet")
-    assert told["told"] == "peer-2 is down. Clients go on through the other 2."
+    assert told["told"] == "peer-2 is down. Clients are served by the other 2."
     assert told["answers"][3]["because"] == "when peer-2 is back or replaced"
     assert told["todo"] == {
         "code": "peer_down", "nodes": ["peer-2"], "why": "peer-2 ails",
@@ -57,8 +57,8 @@ def test_with_one_peer_down_the_answers_name_the_peer_to_start() -> None:
     ("nodes", "work"),
     [
         ((node(1, "alive", "full"), node(2), node(3)), "Yes"),
-        ((node(1, "alive", "full"), node(2, "dead"), node(3)), "Only read"),
-        ((node(1, "alive", "full"), node(2, "alive", "read-only"), node(3)), "Only read"),
+        ((node(1, "alive", "full"), node(2, "dead"), node(3)), "Read only"),
+        ((node(1, "alive", "full"), node(2, "alive", "read-only"), node(3)), "Read only"),
         ((node(1, "alive", "slow"), node(2, "alive", "slow"), node(3)), "Yes"),
     ],
 )
@@ -74,9 +74,9 @@ def test_the_answer_is_only_read_if_a_majority_of_owners_takes_no_writes(
 @pytest.mark.parametrize(
     ("nodes", "work"),
     [
-        ((node(1, "alive", "full"),), "Only read"),
-        ((node(1, "alive", "read-only"), node(2)), "Only read"),
-        ((node(1, "alive", "full"), node(2), node(3) | {"ring": "drained"}), "Only read"),
+        ((node(1, "alive", "full"),), "Read only"),
+        ((node(1, "alive", "read-only"), node(2)), "Read only"),
+        ((node(1, "alive", "full"), node(2), node(3) | {"ring": "drained"}), "Read only"),
         ((node(1), node(2, "alive", "full") | {"ring": "drained"}), "Yes"),
     ],
 )
@@ -95,7 +95,7 @@ def test_a_full_disk_counts_as_a_failed_peer_for_writes() -> None:
     told = answers_of(cluster(full, *others[:2], warnings=warned))
     assert told["told"] == "peer-1 is full."
     three = told["answers"]
-    assert (three[0]["answer"], three[2]["answer"]) == ("Yes", "Only to read")
+    assert (three[0]["answer"], three[2]["answer"]) == ("Yes", "No, writes would fail")
     assert three[2]["because"] == "peer-1 takes no writes"
     five = answers_of(cluster(full, *others, replicas=5, warnings=warned))["answers"]
     assert five[2]["answer"] == "Yes, one"
@@ -136,7 +136,7 @@ def test_losses_are_not_known_without_a_majority(lacking: int) -> None:
     assert lost["because"] == "some data may be only on peers that do not answer"
 
 
-@pytest.mark.parametrize(("full", "answer"), [(0, "Yes, 2"), (1, "Yes, one"), (2, "Only to read")])
+@pytest.mark.parametrize(("full", "answer"), [(0, "Yes, 2"), (1, "Yes, one"), (2, "No, writes would fail")])
 def test_each_full_disk_costs_one_tolerated_failure(full: int, answer: str) -> None:
     """Goal: with five replicas, the answer counts the failures that writes survive."""
     nodes = [node(number, "alive", "full") if number <= full else node(number) for number in range(1, 6)]
@@ -167,7 +167,7 @@ def test_a_peer_that_was_never_heard_of_may_be_starting() -> None:
     nodes = (node(1), node(2), node(3), node(4, "unknown"))
     told = answers_of(cluster(*nodes, codes=(("peer_down", "peer-4"),)))
     assert told["title"] == "Working, with one peer starting or down"
-    assert told["told"] == "peer-4 is starting or down. Clients go on through the other 3."
+    assert told["told"] == "peer-4 is starting or down. Clients are served by the other 3."
     assert told["todo"]["remedy"].startswith("Wait if peer-4 is starting; otherwise start it.")
 
 

@@ -135,10 +135,10 @@ def test_a_cluster_without_a_code_says_nothing_of_one() -> None:
 @pytest.mark.parametrize(
     ("counts", "replicas", "code", "served", "margin"),
     [
-        ((4, 4, 4), 3, "4+2", True, "Clients go on if any disk or machine fails."),
-        ((1, 1, 1), 3, "2+1", False, "Clients go on if any peer fails."),
-        ((4,), 3, "2+2", True, "Clients go on if any disk fails, but not if a machine does."),
-        ((2,) * 5, 5, "3+2", True, "Clients go on if any 2 disks or 1 machine fail."),
+        ((4, 4, 4), 3, "4+2", True, "Reads and writes continue if any disk or machine fails."),
+        ((1, 1, 1), 3, "2+1", False, "Reads and writes continue if any peer fails."),
+        ((4,), 3, "2+2", True, "Reads and writes continue if any disk fails, but not if a machine does."),
+        ((2,) * 5, 5, "3+2", True, "Reads and writes continue if any 2 disks or 1 machine fail."),
     ],
 )
 def test_a_whole_cluster_names_its_code_and_what_may_fail(
@@ -146,7 +146,7 @@ def test_a_whole_cluster_names_its_code_and_what_may_fail(
 ) -> None:
     told = Machines(*counts, replicas=replicas, code=code, served=served).told()
     assert (told["summary"]["title"], told["warnings"], told["coding"]["done"]) == ("All is well", [], True)
-    assert told["summary"]["told"].startswith(f"Every object is whole: {code}")
+    assert told["summary"]["told"].startswith(f"Every object has its full redundancy: {code}")
     assert told["summary"]["told"].endswith(margin)
 
 
@@ -371,10 +371,10 @@ def test_a_plain_codec_is_one_warning_for_a_machine() -> None:
 def test_a_plan_says_what_may_fail_by_the_seats() -> None:
     world = Machines(2, 2, 2)
     assert world.view.afterwards(Machines(2, 2, 2, code="4+2").epoch) == (
-        "Afterwards large objects are stored as 4+2 on 3 machines. Clients go on if any disk or machine fails."
+        "Afterwards large objects are stored as 4+2 on 3 machines. Reads and writes continue if any disk or machine fails."
     )
     assert world.view.afterwards(Machines(2, 2, 2, code="5+1").epoch).endswith(
-        "up to 2 fragments on one machine. Clients go on if any disk fails, but not if a machine does."
+        "up to 2 fragments on one machine. Reads and writes continue if any disk fails, but not if a machine does."
     )
 
 

@@ -177,7 +177,7 @@ def test_a_dead_machine_is_one_message_with_the_reason_why_it_stays() -> None:
     )
     assert told["reasons"][0]["message"] == f"m3 is dead {world.outlook}"
     assert told["summary"]["todo"]["remedy"] == (
-        "Start m3 again. If its disks are lost, start it with empty ones. To go on without it: `atoll node remove m3`."
+        "Start m3 again. If its disks are lost, start it with empty ones. If it will not return: `atoll node remove m3`."
     )
     shown = [*text.summary(told), *map(" ".join, text.by_machine(told))]
     assert not [line for line in shown if "m3-" in line]
@@ -268,7 +268,7 @@ def test_nobody_is_told_to_start_a_peer_that_serve_starts() -> None:
     world.told()
     world.dead = {"m2-2"}
     world.disk("m2", "/mnt/disk2", "member", world.member("m2-2").id, "its port is busy")
-    assert "it ended with: its port is busy" in world.told()["reasons"][0]["message"]
+    assert "it exited with: its port is busy" in world.told()["reasons"][0]["message"]
     assert world.told()["summary"]["todo"]["remedy"].startswith(
         "`atoll serve` on m2 starts m2-2 again by itself"
     )
@@ -327,9 +327,12 @@ def test_no_removal_is_advised_that_would_be_refused() -> None:
 def test_full_disks_of_one_machine_do_not_stop_writes() -> None:
     world = Machines(2, 2, 2)
     world.full = {"m2-1", "m2-2"}
-    assert [one["answer"] for one in world.told()["summary"]["answers"][::2]] == ["Yes", "Only to read"]
+    assert [one["answer"] for one in world.told()["summary"]["answers"][::2]] == [
+        "Yes",
+        "No, writes would fail",
+    ]
     world.full = {"m2-1", "m3-1"}
-    assert world.told()["summary"]["answers"][0]["answer"] == "Only read"
+    assert world.told()["summary"]["answers"][0]["answer"] == "Read only"
 
 
 def test_copies_that_did_not_fit_are_a_warning_with_one_remedy() -> None:
@@ -382,3 +385,9 @@ def test_a_joining_machine_that_gossip_does_not_know_yet_is_waited_for(counts: t
     advice = world.told()["summary"]["advice"]
     assert advice[0] == "Wait for m9 to join. If this lasts, start it again."
     assert not any("remove" in one or "lost" in one for one in advice)
+
+
+@pytest.mark.parametrize("code", ["", "4+2"])
+def test_the_short_answer_says_how_many_disks_may_fail(code: str) -> None:
+    world = Machines(6, replicas=5, code=code)
+    assert short(world.told())[2] == "No, but 2 disks may"

@@ -32,7 +32,7 @@ def test_a_target_that_refuses_for_long_is_a_warning() -> None:
     (found,) = reasons.warnings_of([("a", told(1000, 1200), ()), ("b", told(1600, 34), ()), ("c", {}, ())])
     assert (found["code"], found["node"]) == ("target_refusing", "a")
     assert found["message"] == (
-        "the target hooks has taken no notification since 1970-01-01T00:16:40Z (no); 1,234 events to send, the oldest of"
+        "the target hooks has accepted no notification since 1970-01-01T00:16:40Z (no); 1,234 events to send, the oldest of"
         " 1970-01-01T00:16:40Z"
     )
     assert not reasons.warnings_of([("a", told(1900, 5), ())])

@@ -139,7 +139,7 @@ def test_stalled_healing_is_reported_with_its_cause_instead_of_a_time() -> None:
     told = infos(THREE, hints={member(2).id: 5})
     told[member(2).id]["healing"]["workers"] = [worker("hints", rate=30.0, state="paused")]
     answer = judged(THREE, told)
-    assert answer["message"] == "About 5 of 20,480 objects lack one of their copies; healing is paused on p2."
+    assert answer["message"] == "About 5 of 20,480 objects lack one of their copies; repair is paused on p2."
     assert answer["left_s"] is None
     told[member(2).id] |= {"condition": {"read_only": "Read-only file system"}}
     assert judged(THREE, told)["message"] == (
@@ -171,7 +171,8 @@ def test_damaged_chunks_and_dropped_hints_have_their_own_messages() -> None:
     )
     dropped = judged(THREE, infos(THREE, dropped_s=1.0))
     assert (
-        dropped["message"] == "Some objects may lack one of their copies; all peers compare what they hold."
+        dropped["message"]
+        == "Some objects may lack one of their copies; all peers are comparing their copies."
     )
 
 

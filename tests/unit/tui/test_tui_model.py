@@ -79,7 +79,7 @@ def test_missing_values_are_unknown_rather_than_healthy_or_zero() -> None:
     )
     assert (seen.summary["title"], seen.summary["answers"]) == ("", [])
     bare = cluster_of({"nodes": [{"name": "x"}], "verdict": "splendid"})
-    assert bare.look.word == "UNKNOWN" and bare.peers[0].look.word == "not heard of"
+    assert bare.look.word == "UNKNOWN" and bare.peers[0].look.word == "not seen yet"
     assert not {"used_bytes", "share"} & bare.peers[0].node.keys()
 
 

@@ -25,7 +25,7 @@ import { advice, everybody, withCommands } from "./standing.js";
 const NEWEST = 8;
 const TODO_MOST = 4;
 const OLD_MS = 8_000;
-const QUESTIONS = ["Can people work?", "Is anything lost?", "May a machine fail?", "When is it whole again?"];
+const QUESTIONS = ["Can people work?", "Is anything lost?", "May a machine fail?", "When is repair done?"];
 
 /** The state of the cluster in words, as the peers report it; null if it is not known yet. Peers of older versions may
  * report less.

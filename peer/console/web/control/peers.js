@@ -300,7 +300,7 @@ function oneMachine(name) {
     if (!machine() || isDown(row.value)) return "";
     return row.value.may_fail
       ? ", and may be stopped"
-      : ", and must not be stopped now: some data would be out of reach";
+      : ", and must not be stopped now: some data would be unavailable";
   };
   const disks = () => {
     const found = machine();
