@@ -25,7 +25,7 @@ MOST_OTHERS = 8
 
 @click.group()
 def profile() -> None:
-    """Clusters this machine knows: their endpoints and keys."""
+    """Save the address and keys of a cluster under a name, like an alias of mc or a remote of rclone."""
 
 
 @profile.command("list")
@@ -66,7 +66,7 @@ def list_() -> None:
 @click.option(
     "--ca-fingerprint",
     metavar="SHA256",
-    help="Fetch the cluster's own authority from the endpoint, and keep it if it has this fingerprint.",
+    help="Download the cluster's CA certificate, and trust it if it has this fingerprint.",
 )
 @connects
 def add(name: str, default: bool | None, add_endpoint: tuple[str, ...], ca_fingerprint: str | None) -> None:
@@ -75,8 +75,8 @@ def add(name: str, default: bool | None, add_endpoint: tuple[str, ...], ca_finge
     the cluster's other machines that answer now.
 
     For https with certificates that this machine does not trust, give --ca-file, or --ca-fingerprint, which a peer with
-    --tls auto logs when it starts. By default a ca.pem beside the credentials file is tried. If you give an
-    existing profile one of these two options, and neither keys nor a new address, only its authority changes.
+    --tls auto logs when it starts. By default a ca.pem beside the credentials file is tried. If you give an existing
+    profile one of these two options, and neither keys nor a new address, only its certificate authority changes.
     """
     settings, known = current(), read_profiles()
     old = known.usable.get(name)

@@ -143,14 +143,18 @@ def connects(command: F) -> F:
     command = excludes("--credentials-file", "--access-key", "--secret-key-file")(command)
     for option in reversed(
         (
-            _shared("--endpoint", metavar="URL", help="Use only this peer (its API port)."),
+            _shared("--endpoint", metavar="URL", help="Talk only to this peer, as in http://HOST:7401."),
             _shared(
                 "--profile",
                 metavar="NAME",
                 help="The cluster to use; see `atoll profile list`.",
                 shell_complete=profile_names,
             ),
-            _shared("--access-key", metavar="KEY", help="Needs --secret-key-file or ATOLL_SECRET_KEY, too."),
+            _shared(
+                "--access-key",
+                metavar="KEY",
+                help="Its secret comes from --secret-key-file or ATOLL_SECRET_KEY.",
+            ),
             _shared("--secret-key-file", metavar="FILE", help="File with the secret key; `-` reads stdin."),
             _shared(
                 "--credentials-file",
@@ -174,18 +178,18 @@ def connects(command: F) -> F:
 def lists(command: F) -> F:
     """Add the option for the form in which a command prints records."""
     forms = click.Choice(["table", "json", "jsonl", "name"])
-    return _shared("-o", "--output", type=forms, default=None, help="How to print: table, json, ...")(command)
+    return _shared("-o", "--output", type=forms, default=None, help="The output format.  [table]")(command)
 
 
 def confirms(command: F) -> F:
     """Add --yes and --no-input, for commands that ask for confirmation."""
     command = _shared(
-        "--no-input", is_flag=True, default=None, help="Never ask; do nothing that needs a confirmation."
+        "--no-input", is_flag=True, default=None, help="Never ask; fail if a confirmation is needed."
     )(command)
     return _shared(
         "--yes",
         "-y",
         is_flag=True,
         default=None,
-        help="Answer yes to questions; names must still be typed.",
+        help="Answer yes to all yes/no questions.",
     )(command)

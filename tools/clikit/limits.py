@@ -54,14 +54,14 @@ def limits(command: F) -> F:
         "max_objects",
         type=Count(),
         metavar="N",
-        help="The most objects; `none` for no limit.",
+        help="Limit on the number of objects; `none` for no limit.",
     )(command)
     return click.option(
         "--quota",
         "max_bytes",
         type=Size(),
         metavar="SIZE",
-        help="The most bytes, as in 500GB; `none` for no limit.",
+        help="Storage limit, as in 500GB; `none` for no limit.",
     )(command)
 
 

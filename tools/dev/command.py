@@ -84,12 +84,14 @@ _SUBCOMMAND = Case("a subcommand", lambda given: click.get_current_context().inv
 @click.group(invoke_without_command=True)
 @excludes(_SUBCOMMAND, "--peers", "--port", "--replicas", "--tls", "--plain")
 @data_option
-@click.option("--peers", type=click.IntRange(1, 100), help="How many peers.  [default: 3, or as founded]")
+@click.option(
+    "--peers", type=click.IntRange(1, 100), help="How many peers.  [default: 3, or as at the first start]"
+)
 @click.option(
     "--port", type=click.IntRange(1, 65533), help="First port; peer i has port+10*(i-1).  [default: 7400]"
 )
 @click.option(
-    "--replicas", type=click.IntRange(1, 16), help="Copies of everything, when founding.  [default: 3]"
+    "--replicas", type=click.IntRange(1, 16), help="Copies of each object, for a new cluster.  [default: 3]"
 )
 @click.option(
     "--tls/--no-tls",
@@ -108,7 +110,7 @@ def dev(
     tls: bool | None,
     plain: bool,
 ) -> None:
-    """Found or restart a local cluster of real peer processes, and run it until Ctrl-C.
+    """Start a test cluster on this machine, and run it until Ctrl-C.
 
     Peers are peer-1, peer-2, ... in DATA/peer-1, ...; their data stays when they stop. A peer that dies stays dead
     until `atoll dev start PEER`. Creates or replaces the profile "dev", the default while the cluster runs.
@@ -123,7 +125,7 @@ def dev(
 @dev.command()
 @_of_peer
 def start(layout: Layout, place: Place) -> None:
-    """Bring a peer back: start a dead one, resume a frozen one, end `cut` and `fill`.
+    """Bring a peer back: start a dead one, resume a frozen one, undo `cut` and `fill`.
 
     A dead peer is started only while `atoll dev` runs, which shows it and stops it with the others.
     """
@@ -215,7 +217,7 @@ def cut(layout: Layout, place: Place) -> None:
 @dev.command()
 @_of_peer
 def fill(layout: Layout, place: Place) -> None:
-    """Make a peer's disk look full to the peer, so that it stores nothing more. `atoll dev start` ends that."""
+    """Make a peer's disk look full to the peer, so that it stores nothing more. `atoll dev start` undoes that."""
     _ask(layout, "fill", place.name)
 
 

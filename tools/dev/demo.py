@@ -41,7 +41,8 @@ LOOK_S = 0.2
 @click.option("-q", "--quiet", is_flag=True, help="Print nothing unless something fails, and make no pauses.")
 @click.option("--port", type=click.IntRange(1, 65513), help="First port of the three peers.  [free ones]")
 def demo(fast: bool, quiet: bool, port: int | None) -> None:
-    """Found a cluster, store files as two users, kill a peer, read everything back and heal: a tour in less than a minute.
+    """Watch a tour of less than a minute. It starts a cluster, stores files as two users, kills a peer, reads
+    everything back, and shows the cluster heal.
 
     The cluster lives in a temporary folder of this machine. The end of the tour or Ctrl-C removes it.
     """

@@ -133,8 +133,8 @@ def test_the_help_lists_each_option_once_in_sections(atoll: Atoll) -> None:
     titles = [
         "Options:",
         "This peer in the ring:",
-        "Founding only:",
-        "Protection:",
+        "Only when the cluster is created:",
+        "Security:",
         "Limits of the API",
         "Other options:",
     ]

@@ -47,7 +47,7 @@ class Moment(click.ParamType):  # type: ignore[type-arg]  # generic only in newe
     "--since", type=Moment(), default="1d", show_default=True, help="Start at this time; 7d is a week ago."
 )
 @click.option("--until", type=Moment(), help="End before this time.")
-@click.option("--user", metavar="NAME", help="Only what this user did, or what was done to it.")
+@click.option("--user", metavar="NAME", help="Only entries by or about this user.")
 @click.option(
     "--kind", metavar="KIND", help="Only kinds that begin with this: session, user, key, cluster, ..."
 )

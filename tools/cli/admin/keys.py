@@ -27,7 +27,7 @@ _NAMED = Case("KEY", lambda given: given["given"] is not None)
 
 @click.group()
 def key() -> None:
-    """Access keys, with which programs act for a user: in the HTTP API and in S3.
+    """Create and manage access keys. With a key, a program acts for a user, in S3 and in the HTTP API.
 
     \b
       atoll key create --label backup --for 365d
@@ -48,7 +48,7 @@ def key() -> None:
 @needs(_NAMED, "--user")
 @click.argument("given", metavar="[KEY]", required=False)
 @click.option("--secret-file", metavar="FILE", help="File with the secret of KEY; `-` reads stdin.")
-@click.option("--label", default="", metavar="TEXT", help="What it is for.")
+@click.option("--label", default="", metavar="TEXT", help="A note on what the key is for.")
 @click.option(
     "--for",
     "life",
@@ -62,14 +62,14 @@ def key() -> None:
     metavar="BUCKET[/PREFIX]",
     multiple=True,
     shell_complete=objects,
-    help="Allow reading only there.",
+    help="Allow reading in this bucket or prefix.",
 )
 @click.option(
     "--write",
     metavar="BUCKET[/PREFIX]",
     multiple=True,
     shell_complete=objects,
-    help="Allow writing only there.",
+    help="Allow writing in this bucket or prefix.",
 )
 @click.option(
     "--unlock",
@@ -103,8 +103,8 @@ def create(
     Without --read, --write, --read-only and a policy it may do everything that the user may. `-o json` prints the form that
     --credentials-file reads.
 
-    Operators can give a KEY and its secret, so that a program keeps those that it has. --access-key is something else: the
-    key with which this command signs in.
+    Operators can choose the KEY and its secret, so that a program can keep its existing credentials. Do not use
+    --access-key for that: it names the key with which this command signs in.
     """
     grants = grants_of(read_only, read, write)
     expires = None if life is None else datetime.now(UTC) + timedelta(seconds=life)
@@ -168,7 +168,8 @@ def list_keys(user: str | None, everybody: bool) -> None:
 def revoke(keys: tuple[str, ...]) -> None:
     """Revoke access keys. After at most 5 seconds, no peer accepts them.
 
-    The keys and links that a key has made under a policy end with it. Those of an unlimited key stay.
+    If a key is limited by a policy, the keys and links that it created are revoked, too. Those created by an unlimited
+    key stay valid.
 
     The command stops at the first error, so the keys after that one stay valid.
     """
@@ -197,7 +198,8 @@ def _actions(context: click.Context, param: click.Parameter, incomplete: str) ->
 @lists
 @connects
 def check(checked: str, action: str, target: str | None) -> None:
-    """Say whether an access key may do something, and by which statement. Exit code 0: allowed; 4: refused.
+    """Check whether an access key may do something, and show the policy statement that decides. Exit code 0: allowed;
+    4: refused.
 
     ACTION is written as in a policy, with or without `s3:`. For a listing, what follows the bucket is the prefix.
 

@@ -23,7 +23,7 @@ from tools.clikit.session import client_of, members_of, note, read_secret, resol
 @excludes(COMMAND, *KEYS)
 @excludes("--sso", "--password-file")
 @click.argument("user", metavar="NAME|E-MAIL", required=False)
-@click.option("--password-file", metavar="FILE", help="Holds the password; `-` is stdin.  [asked for]")
+@click.option("--password-file", metavar="FILE", help="File with the password; `-` reads stdin.  [asked for]")
 @click.option(
     "--sso", is_flag=True, help="Sign in with a browser, through the provider NAME, or the only one."
 )

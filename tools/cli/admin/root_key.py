@@ -26,15 +26,15 @@ _ENDS = "Programs that use it are refused from then on, and its share links end.
 @click.command("root")
 @excludes("--replace", "--off")
 @click.option("--replace", is_flag=True, help="Make a new root key, and show it.")
-@click.option("--off", is_flag=True, help="Have no root key. It needs an operator who can get in.")
+@click.option("--off", is_flag=True, help="Disable the root key. Needs an operator who can sign in.")
 @confirms
 @lists
 @connects
 def key_root(replace: bool, off: bool) -> int:
     """Replace the root key, or switch it off. For operators.
 
-    Its temporary keys, presigned URLs and share links end with it. If the profile has the former key, it gets the new one.
-    `atoll recover root` gets you back in.
+    The old key's temporary keys, presigned URLs and share links stop working. If your profile has the old key, it gets
+    the new one. If you lock yourself out, run `atoll recover root`.
     """
     if not (replace or off):
         raise click.UsageError("give --replace or --off")
@@ -67,10 +67,12 @@ def key_root(replace: bool, off: bool) -> int:
 @confirms
 @lists
 def recover_root(data: Path) -> int:
-    """Get back in: make a new root key, and show it. Run it on the machine of a running peer, as the owner of its files.
+    """Create and show a new root key, if you are locked out. Run it on the machine of a running peer, as the owner of
+    its files.
 
-    It needs no credentials, and also works if the root key is off, lost, or was replaced by somebody else. If the cluster
-    cannot take a new key now, it shows one for commands that lasts an hour, and ends with exit code 7.
+    It needs no credentials, and also works if the root key is off, lost, or was replaced by somebody else. If the
+    cluster cannot store a new key now, you get a temporary key that works with `atoll` commands for an hour, and exit
+    code 7.
     """
     from peer.runtime import settings
     from tools.clikit.local_peer import local_client, local_url, machine_pass

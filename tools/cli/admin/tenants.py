@@ -76,7 +76,7 @@ def show(name: str) -> None:
     "--enable/--disable",
     "enabled",
     default=None,
-    help="Allow or refuse its users, with their sessions, access keys and share links.",
+    help="Enable or disable all its users, with their sessions, access keys and share links.",
 )
 @limits
 @lists

@@ -24,7 +24,7 @@ ROLE = click.Choice(["user", "viewer", "operator"])
 
 @click.group()
 def user() -> None:
-    """Users who can sign in. These commands are for operators.
+    """Create and manage users. These commands are for operators.
 
     \b
       atoll user create ann --email ann@example.org     # asks for a password
@@ -35,8 +35,8 @@ def user() -> None:
 @user.command()
 @excludes("--no-password", "--password-file")
 @click.argument("name")
-@click.option("--email", metavar="ADDRESS", help="For codes, and for a forgotten password.")
-@click.option("--phone", metavar="NUMBER", help="For codes.")
+@click.option("--email", metavar="ADDRESS", help="For sign-in codes and password resets.")
+@click.option("--phone", metavar="NUMBER", help="For sign-in codes by SMS.")
 @click.option(
     "--role",
     type=ROLE,
@@ -47,7 +47,9 @@ def user() -> None:
     "--tenant", metavar="NAME", shell_complete=tenants, help="Share the buckets of this tenant.  [a new one]"
 )
 @click.option("--password-file", metavar="FILE", help="File with the password; `-` reads stdin.")
-@click.option("--no-password", is_flag=True, help="Set none; access keys and `atoll user link` still work.")
+@click.option(
+    "--no-password", is_flag=True, help="Set no password; access keys and `atoll user link` still work."
+)
 @policy_option("Allow only what this policy allows; repeat it for several.")
 @group_option("Make the user a member of this group of the tenant; repeat it for several.")
 @limits
@@ -115,14 +117,14 @@ def show(name: str) -> None:
     "--tenant",
     metavar="NAME",
     shell_complete=tenants,
-    help="Another tenant; the buckets stay in the former one.",
+    help="Move the user to this tenant; the buckets do not move.",
 )
 @policy_option('Replace the user\'s own policies; repeat it for several, "" for none.')
 @group_option('Replace the user\'s groups; repeat it for several, "" for none.')
 @click.option(
     "--confined/--unconfined",
     default=None,
-    help="Without policies and groups, allow the user nothing, or everything in the tenant.",
+    help="What the user may do without any policy or group: nothing (--confined), or everything in the tenant.",
 )
 @click.option("--reset-factors", is_flag=True, help="Remove the second factors of a user who has lost them.")
 @click.option("--end-sessions", is_flag=True, help="Sign the user out everywhere; access keys keep working.")

@@ -30,10 +30,10 @@ log = logging.getLogger("atoll.apply")
 @click.option("--dry-run", is_flag=True, help="Show the differences, and change nothing.")
 @connects
 def apply(file: Path, dry_run: bool) -> None:
-    """Make the cluster agree with a TOML file of tenants, policies, groups, providers, users, buckets and access keys.
+    """Create and update buckets, users, access keys, tenants, policies, groups and providers from a TOML file.
 
-    It creates and changes, and never deletes. What the file leaves out stays as it is. Its keys are the options of `atoll
-    tenant`, `policy`, `group`, `provider`, `user`, `mb`, `bucket` and `key`.
+    Nothing is deleted, and what the file leaves out stays as it is. The file's fields are named like the options of
+    `atoll tenant`, `policy`, `group`, `provider`, `user`, `mb`, `bucket` and `key`.
 
     \b
       [users.monitoring]

@@ -77,7 +77,7 @@ class Share(click.ParamType):  # type: ignore[type-arg]  # not generic in all ve
 
 @click.group()
 def backup() -> None:
-    """Copies of buckets and accounts that the cluster keeps in another S3 store or in a folder. For operators.
+    """Back up buckets and accounts to another S3 store or to a folder, and restore them. For operators.
 
     \b
       age-keygen -o backup.key      # keep this file elsewhere; it prints the recipient
@@ -119,16 +119,18 @@ backup.add_command(restore)
     "--keep",
     type=Keep(LIFETIME.min, LIFETIME.max),
     metavar="TIME",
-    help="How long replaced and deleted data stays there.  [30d]",
+    help="How long the backup keeps replaced and deleted data.  [30d]",
 )
-@click.option("--limit", type=Rate(), metavar="RATE", help="The most bytes a second, as in 10MB; or `none`.")
-@click.option("--all", "every", is_flag=True, help="Copy all buckets again, after some were named.")
+@click.option(
+    "--limit", type=Rate(), metavar="RATE", help="Bandwidth limit per second, as in 10MB; or `none`."
+)
+@click.option("--all", "every", is_flag=True, help="Back up all buckets, instead of those named earlier.")
 @click.option(
     "--local", is_flag=True, help="Allow --to an address on a peer's own machine, or a link-local one."
 )
 @click.option(
     "--confirm", "confirmed", is_flag=True,
-    help="Go on after `atoll recover epoch`, or take over the target that this cluster was restored from.",
+    help="Resume after `atoll recover epoch`, or take over the target that this cluster was restored from.",
 )  # fmt: skip
 @lists
 @connects
@@ -138,8 +140,8 @@ def add(
 ) -> None:  # fmt: skip
     """Add a backup of all buckets or of the named ones, or change one.
 
-    A new one needs --to, and --encrypt-to or --plain; these never change. For an existing one, give only what shall
-    change. The target is tried first, and nothing changes if that fails.
+    A new backup needs --to, and --encrypt-to or --plain; you cannot change these later. For an existing backup, give
+    only the options that you want to change. Atoll tests the target first, and changes nothing if the test fails.
     """
     if len(set(recipients)) > 1:
         raise Invalid(
@@ -192,14 +194,14 @@ def list_backups() -> None:
 
 @backup.command()
 @click.argument("name", required=False, shell_complete=candidates.backups)
-@click.option("--wait", is_flag=True, help="Wait until all that has changed by now is at the target.")
+@click.option("--wait", is_flag=True, help="Wait until all changes up to now are backed up.")
 @lists
 @connects
 def status(name: str | None, wait: bool) -> int:
-    """Show up to when each backup is complete, and what stands in its way.
+    """Show how current each backup is, and why if it is behind.
 
-    The exit code is 0 if all are complete, 7 if a plain one is up to date but leaves something out, 10 if one is not
-    up to date, fails or is damaged, and 3 if there is none. --wait gives up when a backup is held back, or has failed
+    Exit code 0: all backups are complete. 7: an unencrypted backup is current but leaves something out. 10: a backup is
+    behind, failing or damaged. 3: there is no backup. --wait gives up if a backup waits for --confirm, or has failed
     for a minute (--patience).
     """
     with _connected() as client:
@@ -247,20 +249,20 @@ def status(name: str | None, wait: bool) -> int:
 @needs("--target-at", "--from")
 @click.argument("name", required=False, shell_complete=candidates.backups)
 @click.option("--all", "everything", is_flag=True, help="Read everything back, not a sample.")
-@click.option(
-    "--share", type=Share(), help="With --from: read this share of the keys, as in 10%, drawn anew each time."
-)
+@click.option("--share", type=Share(), help="With --from: read a random sample of this size, as in 10%.")
 @reads_target(required=False)
 @lists
 @connects
 def check(name: str | None, everything: bool, share: float | None, place: str | None, **target: Any) -> int:
-    """Compare the target with the cluster, and read a sample back. It also runs weekly by itself.
+    """Verify a backup: compare it with the cluster, and read a sample back. The cluster also does this weekly.
 
-    The exit code is 0 if nothing is wrong, and 10 if something was missing or damaged, or if the check cannot end. What
-    the cluster still has is copied again. After Ctrl-C the check goes on; `atoll backup status` shows its result.
+    The exit code is 0 if nothing is wrong, and 10 if something was missing or damaged, or if the check cannot finish.
+    What the cluster still has is copied again. After Ctrl-C the check continues; `atoll backup status` shows its
+    result.
 
-    With --from in place of NAME it needs no cluster: it holds the target against its inventory, and decrypts and verifies
-    what it reads. It changes nothing. The exit code is 7 if something could not be read or proven.
+    With --from in place of NAME you need no cluster: the command compares the backup with its own inventory, and
+    decrypts and verifies what it reads. It changes nothing. The exit code is 7 if something could not be read or
+    verified.
 
     \b
       atoll backup check offsite
@@ -292,7 +294,7 @@ def check(name: str | None, everything: bool, share: float | None, place: str | 
 @confirms
 @connects
 def remove(name: str) -> None:
-    """End a backup. Nothing is deleted at its target, and adding it again goes on from there."""
+    """Stop a backup. Its data stays at the target; if you add the backup again, it continues from there."""
     with _connected() as client:
         (found,) = _named(client, name)
         confirm(clean(f"Stop copying to {found.to}?"))

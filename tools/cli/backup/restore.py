@@ -35,7 +35,7 @@ def reads_target(*, required: bool) -> Callable[[F], F]:
     options = (
         click.option(
             "--from", "place", metavar="URL|FOLDER", required=required,
-            help="The backup's target, as `add` got it with --to.",
+            help="Where the backup is: the --to of `atoll backup add`.",
         ),
         click.option(
             "--from-credentials-file", "keys", type=click.Path(path_type=Path), metavar="FILE",
@@ -47,7 +47,7 @@ def reads_target(*, required: bool) -> Callable[[F], F]:
         ),
         click.option(
             "--target-at", type=PastTime(),
-            help="Read the target as it was then, from the store's own versions, as after a theft of its key.",
+            help="If the backup was tampered with: read it as it was at this time, from the other store's versions.",
         ),
     )  # fmt: skip
 
@@ -75,9 +75,9 @@ def opened(
 @reads_target(required=True)
 @click.option("--at", type=PastTime(), help="Restore the state of this time, not the newest.")
 @click.option("--into", metavar="BUCKET[/FOLDER]", help="Restore to another place.")
-@click.option("--damaged", is_flag=True, help="Only mend the objects that `atoll repair damaged` lists.")
+@click.option("--damaged", is_flag=True, help="Restore only the objects that `atoll repair damaged` lists.")
 @click.option("-n", "--dry-run", is_flag=True, help="List all that would be restored, and change nothing.")
-@click.option("--jobs", type=click.IntRange(1, 64), default=8, show_default=True, help="Objects at a time.")
+@click.option("--jobs", type=click.IntRange(1, 64), default=8, show_default=True, help="Objects in parallel.")
 @confirms
 @lists
 @connects
@@ -85,11 +85,11 @@ def restore(
     wanted: str | None, place: str, keys: Path | None, ca: str | None, identity: str | None, at: datetime | None,
     target_at: datetime | None, into: str | None, damaged: bool, dry_run: bool, jobs: int,
 ) -> int:  # fmt: skip
-    """Restore everything into an empty cluster, or one bucket, folder or object into any.
+    """Restore everything into an empty cluster, or one bucket, folder or object into any cluster.
 
-    It only reads the target, and checks every object against its hash. It asks before it replaces anything, and leaves
-    alone what the backup lacks. After an interruption, run it again: it sends only what is missing. The exit code is 0
-    only if all is there.
+    The command only reads the backup, and verifies every object. It asks before it replaces anything, and keeps objects
+    that are not in the backup. After an interruption, run it again: it sends only what is missing. The exit code is 0
+    only if everything was restored.
 
     \b
       atoll backup restore --from /mnt/usb/atoll --identity backup.key

@@ -47,7 +47,7 @@ DISK_COLUMN = Column("DISK", lambda row: str(row.get("disk", {}).get("path", "")
 
 @click.group()
 def node() -> None:
-    """The peers of the cluster."""
+    """List, drain and remove disks and machines. Each disk is run by one process, called a peer."""
 
 
 @node.command("list")
@@ -78,7 +78,8 @@ for change in (ringchange.drain, ringchange.undrain, ringchange.remove, ringchan
 
 @click.group()
 def ring() -> None:
-    """The ring: which peers own which partition."""
+    """Show and change how data is placed: replicas, erasure code, storage format. The ring says which peers store which
+    part of the data."""
 
 
 @ring.command("show")
@@ -197,7 +198,7 @@ def _show_chunks(stored: ObjectChunks | None) -> None:
 @lists
 @connects
 def ring_history() -> None:
-    """Show the last 1,000 epochs of the ring, the newest last, as far as the peer that answers has seen them."""
+    """Show the last 1,000 versions (epochs) of the ring that the answering peer has seen, the newest last."""
     with connect() as client:
         rows = client.epochs()["epochs"]
     before = dict(zip(map(epoch_text, rows[1:]), rows, strict=False))
@@ -229,14 +230,14 @@ ring.add_command(rotate_key)
 
 @click.group()
 def cluster() -> None:
-    """The cluster as a whole."""
+    """Show the cluster's identity and configuration."""
 
 
 @cluster.command("show")
 @lists
 @connects
 def cluster_show() -> None:
-    """Show the cluster's identity, epoch, configuration and verdict."""
+    """Show the cluster's id, ring version (epoch), configuration and health."""
     with connect() as client:
         info = client.cluster()
     shape = {key: value for key, value in info.raw.items() if key not in ("nodes", "reasons", "machines")}

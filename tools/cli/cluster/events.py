@@ -39,8 +39,8 @@ def events(types: str, record: Path | None, for_s: float | None) -> None:
     """Print what happens in the cluster, until Ctrl-C or the end of --for.
 
     If the peer that sends the events dies, another one takes over within two seconds, and an event `connected` says so.
-    With --endpoint, only that peer is tried. If --types lacks `cluster`, only the profile's peers are. With -o json or
-    jsonl, and in recordings, each line is {"at": seconds since the start, "event": ..., "data": ...}.
+    With --endpoint, only that peer is tried. If --types lacks `cluster`, only the peers in the profile are tried. With
+    -o json or jsonl, and in recordings, each line is {"at": seconds since the start, "event": ..., "data": ...}.
     """
     forms: dict[str, Line] = {"table": as_text, "name": lambda at_s, event: clean(event.kind)}
     form = recorded if record is not None else forms.get(current().output, recorded)

@@ -49,7 +49,7 @@ _NODE = click.option("--node", metavar="PEER", shell_complete=peers, help="Only 
 
 @click.group()
 def repair() -> None:
-    """Background workers that repair and move data.
+    """Show and control the background workers that verify, repair and move data.
 
     These commands name the peers that do not answer or fail; the exit code is then 7.
     """
@@ -83,9 +83,10 @@ def _show(answer: dict[str, Any]) -> int:
 @lists
 @connects
 def repair_damaged() -> None:
-    """List the objects whose bytes no peer has any more, and say how to mend them. For operators.
+    """List the objects of which no intact copy is left, and say how to restore them. For operators.
 
-    Scrub and failed gets find them. An entry goes when its version is mended, replaced or deleted.
+    The scrub and failed downloads detect such objects. An entry disappears when its version is restored, replaced or
+    deleted.
     """
     with connect() as client:
         rows = each_damaged(client)
@@ -160,7 +161,7 @@ def repair_resume(worker: str, node: str | None) -> int:
 @lists
 @connects
 def repair_throttle(worker: str, per_second: float, node: str | None) -> int:
-    """Limit a worker to so many items per second, also after restarts. 0 removes the limit."""
+    """Limit a worker to this many items per second, also after restarts. 0 removes the limit."""
     return _command("throttle", worker, node, per_second)
 
 

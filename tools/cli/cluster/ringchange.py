@@ -63,7 +63,7 @@ def undrain(name: str, plan: bool) -> None:
 def remove(name: str, typed: str | None, plan: bool) -> None:
     """Remove a peer or a machine from the ring for good. You must type its name again or give --confirm, even with --yes.
 
-    A living peer first moves its data to others, and is removed when that is done. A dead peer is removed at once, and
+    A running peer first moves its data to others, and is removed when that is done. A dead peer is removed at once, and
     its data is copied from other replicas. That is refused if the data has lost a majority of its replicas.
 
     NAME is a peer, or else a machine (zone) with all its peers; machine:NAME is always the machine.
@@ -79,7 +79,7 @@ def remove(name: str, typed: str | None, plan: bool) -> None:
 @click.command("set")
 @needs(COMMAND, "--capacity", "--zone")
 @click.argument("name", shell_complete=peers)
-@click.option("--capacity", metavar="SIZE", help="Its weight on the ring, as in 500GB.")
+@click.option("--capacity", metavar="SIZE", help="The size that sets its share of the data, as in 500GB.")
 @click.option("--zone", metavar="ZONE", help="Its failure domain.")
 @_plans
 def set_node(name: str, capacity: str | None, zone: str | None, plan: bool) -> None:
@@ -96,7 +96,7 @@ def set_node(name: str, capacity: str | None, zone: str | None, plan: bool) -> N
 @click.argument("replicas", type=click.IntRange(1, 16))
 @_plans
 def set_replicas(replicas: int, plan: bool) -> None:
-    """Change how many copies of everything are kept. An increase beyond the number of living active peers is refused.
+    """Change how many copies of each object are kept. You cannot raise it above the number of active peers that are up.
 
     Afterwards the number no longer rises by itself when disks are added.
     """

@@ -33,9 +33,9 @@ _WITHDRAW = (
 def rotate_key(plan: bool) -> int:
     """Replace the cluster key, while clients work.
 
-    First write the new key above the old one on every machine: in the file of --cluster-key-file, or without that option
-    in cluster.key of every disk. If the command is interrupted, leave both lines and run it again. It ends with exit code
-    7 if a peer was away, and 6 if there was no new key and nothing to finish.
+    First write the new key above the old one on every machine: in the file of --cluster-key-file, or without that
+    option in cluster.key of every disk. If the command is interrupted, leave both lines and run it again. The exit code
+    is 7 if a peer was down, and 6 if there was no new key and nothing to finish.
     """
     with connect() as client:
         planned = client.rotate_cluster_key(plan=True)

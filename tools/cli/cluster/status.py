@@ -45,7 +45,8 @@ _HEALTH = {"healthy": 0, "degraded": DEGRADED}
 @lists
 @connects
 def status(watch: bool, interval: float, plain: bool) -> None:
-    """Show the verdict, what may fail, what to do, and the machines with their disks and peers.
+    """Show whether the cluster is healthy, which failures it can survive, and what you should do. Also lists the
+    machines and their disks.
 
     With --watch and -o json or jsonl, each line is a JSON document: first the state, then each change.
     """
@@ -112,15 +113,16 @@ def _watch_screen(client: Client, interval_s: float) -> None:
 @excludes("--ready", "--alive")
 @needs("--alive", "--endpoint")
 @needs("--ready", "--endpoint")
-@click.option("--alive", is_flag=True, help="Only whether the peer at --endpoint answers.")
-@click.option("--ready", is_flag=True, help="Only whether the peer at --endpoint takes clients.")
+@click.option("--alive", is_flag=True, help="Check only that the peer at --endpoint answers.")
+@click.option("--ready", is_flag=True, help="Check only that the peer at --endpoint serves clients.")
 @lists
 @connects
 def health(alive: bool, ready: bool) -> int:
-    """Print the verdict. Exit code 0 if healthy, 10 if degraded, 11 if unavailable or not reachable.
+    """Check the cluster's health, for scripts. Exit code 0 if healthy, 10 if degraded, 11 if unavailable or not
+    reachable.
 
     With --alive or --ready the exit code is 0 or 11, for health checks of containers. If the peer answers --ready with
-    an error, the exit code is that of the error. Without keys, only the verdict is shown.
+    an error, the exit code is that of the error. Without credentials, the reasons are not shown.
     """
     with connect() as client:
         if alive or ready:

@@ -36,7 +36,7 @@ LOOK_S = 1.0
 )
 @common_options.connects
 def top(plain: bool, readonly: bool, theme: str, replay: Path | None) -> None:
-    """Show the cluster live: verdict, ring, peers, repair, log and objects.
+    """Show the cluster live: health, ring, peers, repair, log and objects.
 
     If the peer that it is connected to dies, it connects to another one, unless --endpoint is given. Keys: 1 to 7
     pages, : commands, ? help, q quit.

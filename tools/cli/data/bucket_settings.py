@@ -22,7 +22,7 @@ from tools.clikit.session import BucketName, client_of, connect, note, resolve
 
 @click.group()
 def bucket() -> None:
-    """Settings of buckets."""
+    """Show and change the settings of a bucket."""
 
 
 @bucket.command()
@@ -67,7 +67,7 @@ def lifecycle(name: str, source: str | None, remove: bool) -> None:
 @click.option(
     "--enable/--suspend",
     default=None,
-    help="Keep objects that are replaced or deleted from now on as old versions, or stop that.",
+    help="Start or stop keeping replaced and deleted objects as old versions.",
 )
 @lists
 @connects
@@ -141,7 +141,7 @@ def _lock_text(lock: Json | None) -> str:
 @click.option("--remove", is_flag=True, help="Remove the policy. ACLs and share links still apply.")
 @connects
 def policy(name: str, public: str | None, source: str | None, remove: bool) -> None:
-    """Show, set or remove a bucket's policy: what others may do in it through S3, and what nobody may.
+    """Show, set or remove a bucket's policy: what it allows to others through S3, and what it denies to everybody.
 
     --public and --set replace the whole policy.
 
@@ -389,7 +389,7 @@ def public_policy(name: str, prefix: str | None) -> Json:
 @bucket.command("set")
 @needs(COMMAND, "--title", "--tenant", *LIMITS, "--encrypt")
 @click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
-@click.option("--title", metavar="TEXT", help='The drive\'s name in the browser; "" for none.')
+@click.option("--title", metavar="TEXT", help='The name that the browser shows for the bucket; "" for none.')
 @click.option(
     "--tenant",
     metavar="NAME",

@@ -31,11 +31,11 @@ _A_BUCKET = Case("a bucket", lambda given: given["target"])
 @click.option(
     "--shards",
     type=click.IntRange(1, 1024),
-    help="Into how many shards its keys are divided; cannot be changed later.  [64]",
+    help="Divide the bucket's index into this many shards; cannot be changed later.  [64]",
 )
 @connects
 def mb(bucket: str, shards: int | None) -> None:
-    """Make a bucket. If your tenant has it already, that is no error, and nothing is changed."""
+    """Create a bucket. It is no error if you have that bucket already."""
     with connect() as client:
         new = client.create_bucket(bucket, shards=shards)
     note(f"bucket {bucket} made" if new else f"bucket {bucket} is yours already; nothing was changed")
@@ -56,7 +56,7 @@ def rb(bucket: str) -> None:
 @needs("--at", _A_BUCKET)
 @click.argument("target", metavar="[BUCKET[/PREFIX]]", required=False, shell_complete=objects)
 @click.option("-r", "--recursive", is_flag=True, help="List every key, not only one level of folders.")
-@click.option("--limit", type=click.IntRange(min=1), help="List at most so many.")
+@click.option("--limit", type=click.IntRange(min=1), help="List at most this many entries.")
 @click.option(
     "--after",
     metavar="KEY",

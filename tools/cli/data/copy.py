@@ -46,14 +46,14 @@ def _names(command: Callable[..., int]) -> Callable[..., int]:
         connects,
         lists,
         click.option(
-            "--jobs", type=click.IntRange(1, 256), default=16, show_default=True, help="Objects at a time."
+            "--jobs", type=click.IntRange(1, 256), default=16, show_default=True, help="Objects in parallel."
         ),
         click.option("--if-none-match", metavar="*", help="With `*`: only if the target does not exist."),
         click.option(
             "-r",
             "--recursive",
             is_flag=True,
-            help="Everything below KEY/; it keeps its names below the target.",
+            help="Include everything below the source folder.",
         ),
         click.argument("names", metavar="SOURCE... TARGET", nargs=-1, required=True, shell_complete=objects),
     ):
@@ -124,7 +124,7 @@ def cp(
 @click.option(
     "--rename",
     is_flag=True,
-    help="Keep the file's time, and leave no version behind, so that it needs no room.",
+    help="Keep the object's time, and leave no old version behind that would count towards quotas.",
 )
 @_names
 def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs: int, rename: bool) -> int:
@@ -137,8 +137,9 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
     Each object is copied first, then removed, so an interruption loses nothing. Run the command again to continue.
     Without --if-none-match, an object at the target is replaced. Old versions, ACLs and locks are not moved.
 
-    In a bucket with versions the source stays as an old version, and counts twice. With --rename it is removed, as in
-    the page; a locked object is refused then. Share links follow; those that cannot are named, and end.
+    In a bucket with versions the source stays as an old version, and counts twice. With --rename no old version stays,
+    and locked objects are refused. Share links then follow the object; the command lists those that cannot follow and
+    stop working.
     """
     if any(_local(names, recursive)):
         raise click.UsageError(

@@ -60,7 +60,7 @@ def du(target: str | None, depth: int) -> None:
     """Count objects and bytes: in each bucket, or below BUCKET/PREFIX for each folder and in total.
 
     Sizes are those of the objects. On the disks, each object takes that size once for each replica. Old versions are
-    counted separately. The total of a bucket comes at once, however large it is; for folders, every key is read.
+    counted separately. The total of a bucket is instant; sizes of folders take longer, because every key is read.
     """
     with terminable(), connect() as client, Steps("counted") as steps:
         client.on_trouble(steps.say)

@@ -52,15 +52,15 @@ class Fetch:
 @excludes("--version", "--recursive", "--at")
 @click.argument("source", metavar="BUCKET/KEY", shell_complete=objects)
 @click.argument("target", metavar="[PATH]", required=False)
-@click.option("-r", "--recursive", is_flag=True, help="Fetch everything below KEY/ into the folder PATH.")
-@click.option("--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Files at a time.")
+@click.option("-r", "--recursive", is_flag=True, help="Download everything below KEY/ into the folder PATH.")
+@click.option("--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Files in parallel.")
 @of_version("This version of a single object")
 @at_time
 @connects
 def get(
     source: str, target: str | None, recursive: bool, jobs: int, version: str | None, at: datetime | None
 ) -> int:
-    """Fetch an object into PATH. By default the file has the object's name; `-` is stdout.
+    """Download an object to PATH. By default the file has the object's name; `-` is stdout.
 
     The data is verified in a temporary file, which is then renamed to PATH. Objects that were uploaded in parts through
     S3 may not be verifiable, and are fetched anyway. The file gets the modification time that `put` stored, or else the

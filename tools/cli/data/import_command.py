@@ -67,14 +67,14 @@ BUCKET = Case("BUCKET", lambda given: given["source"] is not None)
 )
 @click.option("--dry-run", is_flag=True, help="Only show what would be copied, and what would not.")
 @click.option("--follow", is_flag=True, help="Keep copying changes until Ctrl-C.")
-@click.option("--jobs", type=click.IntRange(1, 64), default=8, show_default=True, help="Objects at a time.")
+@click.option("--jobs", type=click.IntRange(1, 64), default=8, show_default=True, help="Objects in parallel.")
 @connects
 def import_(
     source: str | None, into: str | None, url: str | None, keys: Path | None, from_ca: str | None, versions: bool | None,
     users: Path | None, tenant: str | None, dry_run: bool, follow: bool, jobs: int,
 ) -> int:  # fmt: skip
-    """Copy all buckets of MinIO, Garage, AWS or any other S3 store, or one BUCKET, which is named INTO here if that is
-    given. With a PREFIX, only the keys that begin with it are copied. Objects keep their whole keys.
+    """Copy buckets from MinIO, Garage, AWS or any other S3 store: all of them, or one BUCKET. INTO gives the bucket a
+    new name. With a PREFIX, only the keys that begin with it are copied; the keys do not change.
 
     \b
       atoll import --from http://minio:9000 --dry-run
@@ -90,8 +90,8 @@ def import_(
     meanwhile. Objects that clients have stored here are kept. Copying buckets needs an access key of this
     cluster; `atoll login` is not enough.
 
-    With --users, MinIO's clients keep their keys and their rights. What cannot be kept is listed, and never widens a
-    right. Users, keys, groups and policies that exist here are not changed.
+    With --users, MinIO's clients keep their keys and their rights. Rights that cannot be imported are listed; nobody
+    gets more rights than before. Users, keys, groups and policies that exist here are not changed.
     """
     named = _named(source, into)
     there_keys = keys_in(keys) if keys is not None else (None, None)

@@ -50,7 +50,7 @@ def cat(targets: tuple[str, ...], version: str | None) -> None:
 @lists
 @connects
 def stat(target: str, version: str | None) -> None:
-    """Describe an object, or a bucket."""
+    """Show the size, type, metadata and tags of an object, or the details of a bucket."""
     bucket, key = split_target(target)
     with connect() as client:
         if not key:
@@ -103,8 +103,10 @@ def _lines(info: ObjectInfo) -> list[tuple[str, str]]:
     "--versions", is_flag=True, help="With -r: old versions and delete markers, too. They cannot be restored."
 )
 @click.option("-f", "--force", is_flag=True, help="Do not fail if a key does not exist.")
-@click.option("--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Requests at a time.")
-@of_version("Remove this version for good")
+@click.option(
+    "--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Requests in parallel."
+)
+@of_version("Permanently remove this version")
 @confirms
 @connects
 def rm(

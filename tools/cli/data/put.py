@@ -71,14 +71,14 @@ class Manner:
     "-r",
     "--recursive",
     is_flag=True,
-    help="PATH is a folder: store its content below KEY/, without empty folders.",
+    help="Upload the content of the folder PATH, except empty folders.",
 )
 @click.option(
     "--links",
     type=click.Choice(LINKS),
     default="follow",
     show_default=True,
-    help="Symbolic links below PATH: store what they lead to, leave them out, or report them as not stored.",
+    help="With -r: upload the targets of symbolic links, skip the links, or report them as errors.",
 )
 @click.option(
     "--resume/--no-resume",
@@ -86,7 +86,7 @@ class Manner:
     show_default=True,
     help="Continue an interrupted upload of a large file.",
 )
-@click.option("--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Files at a time.")
+@click.option("--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Files in parallel.")
 @click.option("--content-type", metavar="TYPE", help="[default: guessed from the key]")
 @click.option("--meta", metavar="NAME=VALUE", multiple=True, help="User metadata.")
 @click.option(
@@ -113,11 +113,11 @@ def put(
     if_match: str | None,
     if_none_match: str | None,
 ) -> int:
-    """Store files; `-` is stdin. Files keep their names below KEY/ with -r, or if KEY ends in `/` or is left out.
-    Otherwise a single file is stored as KEY. By default, existing objects are replaced.
+    """Upload files; `-` is stdin. A single file is stored as KEY. With -r, or if KEY ends in `/` or is left out, files
+    keep their names below KEY/. Existing objects are replaced.
 
-    The stored data is compared with what was read. The metadata entry `mtime` stores when a file was modified, unless
-    --meta sets that entry or leaves no room for it. Exit code 7 if only a part could be stored.
+    Each upload is verified. A file's modification time is kept in the metadata entry `mtime`, unless --meta sets that
+    entry or leaves no room for it. Exit code 7 if only some files could be uploaded.
     """
     if len(names) < 2:
         raise click.UsageError("give at least one PATH and then BUCKET[/KEY]")

@@ -155,11 +155,11 @@ class Summary:
 @lists
 @connects
 def rewind(target: str, to: datetime, dry_run: bool) -> int:
-    """Make a bucket, a folder or an object what it was at an earlier time. The bucket must keep versions.
+    """Roll a bucket, a folder or an object back to an earlier time. The bucket must keep versions.
 
-    Shows what would come back, change and go, and asks. Only versions and delete markers are added, so a rewind can be
-    rewound. Renames are undone. What others write meanwhile is left alone, and the exit code is 7. After an
-    interruption, run it again with the same time.
+    The command shows what it would restore, change and delete, and asks first. It only adds versions and delete
+    markers, so you can undo it with another rewind. Renames are undone. What others write meanwhile is left alone, and
+    the exit code is 7. After an interruption, run it again with the same time.
 
     \b
       atoll rewind photos/2026 --to 'yesterday 18:00'

@@ -47,7 +47,7 @@ class ShareGroup(click.Group):
 
 @click.group(cls=ShareGroup)
 def share() -> None:
-    """Links through which people without an account can read an object, or everything below a prefix.
+    """Create links with which people without an account can download an object or a folder.
 
     \b
       atoll share photos/a.jpg                      # for 7 days; prints the link
@@ -79,12 +79,14 @@ def _names_an_object(given: Mapping[str, Any]) -> bool:
 @click.option(
     "--forever", is_flag=True, help="Until it is revoked, or the access key that creates it expires."
 )
-@click.option("--downloads", type=click.IntRange(1, 1_000_000), metavar="N", help="The most downloads.")
+@click.option(
+    "--downloads", type=click.IntRange(1, 1_000_000), metavar="N", help="Allow only this many downloads."
+)
 @click.option(
     "--ask-password", "ask", is_flag=True, help="Ask for a password, which will be needed to open the link."
 )
 @click.option("--password-file", metavar="FILE", help="File with that password; `-` reads stdin.")
-@of_version("This version, not what the object is later")
+@of_version("Share this version, even if the object changes")
 @lists
 @connects
 def create(
@@ -93,9 +95,9 @@ def create(
 ) -> None:  # fmt: skip
     """Create a link to an object, to a folder (KEY/), or to a whole bucket. `atoll share TARGET` does the same.
 
-    The link reads with your rights, so it ends with your account. If an access key creates it, it expires with that key
-    at the latest. A link to a folder also shows objects that are stored there later. A download that is interrupted and
-    continued from the same network within an hour counts once.
+    The link has your rights, so it stops working if your account is disabled or deleted. If an access key creates it,
+    it expires with that key at the latest. A link to a folder also shows objects that are stored there later. A
+    download that is interrupted and continued from the same network within an hour counts once.
     """
     bucket, key = split_target(target)
     secret = read_secret(password_file) if password_file is not None else None

@@ -97,9 +97,9 @@ def _matches(path: str, pattern: str) -> bool:
     type=click.Choice(LINKS),
     default="follow",
     show_default=True,
-    help="Symbolic links in the folder: use what they lead to, leave them out, or report them.",
+    help="Follow symbolic links, skip them, or report them as errors.",
 )
-@click.option("--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Files at a time.")
+@click.option("--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Files in parallel.")
 @lists
 @confirms
 @connects
@@ -113,18 +113,19 @@ def sync(
     links: str,
     jobs: int,
 ) -> int:
-    """Make TARGET like SOURCE. At least one of them is BUCKET[/PREFIX]; the other may also be a folder.
+    """Copy new and changed files from SOURCE to TARGET. One of them is BUCKET[/PREFIX]; the other is a local folder or
+    BUCKET[/PREFIX], too.
 
     \b
-      atoll sync ./photos backup/photos      # store what is new or changed
-      atoll sync backup/photos ./photos      # fetch it
-      atoll sync backup/photos archive       # copy it within the cluster
+      atoll sync ./photos backup/photos      # upload
+      atoll sync backup/photos ./photos      # download
+      atoll sync backup/photos archive       # copy within the cluster
       atoll sync --delete -n ./photos backup/photos
 
-    A file of TARGET that differs is replaced, even if it is newer. What only TARGET has is removed only with --delete,
-    and not after a failed transfer. Without --checksum, files of the same size and modification time are assumed to be
-    the same. Run an interrupted sync again to continue it. Empty local folders are not stored. Nothing is ever written
-    outside the folder: keys that cannot be files below it are listed, and the exit code is 7.
+    A file of TARGET that differs is replaced, even if it is newer. Files that SOURCE lacks are deleted only with
+    --delete, and only if no transfer failed. Without --checksum, files of the same size and modification time are
+    assumed to be the same. Run an interrupted sync again to continue it. Empty local folders are not stored. Nothing is
+    ever written outside the folder: keys that cannot be files below it are listed, and the exit code is 7.
     """
     manner = Manner(delete, dry_run, checksum, exclude)
     with terminable(), connect() as client:

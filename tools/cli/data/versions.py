@@ -30,7 +30,9 @@ TRIES = 5
 
 @click.command()
 @click.argument("target", metavar="BUCKET/KEY", shell_complete=objects)
-@click.option("-r", "--recursive", is_flag=True, help="Of everything below KEY/, or in the whole bucket.")
+@click.option(
+    "-r", "--recursive", is_flag=True, help="List the versions of everything below KEY/, or in the bucket."
+)
 @lists
 @connects
 def versions(target: str, recursive: bool) -> None:
@@ -78,7 +80,9 @@ def _of_object(client: Client, bucket: str, key: str) -> list[VersionInfo]:
 @click.option(
     "-r", "--recursive", is_flag=True, help="All deleted objects below KEY/, or in the whole bucket."
 )
-@click.option("--jobs", type=click.IntRange(1, 256), default=16, show_default=True, help="Objects at a time.")
+@click.option(
+    "--jobs", type=click.IntRange(1, 256), default=16, show_default=True, help="Objects in parallel."
+)
 @of_version("Restore this version")
 @confirms
 @lists

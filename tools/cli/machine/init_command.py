@@ -23,18 +23,18 @@ from tools.clikit.output import clean, write
     type=Folder(),
     multiple=True,
     metavar="DIR",
-    help="Another peer's directory. If it was used before, no cluster is founded.",
+    help="Another peer's directory. If it was used before, no cluster is created.",
 )
 @peer_options()
 def init(secrets: Path, others: tuple[Path, ...], **given: Any) -> None:
-    """Found a cluster in --data, unless it exists already, and end.
+    """Create a cluster in --data, unless it exists already, and exit. For containers.
 
     Run this in a job before the peers start. The cluster key and the root key are copied to --secrets. Each peer then
-    joins with --join and --cluster-key-file SECRETS/cluster.key. As no peer founds a cluster itself, a peer that loses
-    its disk cannot found a second one. The job may run any number of times.
+    joins with --join and --cluster-key-file SECRETS/cluster.key. Because no peer creates a cluster itself, a peer that
+    loses its disk cannot create a second one. The job may run any number of times.
 
     The directories of --secrets and --other must exist. The other options are those of `atoll peer`, but --join,
-    --replace and --cluster-key-file are ignored. If a cluster is founded, the options are stored for its first peer.
+    --replace and --cluster-key-file are ignored. If a cluster is created, the options are stored for its first peer.
     """
     given |= {
         "found": True,

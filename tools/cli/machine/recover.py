@@ -29,7 +29,8 @@ _DATA = click.Path(path_type=Path, file_okay=False, exists=True)
 
 @click.group()
 def recover() -> None:
-    """Read the disks of stopped peers, go on without a lost majority, or get back in."""
+    """Last resorts: export objects from the disks of stopped peers, restart after losing most peers, or replace a lost
+    root key."""
 
 
 recover.add_command(recover_root)
@@ -179,19 +180,18 @@ class _Written:
     metavar="PEER",
     multiple=True,
     required=True,
-    help="A peer that is lost for good, by name or id, or a machine; give this option once for each.",
+    help="A permanently lost peer, by name or id, or a machine; give this option once for each.",
 )
 @click.option(
     "--accept-data-loss", is_flag=True, help="Do it. Without this, only the consequences are shown."
 )
 @lists
 def recover_epoch(data: Path, lost: tuple[str, ...], accept_data_loss: bool) -> int:
-    """Go on without a majority: create a new generation of the ring without the lost peers.
+    """Restart the cluster after most peers are permanently lost, with a new ring that leaves them out.
 
-    Use this only if so many peers are lost for good that the others cannot decide anything; otherwise it is refused.
-    Run it once, on one survivor. Then start that peer and all other survivors; they merge their data before they
-    answer. Data that only lost peers had is gone. A lost peer that returns joins under a new id; before you start it,
-    save its objects with `atoll recover export`.
+    The command is refused if the surviving peers still have a majority. Run it once, on one survivor. Then start that
+    peer and all other survivors; they merge their data before they answer. Data that only lost peers had is gone. A
+    lost peer that returns joins under a new id; before you start it, save its objects with `atoll recover export`.
     """
     override = plan(data, lost)
     _show(override, accept_data_loss)

@@ -26,11 +26,11 @@ from tools.clikit.rules import excludes
 _HELP = {
     "name": "The peers are NAME-disk1 and so on.  [the zone]",
     "zone": "The name of this machine.  [its entry in --join, or the host name]",
-    "capacity": "The weight and limit of each disk, as in 500GB; directories on one disk split it.  [its file system]",
-    "replicas": "Copies of everything, once there are as many disks.  [3]",
-    "port": "S3 port; the API is one above, and the peers count up from the next.  [7400]",
-    "peer_port": "Only the first of the peers' ports.",
-    "advertise": "The address for others.  [from --join]",
+    "capacity": "The most to store on each disk, as in 500GB; also sets its share of the data.  [its file system]",
+    "replicas": "How many copies of each object to keep, once there are that many disks.  [3]",
+    "port": "The S3 port. The API uses PORT+1, the disks' peers PORT+2 and up.  [7400]",
+    "peer_port": "Set the first of the peers' ports separately.",
+    "advertise": "The address at which others reach this machine.  [from --join]",
     "host": "Listen on this address.  [from --join, or 127.0.0.1]",
     "cluster_key_file": "The cluster's key, the same on every machine; for --join.",
     "replace": "An empty disk replaces this dead peer (name or id).",
@@ -50,10 +50,12 @@ class _Disk(Folder):
 @click.command(cls=Sectioned)
 @excludes("--found", "--join")
 @click.argument("directories", nargs=-1, metavar="DIR...", type=_Disk())
-@click.option("--data", multiple=True, metavar="DIR", type=_Disk(), help="DIR; in a config file, the list.")
-@click.option("--join", multiple=True, metavar="HOST,...", help="The cluster's machines, or some of them.")
-@click.option("--rows", metavar="DIR", type=_Disk(), help="Keep the databases of new disks on this fast one.")
-@click.option("--trial", is_flag=True, help="Allow several copies on one disk.")
+@click.option("--data", multiple=True, metavar="DIR", type=_Disk(), help="The same as DIR; for config files.")
+@click.option(
+    "--join", multiple=True, metavar="HOST,...", help="Host names of the cluster's machines, or of some."
+)
+@click.option("--rows", metavar="DIR", type=_Disk(), help="Keep the metadata of new disks here, on an SSD.")
+@click.option("--trial", is_flag=True, help="For tests: allow several replicas on one disk.")
 @click.option(
     "--apply",
     metavar="FILE",
@@ -73,8 +75,9 @@ def serve(
     code: str | None,
     **options: Any,
 ) -> int:
-    """Run this machine in the foreground: one peer for each directory, behind one address. Empty directories found a
-    cluster or join one. SIGHUP looks at the disks again.
+    """Run the server in the foreground. Give one directory on each disk; each gets its own process, called a peer. If
+    all directories are empty, Atoll creates a new cluster, or joins that of --join. On SIGHUP it looks for new and
+    replaced disks.
 
     \b
     One disk:           atoll serve /srv/atoll
@@ -119,7 +122,7 @@ def serve(
 serve.params.insert(  # among the options for founding
     [one.name for one in serve.params].index("replicas") + 1,
     click.Option(
-        ["--code"], metavar="auto|K+M|off", help="The erasure code, as by `atoll ring set-code`.  [off]"
+        ["--code"], metavar="auto|K+M|off", help="The erasure code; see `atoll help ring set-code`.  [off]"
     ),
 )
 for _option in serve.params:

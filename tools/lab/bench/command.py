@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 @click.option(
     "--start",
     type=click.IntRange(1, 30),
-    help="Found a cluster of N peers and measure that.",
+    help="Start a cluster of N peers and measure that.",
     metavar="N",
 )
 @click.option(
@@ -110,7 +110,7 @@ def bench(
     keep: bool,
     scratch: Path,
 ) -> None:
-    """Measure a cluster: the profile's, or a temporary one that --start founds.
+    """Measure a cluster: the profile's, or a temporary one that --start creates.
 
     WORKLOADs: put-4k get-4k head put-inline put-above get-inline get-above put-128k get-128k put-64m get-64m
     get-64m-cold list put-one, or all. The puts and gets of 4k, 128k and 64m, head and list also exist for the S3 port,
