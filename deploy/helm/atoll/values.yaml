@@ -15,6 +15,8 @@ disks:
   count: 1
   size: 100Gi
   storageClass: ""
+  # A claim of yours in place of a new one, for a single pod with one disk; such a release cannot grow.
+  existingClaim: ""
 
 # A Secret with the entries cluster-key (64 hex digits), root-access-key and root-secret-key. It is mounted at /secrets.
 existingSecret: ""
@@ -31,10 +33,13 @@ tls:
 # Plain HTTP for clients. Pods encrypt what they send each other in any case.
 insecure: false
 
-# The tables of the file of `atoll apply`. A key's `secret` and a user's `password` can stand here, unless there is an
-# existingSecret; then name its entry, as in `secret-file: /secrets/loki`.
+# The tables of the file of `atoll apply`. The `secret` of a key or provider and a user's `password` can stand here, unless
+# there is an existingSecret; then name its entry, as in `secret-file: /secrets/loki`. A policy's `text` can be YAML.
 tenants: {}
+policies: {}
+groups: {}
 users: {}
+providers: {}
 buckets: {}
 keys: {}
 
@@ -71,7 +76,16 @@ resources:
   requests: {cpu: 100m, memory: 512Mi}
 nodeSelector: {}
 tolerations: []
+# Added to the rule of antiAffinity.
+affinity: {}
+topologySpreadConstraints: []
+priorityClassName: ""
+serviceAccountName: ""
+podLabels: {}
 podAnnotations: {}
+# For files that the tables or `env` name, such as a provider's ca-file or a master key.
+extraVolumes: []
+extraVolumeMounts: []
 # Entries can be removed with null, where the platform chooses the user.
 podSecurityContext:
   runAsUser: 10001

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import json
 import tomllib
 from pathlib import Path
 from typing import Any
@@ -12,6 +13,7 @@ import yaml
 
 from tests.support.documents import every_option, parse
 from tests.support.kubernetes import helm
+from tools.cli.apply.wishes import KINDS, read_wishes
 
 pytestmark = pytest.mark.outside
 
@@ -37,6 +39,10 @@ def rendered(home: Path, **values: Any) -> dict[str, Any]:
         ({"replicas": 3}, "replicas"),
         ({"disks": {"count": 0}}, "count"),
         ({"disks": {"size": "100GB"}}, "size"),
+        ({"disks": {"existingClaim": "mine"}}, "name your claims disk-1-a-atoll-0"),
+        ({"podLabels": {"app.kubernetes.io/name": "mine"}}, "the chart sets this label"),
+        ({"extraVolumes": [{"name": "tmp"}]}, "choose another name"),
+        (EXISTING | {"providers": {"p": {"secret": "x"}}}, "providers.p.secret: with existingSecret"),
         ({"insecure": False}, "exactly one of tls.auto"),
         ({"tls": {"auto": True}}, "exactly one of tls.auto"),
         ({"clusterKey": ""}, "makes no random keys"),
@@ -107,3 +113,56 @@ def test_the_service_monitor_selects_the_headless_service_and_has_a_key(tmp_path
     assert spec["selector"]["matchLabels"].items() <= service["metadata"]["labels"].items()
     assert (endpoint["port"], endpoint["interval"]) == (service["spec"]["ports"][0]["name"], "15s")
     assert endpoint["basicAuth"]["password"] == {"name": "mine", "key": "root-secret-key"}
+
+
+def test_apply_reads_every_table_and_a_change_of_each_restarts_the_pods(tmp_path: Path) -> None:
+    home = "arn:aws:s3:::homes/${aws:username}/*"
+    policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": home}]}
+    rules = [{"group": "staff", "tenant": "team", "policies": ["home"]}]
+    tables: dict[str, Any] = {
+        "tenants": {"team": {}},
+        "policies": {"home": {"tenant": "team", "text": policy}},
+        "groups": {"staff": {"tenant": "team", "policies": ["home"]}},
+        "users": {"ann": {"tenant": "team", "groups": ["staff"]}},
+        "providers": {"id": {"issuer": "https://id.example.org", "secret": "of the client", "rules": rules}},
+        "buckets": {"homes": {"tenant": "team"}},
+        "keys": {"ann-key": {"user": "ann", "secret": "of the key"}},
+    }
+    found = rendered(tmp_path, **tables)
+    for name, secret in found.pop("Secret")["data"].items():
+        (tmp_path / name).write_bytes(base64.b64decode(secret))
+    file = tmp_path / "apply.toml"
+    file.write_text(found["ConfigMap"]["data"]["apply.toml"].replace("/secrets", str(tmp_path)))
+    wishes = {one.kind: one for one in read_wishes(file).entries}
+    assert wishes.keys() == KINDS.keys() and json.loads(wishes["policies"].values["text"]) == policy
+    assert wishes["providers"].secret == "of the client" and "of the client" not in str(found)
+    for table in tables:
+        without = rendered(tmp_path, **tables | {table: {}})
+        assert without["StatefulSet"]["spec"]["template"] != found["StatefulSet"]["spec"]["template"]
+
+
+def test_settings_of_the_pod_join_those_of_the_chart(tmp_path: Path) -> None:
+    volume, mount = {"name": "ca", "configMap": {"name": "ca"}}, {"name": "ca", "mountPath": "/ca"}
+    plain = {
+        "priorityClassName": "high",
+        "serviceAccountName": "a",
+        "topologySpreadConstraints": [{"maxSkew": 1}],
+    }
+    required = "requiredDuringSchedulingIgnoredDuringExecution"
+    spec = rendered(
+        tmp_path,
+        **plain,
+        pods=1,
+        disks={"existingClaim": "mine"},
+        podLabels={"team": "web"},
+        affinity={"podAntiAffinity": {required: [{"topologyKey": "rack"}]}},
+        extraVolumes=[volume],
+        extraVolumeMounts=[mount],
+    )["StatefulSet"]["spec"]
+    labels, pod = spec["template"]["metadata"]["labels"], spec["template"]["spec"]
+    assert (spec["selector"]["matchLabels"] | {"team": "web"}).items() <= labels.items()
+    assert plain.items() <= pod.items() and "volumeClaimTemplates" not in spec
+    assert pod["volumes"][-2:] == [volume, {"name": "disk-1", "persistentVolumeClaim": {"claimName": "mine"}}]
+    assert mount in pod["containers"][0]["volumeMounts"]
+    apart = [rule["topologyKey"] for rule in pod["affinity"]["podAntiAffinity"][required]]
+    assert apart == ["rack", "kubernetes.io/hostname"]

@@ -44,6 +44,11 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 {{- end }}
 
+{{/* The tables of `atoll apply`, each with its field that holds a secret. */}}
+{{- define "atoll.tables" -}}
+{tenants: "", policies: "", groups: "", users: password, providers: secret, buckets: "", keys: secret}
+{{- end }}
+
 {{/* The entry of the Secret for (table, name). Names can have characters that entries cannot. */}}
 {{- define "atoll.entry" -}}
 {{ first . }}-{{ last . | sha256sum | trunc 16 }}
@@ -51,11 +56,11 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 
 {{/* The file for --apply. In the place of a secret it names the entry of the Secret. */}}
 {{- define "atoll.wishes" -}}
-{{- range $table := list "tenants" "users" "buckets" "keys" }}
-{{- range $name, $fields := get $.Values $table }}
+{{- range $table, $secret := include "atoll.tables" . | fromYaml }}
+{{- range $name, $fields := get $.Values $table | default dict }}
 [{{ $table }}.{{ toRawJson $name }}]
 {{- range $field, $value := $fields }}
-{{- if has (printf "%s.%s" $table $field) (list "users.password" "keys.secret") }}
+{{- if eq $field $secret }}
 {{ $field }}-file = "/secrets/{{ include "atoll.entry" (list $table $name) }}"
 {{- else }}
 {{ toRawJson $field }} = {{ include "atoll.toml" $value }}

@@ -13,6 +13,17 @@
   {{- if and (gt (int .pods) 1) (has (toString .env.ATOLL_REPLICAS) (list "1" "2")) }}
     {{- fail "env.ATOLL_REPLICAS: with fewer than 3 copies, the restart of any pod costs a majority" }}
   {{- end }}
+  {{- if and .disks.existingClaim (gt (mul .pods .disks.count) 1) }}
+    {{- fail (printf "disks.existingClaim is for one pod with one disk; for more, name your claims disk-1-%s-0 and so on, and the pods take them" $name) }}
+  {{- end }}
+  {{- range $label, $_ := include "atoll.labels" $ | fromYaml }}
+    {{- if hasKey ($.Values.podLabels | default dict) $label }}{{ fail (printf "podLabels.%s: the chart sets this label" $label) }}{{ end }}
+  {{- end }}
+  {{- range .extraVolumes }}
+    {{- if regexMatch "^(secrets|config|tmp|tls|disk-[0-9]+)$" .name }}
+      {{- fail (printf "extraVolumes: the chart has a volume %s; choose another name" .name) }}
+    {{- end }}
+  {{- end }}
   {{- if ne (len (compact (list .tls.auto .tls.secretName .insecure))) 1 }}
     {{- fail "give exactly one of tls.auto=true, tls.secretName=NAME and, for plain HTTP, insecure=true" }}
   {{- end }}
@@ -24,8 +35,8 @@
   {{- else if not (regexMatch "^[0-9a-fA-F]{64}(\n[0-9a-fA-F]{64})*$" (trim .clusterKey)) }}
     {{- fail "clusterKey needs 64 hex digits, as from: openssl rand -hex 32" }}
   {{- end }}
-  {{- range $table, $field := dict "users" "password" "keys" "secret" }}
-    {{- range $one, $fields := get $.Values $table }}
+  {{- range $table, $field := include "atoll.tables" $ | fromYaml }}
+    {{- range $one, $fields := get $.Values $table | default dict }}
       {{- if hasKey ($fields | default dict) $field }}
         {{- if $.Values.existingSecret }}
           {{- fail (printf "%s.%s.%s: with existingSecret, put it there, and give %s-file: /secrets/ENTRY" $table $one $field $field) }}

@@ -8,8 +8,8 @@ data:
   cluster-key: {{ .Values.clusterKey | b64enc | quote }}
   root-access-key: {{ .Values.rootAccessKey | b64enc | quote }}
   root-secret-key: {{ .Values.rootSecretKey | b64enc | quote }}
-  {{- range $table, $field := dict "users" "password" "keys" "secret" }}
-  {{- range $name, $fields := get $.Values $table }}
+  {{- range $table, $field := include "atoll.tables" . | fromYaml }}
+  {{- range $name, $fields := get $.Values $table | default dict }}
   {{- if hasKey ($fields | default dict) $field }}
   {{ include "atoll.entry" (list $table $name) }}: {{ get $fields $field | toString | b64enc | quote }}
   {{- end }}

@@ -26,9 +26,12 @@ spec:
   template:
     metadata:
       labels: {{- include "atoll.labels" . | nindent 8 }}
+        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
         # The file is applied at a start, so a change of it restarts the pods.
-        checksum/apply: {{ pick .Values "tenants" "users" "buckets" "keys" "clusterKey" | toJson | sha256sum | quote }}
+        {{- $applied := pick .Values "clusterKey" }}
+        {{- range $table, $_ := include "atoll.tables" . | fromYaml }}{{ $_ = set $applied $table (get $.Values $table) }}{{ end }}
+        checksum/apply: {{ $applied | toJson | sha256sum | quote }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       automountServiceAccountToken: false
@@ -38,13 +41,20 @@ spec:
       securityContext:
         {{- $always := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
         {{- mergeOverwrite $always (.Values.podSecurityContext | default dict) | toYaml | nindent 8 }}
+      {{- $affinity := deepCopy (.Values.affinity | default dict) }}
       {{- if .Values.antiAffinity }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- include "atoll.selector" . | nindent 18 }}
+      {{- $required := "requiredDuringSchedulingIgnoredDuringExecution" }}
+      {{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "atoll.selector" . | fromYaml)) }}
+      {{- $rules := append (dig "podAntiAffinity" $required list $affinity) $apart }}
+      {{- $affinity = mergeOverwrite $affinity (dict "podAntiAffinity" (dict $required $rules)) }}
+      {{- end }}
+      {{- with $affinity }}
+      affinity: {{ toJson . }}
+      {{- end }}
+      {{- range $field := list "topologySpreadConstraints" "priorityClassName" "serviceAccountName" }}
+      {{- with get $.Values $field }}
+      {{ $field }}: {{ toJson . }}
+      {{- end }}
       {{- end }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
       tolerations: {{ toJson .Values.tolerations }}
@@ -137,6 +147,7 @@ spec:
             {{- if .Values.tls.secretName }}
             - {name: tls, mountPath: /tls, readOnly: true}
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - {name: secrets, secret: {secretName: {{ include "atoll.secret" . | quote }}, defaultMode: 288}}  # 0440
         - {name: config, configMap: {name: {{ $name }}}}
@@ -144,6 +155,10 @@ spec:
         {{- with .Values.tls.secretName }}
         - {name: tls, secret: {secretName: {{ quote . }}, defaultMode: 288}}
         {{- end }}
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+  {{- if .Values.disks.existingClaim }}
+        - {name: disk-1, persistentVolumeClaim: {claimName: {{ quote .Values.disks.existingClaim }}}}
+  {{- else }}
   volumeClaimTemplates:
     {{- range $disks }}
     - metadata:
@@ -155,3 +170,4 @@ spec:
         {{- end }}
         resources: {requests: {storage: {{ quote $.Values.disks.size }}}}
     {{- end }}
+  {{- end }}
