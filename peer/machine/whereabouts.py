@@ -7,8 +7,6 @@ is sent to other machines. A wrong result cannot found a second cluster: `foundi
 
 from __future__ import annotations
 
-import contextlib
-import fcntl
 import ipaddress
 import logging
 import socket
@@ -21,13 +19,13 @@ from peer.errors import Invalid
 from peer.machine.settings import MachineConfig
 from peer.rpc.resolver import LOOKUPS_MOST, resolve_blocking
 from peer.runtime.settings import DEFAULT_PORT, is_wildcard
+from peer.status.interface import interfaces
 
 log = logging.getLogger("atoll.machine")
 
 FIRST_PEER_PORT = DEFAULT_PORT + 2
 NAME_MOST = 48
 """Leaves room for a disk's number in the name of a peer."""
-_SIOCGIFADDR = 0x8915
 
 Entry = tuple[str, int]
 Addresses = Mapping[str, Sequence[str]]
@@ -197,11 +195,4 @@ def _own_address(wildcard: str, addresses: Addresses) -> str:
 
 
 def _interfaces() -> list[str]:
-    """The first IPv4 address of each network interface."""
-    found = []
-    with contextlib.suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        for _, name in socket.if_nameindex():
-            with contextlib.suppress(OSError):
-                answer = fcntl.ioctl(probe, _SIOCGIFADDR, name.encode().ljust(40, b"\0"))
-                found.append(socket.inet_ntoa(answer[20:24]))
-    return found
+    return [one.ip for one in interfaces()]

@@ -81,10 +81,14 @@ def interfaces() -> Iterator[Interface]:
 
 
 def _names() -> list[str]:
-    """The names of all interfaces; [] if they cannot be read. Read from files, because the systemd unit forbids the
-    sockets that `socket.if_nameindex` uses."""
+    """The names of all interfaces, oldest first, so that bridges of containers follow the real ones."""
     try:
-        return sorted(path.name for path in SYSTEM.iterdir())
+        return [name for _, name in socket.if_nameindex()]
+    except OSError:  # the systemd unit forbids netlink sockets
+        pass
+    try:
+        files = SYSTEM.glob("*/ifindex")
+        return [name for _, name in sorted((int(one.read_bytes()), one.parent.name) for one in files)]
     except OSError:
         return []
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import fcntl
 import ipaddress
 import socket
 from collections.abc import Callable
@@ -14,6 +16,7 @@ from peer.errors import Invalid
 from peer.machine import whereabouts
 from peer.machine.settings import MachineConfig
 from peer.machine.whereabouts import Whereabouts, find
+from peer.status import interface
 
 NAS = {"nas-1": "10.0.0.1", "nas-2": "10.0.0.2", "nas-3": "10.0.0.3", "nas-2.lan": "10.0.0.2"}
 Find = Callable[..., Whereabouts]
@@ -124,3 +127,25 @@ def test_guessed_addresses_replace_only_what_cannot_be_meant() -> None:
     assert guess.over({"host": "0.0.0.0", "advertise": "10.0.0.7"}, {"host": "0.0.0.0"}) == both
     assert guess.over({"host": "0.0.0.0", "advertise": "peer1"}, {"host": "0.0.0.0"}) == {"host": "0.0.0.0"}
     assert guess._replace(listed=True).over({"host": "10.1.1.1", "advertise": "old"}, {}) == both
+
+
+def test_the_oldest_interface_is_advertised_without_netlink(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: under the systemd unit, a machine whose name resolves to loopback advertises neither that nor a bridge."""
+    addresses = {"lo": "127.0.0.1", "eth0": "10.0.0.2", "docker0": "172.17.0.1"}
+    for index, name in zip((1, 2, 10), addresses, strict=True):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "ifindex").write_text(f"{index}\n")
+
+    def forbidden() -> None:
+        raise OSError(errno.EAFNOSUPPORT, "RestrictAddressFamilies")
+
+    def address_of(_: object, __: int, name: bytes) -> bytes:
+        return bytes(20) + socket.inet_aton(addresses[name.rstrip(b"\0").decode()])
+
+    monkeypatch.setattr(interface, "SYSTEM", tmp_path)
+    monkeypatch.setattr(socket, "if_nameindex", forbidden)
+    monkeypatch.setattr(fcntl, "ioctl", address_of)
+    monkeypatch.setattr(whereabouts, "resolve_blocking", lambda *_: [(0, 0, 0, "", ("127.0.1.1", 0))])
+    assert find(MachineConfig(paths=(Path("/a"),), given={"host": "0.0.0.0"})).advertise == "10.0.0.2"
