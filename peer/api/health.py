@@ -8,7 +8,7 @@ from aiohttp import web
 from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
-from peer.api.context import Call
+from peer.api.context import ApiContext, Call
 from peer.api.declare import JSON, Answer, Reply, route
 from peer.base.shapes import about
 from peer.errors import NotFound
@@ -73,13 +73,18 @@ async def ready(call: Call) -> Reply[Ready]:
 
     Under `atoll serve`: whether the machine has finished its start, and one of its peers is ready.
     """
-    cluster, shared = call.context.cluster, call.context.shared
+    found = _readiness(call.context)
+    return Reply(found, 200 if found.ready else 503)
+
+
+def _readiness(context: ApiContext) -> Ready:
+    cluster, shared = context.cluster, context.shared
     reasons, full = cluster.ready()[1], cluster.disk_full
     if reasons and shared is not None and shared.sibling_is_ready():
         reasons, full = [], False
     waits = () if shared is None else shared.waits()
     reasons = [*waits, *reasons]
-    return Reply(Ready(not reasons, reasons, full, bool(waits)), 503 if reasons else 200)
+    return Ready(not reasons, reasons, full, bool(waits))
 
 
 @route(
@@ -100,6 +105,21 @@ async def cluster_health(
         safe = call.context.cluster.safe_without(maintenance)
         return Reply(Majority(verdict, safe=True)) if safe else Reply(NotSafe(verdict), 412)
     return Reply(Majority(verdict), 503 if verdict == "unavailable" else 200)
+
+
+async def minio_status(context: ApiContext, check: str, maintenance: bool) -> int:
+    """The status of /minio/health/CHECK on the S3 port. `cluster` includes `ready`, because scripts wait for it before
+    they use the buckets of `--apply`. `maintenance` asks whether this process, or its `atoll serve`, may stop."""
+    cluster = context.cluster
+    if check in ("ready", "cluster") and not _readiness(context).ready:
+        return 503
+    if check in ("live", "ready"):
+        return 200
+    await cluster.refresh()
+    if cluster.verdict()["verdict"] == "unavailable":
+        return 503
+    stopping = "self" if context.shared is None else cluster.find("self").zone
+    return 412 if maintenance and not cluster.safe_without(stopping) else 200
 
 
 @route(

@@ -15,6 +15,7 @@ from peer.accounts.signin.passwords import Argon2
 from peer.accounts.sweep import Sweep, rules
 from peer.alerts.service import Alerts
 from peer.api.context import OPERATIONS, ApiContext
+from peer.api.health import minio_status
 from peer.api.server import ApiServer
 from peer.backup.reaching import guarded_store
 from peer.backup.service import Backups
@@ -403,5 +404,6 @@ class Assembly:
             replica=self.replica,
             targets=targets,
             domain=config.domain,
+            health=partial(minio_status, context),
         )
         self.s3 = S3Server(s3)

@@ -27,6 +27,7 @@ encryption    whether a bucket is encrypted at rest
 acls          ACLs of buckets and objects, and who owns objects
 listing       the objects and versions of a bucket
 unset         settings that Atoll does not have, answered as S3 does when they are not set
+minio         MinIO's health checks, and the refusal of its other routes
 headers       which headers an operation accepts; those that describe an object; conditions
 answers       XML answers, and how listings write names and tokens
 retries       recognises requests that are sent again

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
@@ -26,6 +26,10 @@ REGION = "us-east-1"
 """The region of every bucket. Requests may be signed for any."""
 
 
+async def _always_well(check: str, maintenance: bool) -> int:
+    return 200
+
+
 @dataclass(slots=True, kw_only=True)
 class S3Context(context.Context):
     """The S3 port of one peer."""
@@ -33,6 +37,8 @@ class S3Context(context.Context):
     targets: Targets
     domain: str = ""
     """Requests to BUCKET.DOMAIN are for that bucket; "": only the path names buckets."""
+    health: Callable[[str, bool], Awaitable[int]] = _always_well
+    """The status for one of MinIO's health checks (`peer.api.health.minio_status`)."""
     verifying: int = 0
     """Requests to STS that wait for the check of a provider's token."""
 

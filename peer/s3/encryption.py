@@ -40,7 +40,7 @@ async def read(call: S3Call) -> Encrypted:
     asked.only("Rule")
     rules[0].only("ApplyServerSideEncryptionByDefault", "BucketKeyEnabled", "BlockedEncryptionTypes")
     usual.only("SSEAlgorithm", "KMSMasterKeyID")
-    _confirm(await _bucket(call), usual.need("SSEAlgorithm"))
+    _confirm(await _bucket(call), usual.need("SSEAlgorithm"), "SSEAlgorithm")
     if usual.get("KMSMasterKeyID"):
         raise S3Error("InvalidArgument", f"{ALGORITHM} takes no key of a KMS.", ArgumentName="KMSMasterKeyID")
     return Encrypted(True)
@@ -55,7 +55,7 @@ async def delete(call: S3Call) -> web.StreamResponse:
 async def confirm(call: S3Call) -> None:
     """Raise S3Error (NotImplemented) if a write asks for an encryption that the bucket does not have."""
     if (wanted := call.headers.get(HEADER)) is not None:
-        _confirm(await call.objects.buckets.find(call.bucket), wanted)
+        _confirm(await call.objects.buckets.find(call.bucket), wanted, HEADER)
 
 
 def header_for(source: Head | Bucket) -> dict[str, str]:
@@ -68,19 +68,17 @@ async def _bucket(call: S3Call) -> Bucket:
     return await call.objects.buckets.find(call.bucket, fresh=True)
 
 
-def _confirm(bucket: Bucket, wanted: str) -> None:
+def _confirm(bucket: Bucket, wanted: str, place: str) -> None:
     """Raise S3Error unless `wanted` is AES256 and the bucket is encrypted: 400 if S3 has no such algorithm, else 501."""
     if wanted != ALGORITHM and not wanted.startswith(OF_AWS):
-        raise S3Error(
-            "InvalidArgument", "The encryption method specified is not supported", ArgumentName=HEADER
-        )
+        message = f"The encryption method specified is not supported: {place} can be {ALGORITHM}."
+        raise S3Error("InvalidArgument", message, ArgumentName=HEADER)
     if wanted != ALGORITHM:
-        raise S3Error(
-            "NotImplemented", f"The only encryption is {ALGORITHM}.", Header=HEADER, Value=wanted[:80]
-        )
+        message = f"Atoll has no KMS: {place} can only be {ALGORITHM}."
+        raise S3Error("NotImplemented", message, Header=HEADER, Value=wanted[:80])
     if not bucket.key_number:
         raise S3Error(
             "NotImplemented",
-            "The bucket is not encrypted; `atoll bucket set BUCKET --encrypt` does that.",
+            f"The bucket is not encrypted, as {place} asks; run `atoll bucket set {bucket.name} --encrypt`.",
             BucketName=bucket.name,
         )

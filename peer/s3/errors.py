@@ -181,6 +181,7 @@ class S3Error(AtollError):
 
 def bad_argument(name: str, value: str, message: str | None = None) -> S3Error:
     """The error (InvalidArgument) for the value of a header or parameter. Callers shorten a value that may be long."""
+    message = message or f"The value of {name} is not valid."
     return S3Error("InvalidArgument", message, ArgumentName=name, ArgumentValue=value)
 
 

@@ -82,10 +82,13 @@ def check_headers(
         if value in HARMLESS.get(lower, ()) or (reads and not lower.startswith(OF_READS)):
             continue
         if lower == "x-amz-storage-class" and value not in OTHER_CLASSES:
-            raise S3Error("InvalidStorageClass", StorageClassRequested=value[:80])
+            message = f"The storage class you specified in {lower} is not valid; Atoll has only STANDARD."
+            raise S3Error("InvalidStorageClass", message, StorageClassRequested=value[:80])
         if lower in known:
             raise S3Error("InvalidArgument", f"This operation does not accept {lower}.", ArgumentName=lower)
-        raise S3Error("NotImplemented", Header=lower, Value=value[:80])
+        but = f", except as {' or '.join(HARMLESS[lower])}" if lower in HARMLESS else ""
+        message = f"Atoll does not implement the header {lower[:80]}{but}."
+        raise S3Error("NotImplemented", message, Header=lower, Value=value[:80])
 
 
 # --- ETags and conditions

@@ -21,9 +21,8 @@ from peer.objects.multipart.completion import RequestedPart, UploadSeal
 from peer.objects.multipart.parts import PARTS_MOST, Part, UploadRecord
 from peer.objects.multipart.uploads import UnfinishedUpload
 from peer.objects.upload import Sealed
-from peer.objects.versions.locks import UNLOCKED
-from peer.s3 import encryption
-from peer.s3.acls import canned
+from peer.objects.versions.locks import UNLOCKED, Lock
+from peer.s3 import acls, encryption, locks, tagging
 from peer.s3.answers import NO_CONTENT, NameEncoder, object_url, owner, time_of, xml_answer
 from peer.s3.checksums import (
     ALGORITHMS,
@@ -39,6 +38,7 @@ from peer.s3.context import S3Call
 from peer.s3.copies import find_source, source_of, source_version, sums_of_span
 from peer.s3.errors import S3Error, bad_argument
 from peer.s3.headers import (
+    HARMLESS,
     described,
     part_sums,
     sum_elements,
@@ -49,9 +49,7 @@ from peer.s3.headers import (
 )
 from peer.s3.lifecycle import abortion, expiration
 from peer.s3.listing import MOST, limit_of, prefixes
-from peer.s3.locks import lock_in
 from peer.s3.objects import body_of, need_locks
-from peer.s3.tagging import tags_of
 from peer.s3.versions import new_version
 from peer.s3.xml import Node, Xml, element
 
@@ -98,17 +96,17 @@ class Checksum(NamedTuple):
 async def begin(call: S3Call) -> web.StreamResponse:
     """CreateMultipartUpload."""
     content_type, metadata = described(call.headers)
-    checksum, acl = Checksum.asked(call), canned(call)
+    checksum, acl = Checksum.asked(call), acls.canned(call)
     more = {} if checksum is None else {CHECKSUM: [checksum.algorithm.name, checksum.kind]}
     await encryption.confirm(call)
-    if (lock := lock_in(call)) != UNLOCKED:
+    if (lock := locks.lock_in(call)) != UNLOCKED:
         await need_locks(call)
     upload = await call.objects.multipart.begin(
         call.bucket,
         call.key,
         content_type=content_type,
         metadata=metadata,
-        tags=tags_of(call.headers),
+        tags=tagging.tags_of(call.headers),
         more=lock.into(more | call.permit.begun_by() | ({ACL: acl} if acl else {})),
     )
     answer = xml_answer(
@@ -130,8 +128,29 @@ async def _encrypted(call: S3Call) -> dict[str, str]:
 
 
 async def _upload_of(call: S3Call) -> UploadRecord:
-    """Read the record of the request's upload. Raises NotFound (NoSuchUpload)."""
-    return await call.objects.multipart.find(call.bucket, call.key, call.query["uploadId"])
+    """Read the record of the request's upload, and check the headers against it. Raises NotFound (NoSuchUpload)."""
+    upload = await call.objects.multipart.find(call.bucket, call.key, call.query["uploadId"])
+    await encryption.confirm(call)
+    _check_repeated(call, upload)
+    return upload
+
+
+def _check_repeated(call: S3Call, upload: UploadRecord) -> None:
+    """Raise S3Error if a header asks for other tags, another ACL or another lock than the upload began with. MinIO's
+    clients repeat these headers in later requests."""
+    headers, lock, asked = call.headers, Lock.of(upload.more), locks.lock_in(call)
+    same = {
+        tagging.HEADER: tagging.tags_of(headers) == upload.tags,
+        acls.HEADER: headers.get(acls.HEADER) in HARMLESS[acls.HEADER]
+        or acls.canned(call) == (upload.more or {}).get(ACL),
+        locks.MODE: asked.mode == lock.mode,
+        locks.UNTIL: asked.until_us == lock.until_us,
+        locks.HOLD: asked.held == lock.held,
+    }
+    for name, is_same in same.items():
+        if name in headers and not is_same:
+            message = f"{name} differs from what the upload began with; give it to CreateMultipartUpload."
+            raise S3Error("InvalidArgument", message, ArgumentName=name)
 
 
 # --- parts
@@ -325,6 +344,7 @@ async def complete(call: S3Call) -> web.StreamResponse:
     wanted = [_wanted(part) for part in asked.all("Part")]
     if not wanted:
         raise S3Error("MalformedXML")
+    await encryption.confirm(call)
     head = await call.objects.multipart.complete(
         call.bucket,
         call.key,
@@ -369,6 +389,7 @@ def _seal(call: S3Call) -> UploadSeal:
     def seal(upload: UploadRecord, parts: Sequence[Part]) -> Sealed:
         """Compute the object's checksum (`_sums_of_object`). Raises S3Error if the request's headers give another size,
         another checksum, or a checksum of another algorithm or type."""
+        _check_repeated(call, upload)
         total = sum(part.size for part in parts)
         if size not in (-1, total):
             raise S3Error(

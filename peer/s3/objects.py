@@ -39,6 +39,7 @@ from peer.s3.versions import DELETE_MARKER, VERSION_ID, new_version, version_of
 
 LARGEST_PUT = 5 << 30
 """The most bytes that one request may store. Larger objects are uploaded in parts."""
+UNPACK = "x-amz-meta-snowball-auto-extract"
 OVERRIDES = {
     "response-content-type": "Content-Type",
     "response-content-language": "Content-Language",
@@ -59,6 +60,9 @@ SHOWN_BY = {
 
 async def put(call: S3Call) -> web.StreamResponse:
     """PutObject."""
+    if call.headers.get(UNPACK) == "true":
+        message = f"Atoll does not unpack archives, as {UNPACK} asks of MinIO. Upload the files one by one."
+        raise S3Error("NotImplemented", message, Header=UNPACK)
     return await store(call, body_of(call))
 
 

@@ -90,7 +90,7 @@ VERSIONS_PAGE = f"{PAGE} key-marker version-id-marker"
 READ = " ".join(("versionId", "partNumber", encryption.HEADER, *objects.OVERRIDES))
 WRITE = f"{tagging.HEADER} {acls.HEADER} {encryption.HEADER} {locks.HEADERS}"
 COPY = " ".join((*copies.HEADERS, "x-amz-metadata-directive", "x-amz-tagging-directive", WRITE))
-COPY_PART = " ".join((*copies.HEADERS, multipart.RANGE))
+COPY_PART = " ".join((*copies.HEADERS, multipart.RANGE, WRITE))
 ATTRIBUTES = f"versionId {attributes.ASKED} {attributes.LIMIT} {attributes.MARKER}"
 UPLOADS_PAGE = "prefix delimiter max-uploads encoding-type key-marker upload-id-marker"
 
@@ -135,7 +135,7 @@ OBJECT = _table(
     _on("GET", "", "GetObject", "get_object", objects.get, READ),
     _on("HEAD", "", "GetObject", "head_object", objects.get, READ),
     _on("POST", "uploads", "PutObject", "multipart", multipart.begin, WRITE),
-    _on("PUT", "partNumber uploadId", "PutObject", "put_part", multipart.put_part),
+    _on("PUT", "partNumber uploadId", "PutObject", "put_part", multipart.put_part, WRITE),
     _on(
         "PUT",
         "partNumber uploadId x-amz-copy-source",
@@ -152,7 +152,7 @@ OBJECT = _table(
         multipart.list_parts,
         "max-parts part-number-marker",
     ),
-    _on("POST", "uploadId", "PutObject", "multipart", multipart.complete, multipart.SIZE),
+    _on("POST", "uploadId", "PutObject", "multipart", multipart.complete, f"{multipart.SIZE} {WRITE}"),
     _on("DELETE", "uploadId", "AbortMultipartUpload", "multipart", multipart.abort),
     _on("GET", "attributes", "GetObjectAttributes", "head_object", attributes.get, ATTRIBUTES),
     _on("DELETE", "", "DeleteObject", "delete_object", objects.delete, "versionId"),
@@ -211,6 +211,7 @@ KINDS = {
     "list_buckets": "views",
     "bucket": "bucket",
     "settings": "bucket",
+    "health": "",
     OTHER: "",
 }
 """Name under which requests are counted -> the kind under which `atoll status` and the events add them up."""

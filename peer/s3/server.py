@@ -14,7 +14,7 @@ from peer.http.context import Call
 from peer.http.server import Server
 from peer.http.urls import decode_name, decode_segment
 from peer.objects.buckets import BucketChanged
-from peer.s3 import cors, sts
+from peer.s3 import cors, minio, sts
 from peer.s3.access import enter
 from peer.s3.context import S3Call, S3Context
 from peer.s3.errors import REQUEST_ID, S3Error, error_response
@@ -67,6 +67,8 @@ class S3Server(Server[S3Context]):
         if query:
             call.query = query_of(call.method, query)
         call.key = decode_segment(key)
+        if call.bucket == minio.BUCKET and not host_bucket and (own := await minio.answer(call)) is not None:
+            return own
         operation = operation_of(call)
         call.operation = operation.counted
         try:

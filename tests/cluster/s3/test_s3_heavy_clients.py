@@ -514,3 +514,19 @@ def test_the_aws_cli_copies_a_5_gib_file_to_a_bucket_and_back(large_path: Path, 
         second.run("s3", "cp", "--only-show-errors", "s3://large/file", large_path / "back")
     with (large_path / "back").open("rb") as file:
         assert hashlib.file_digest(file, "sha256").digest() == sent.digest()
+
+
+def test_mc_checks_health_and_uploads_encrypted_parts(tmp_path: Path) -> None:
+    """Goal: `mc ready` and `ping` work, as do uploads whose completion repeats the header of the encryption."""
+    key, large = tmp_path / "master", tmp_path / "large"
+    key.write_text(os.urandom(32).hex())
+    large.write_bytes(os.urandom(40 << 20))
+    encrypting = {"ATOLL_ENCRYPTION_KEY_FILE": str(key)}
+    with ClusterWorld(tmp_path / "peers", 1, replicas=1, environment=encrypting) as alone:
+        client, s3 = mc(alone, tmp_path), boto(alone)
+        assert records(client, "ready", "atoll")[0]["healthy"]
+        records(client, "ping", "--count", "1", "atoll")
+        s3.create_bucket(Bucket="box")
+        records(client, "cp", "--enc-s3", "atoll/box", large, "atoll/box/large")
+        client.run("pipe", "--enc-s3", "atoll/box", "atoll/box/piped")
+        assert stored(s3, "box") == {"large": large.read_bytes(), "piped": b""}

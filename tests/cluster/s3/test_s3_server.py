@@ -10,6 +10,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+import urllib3
 
 from peer.http.accounting import Requests
 from peer.http.limits import HttpLimits
@@ -18,6 +19,7 @@ from peer.s3.routes import KINDS
 from peer.s3.server import S3Server
 from tests.support.cluster_world import ClusterWorld
 from tests.support.s3_world import boto
+from tests.support.waiting import wait_until
 
 
 def test_an_idle_connection_is_closed() -> None:
@@ -104,3 +106,20 @@ def test_boto3_can_name_the_bucket_in_the_host_or_the_path(
             assert answer.read() == b"bytes"
         for other in (boto(world, url=url, s3={"addressing_style": "path"}), boto(world)):
             assert other.get_object(Bucket="box", Key="a/ü key")["Body"].read() == b"bytes"
+
+
+@pytest.mark.slow
+def test_minios_health_checks_follow_the_cluster(tmp_path: Path) -> None:
+    """Goal: `live` holds without a majority, the others do not, and `maintenance` warns before a stop costs it."""
+
+    def statuses() -> list[int]:
+        checks = "live", "ready", "cluster", "cluster/read", "cluster?maintenance=true"
+        url = f"{world.place(0).s3_url}/minio/health"
+        return [urllib3.request("GET", f"{url}/{one}", retries=False, timeout=30).status for one in checks]
+
+    with ClusterWorld(tmp_path, 3) as world:
+        wait_until(lambda: statuses() == [200] * 5, "all checks pass")
+        world.kill(1)
+        wait_until(lambda: statuses() == [200, 200, 200, 200, 412], "this peer is needed")
+        world.kill(2)
+        wait_until(lambda: statuses() == [200, 503, 503, 503, 503], "the majority is lost")

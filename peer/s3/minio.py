@@ -1,0 +1,68 @@
+"""MinIO's own routes below /minio/: its health checks are answered, and its other APIs are refused by name.
+
+These paths are also keys of a bucket named `minio`, which S3 clients still reach.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from aiohttp import hdrs, web
+
+from peer.access.actions import Action
+from peer.errors import AtollError, NotFound
+from peer.s3.context import S3Call
+from peer.s3.errors import S3Error
+
+BUCKET: Final = "minio"
+CHECKS: Final = (b"health/live", b"health/ready", b"health/cluster", b"health/cluster/read")
+APIS: Final = (b"admin/v", b"kms/v1/", b"v2/metrics/", b"metrics/v3", b"prometheus/metrics")
+INSTEAD: Final = {
+    b"metrics": "/metrics at the API port",
+    b"kms/": "`atoll encryption`",
+    b"idp": "`atoll provider`",
+    b"service-account": "`atoll key`",
+    b"access-key": "`atoll key`",
+    b"polic": "`atoll policy`",
+    b"group": "`atoll group`",
+    b"user": "`atoll user`",
+    b"quota": "`atoll bucket set`",
+    b"/info": "`atoll status`",
+}
+"""A word in the path -> what does that job in Atoll. The first match counts."""
+LOOK_S: Final = 0.5
+"""A health check has to be answered without a majority, too, and Kubernetes waits one second for it."""
+
+
+async def answer(call: S3Call) -> web.Response | None:
+    """Answer a request for a path below /minio/; None if it is an ordinary S3 request."""
+    unsigned_read = call.signed.access_key is None and call.method in ("GET", "HEAD")
+    if call.key in CHECKS and unsigned_read and not await _is_public_object(call):
+        call.operation = "health"
+        check, maintenance = call.key.decode().removeprefix("health/"), call.request.query.get("maintenance")
+        return web.Response(status=await call.context.health(check, maintenance == "true"))
+    if call.key.startswith(APIS) and await _means_the_api(call):
+        instead = next((way for word, way in INSTEAD.items() if word in call.key), "`atoll --help`")
+        raise S3Error("NotImplemented", f"This is MinIO's own API, which Atoll does not have. See {instead}.")
+    return None
+
+
+async def _is_public_object(call: S3Call) -> bool:
+    """A private object counts as missing, so that the answer does not reveal it."""
+    try:
+        async with asyncio.timeout(LOOK_S):
+            permit = await call.need(Action.GetObject, BUCKET, call.key)
+            await permit.objects.find(BUCKET, call.key, inline=False)
+    except (AtollError, TimeoutError):
+        return False
+    return True
+
+
+async def _means_the_api(call: S3Call) -> bool:
+    """`mc admin` is told by its agent, because a bucket `minio` would store its requests as objects."""
+    try:
+        await call.context.gate.look(BUCKET, fresh=False)
+    except NotFound:
+        return True
+    return "madmin-go" in call.request.headers.get(hdrs.USER_AGENT, "")
