@@ -122,7 +122,7 @@ def is_use(node: ast.AST) -> bool:
 def test_every_use_of_a_key_says_what_becomes_of_it() -> None:
     found = Counter(name for name, tree in trees() for node in ast.walk(tree) if is_use(node))
     assert dict(found) == {name: count for name, (count, _) in USES.items()}, (
-        "say in USES, and in docs/security.md, what becomes of it when the cluster key is replaced"
+        "say in USES, and in docs/internals/security.md, what becomes of it when the cluster key is replaced"
     )
 
 

@@ -13,7 +13,7 @@ CRYPT-1  **A keystream is never used for two different texts.** It depends on th
     texts of a bucket have the same salt only if 128 bits of a keyed hash collide: with 2^40 chunks, 4 EiB of them, the
     chance is below 2^-48. A random nonce would be no safer, and equal chunks would be stored twice. Buckets share no keys.
 CRYPT-2  Equal texts of one bucket have equal ciphertexts, so they are stored as one chunk. A person who reads the disks
-    learns which texts are equal and how long they are, but nothing else of them (docs/security.md).
+    learns which texts are equal and how long they are, but nothing else of them (docs/internals/security.md).
 CRYPT-3  The salt authenticates the text: `open` computes it again, and refuses text that does not match. So if a person with
     access to a disk changes the bytes, their name and the head, the result is still not accepted as the object.
 """

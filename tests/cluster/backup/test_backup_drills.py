@@ -169,7 +169,7 @@ def delete_all(world: ClusterWorld) -> None:
 
 def fetch_by_the_manual(target: Target) -> bytes:
     """Run the manual's lines for one file, with rclone and age."""
-    section = (ROOT / "docs/backup.md").read_text().partition("## One file without Atoll")[2]
+    section = (ROOT / "docs/backup.md").read_text().partition("### Without Atoll")[2]
     lines = section.partition("```sh\n")[2].partition("```")[0]
     keys = json.loads((target.home / "target.json").read_text())
     remote = {
