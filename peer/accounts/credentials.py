@@ -17,6 +17,7 @@ from peer.accounts.machine import MACHINE
 from peer.accounts.passes import PREFIX, VIEWS, Passes
 from peer.accounts.policies import Policies, Sources, are_current
 from peer.accounts.principal import ROOT, Layer, Principal
+from peer.accounts.providers import Providers
 from peer.accounts.records import (
     ACTIVE,
     OPERATOR,
@@ -53,7 +54,7 @@ class Holder(NamedTuple):
     principal: Principal
     secret: str
     until_us: int = 0
-    """When the key or one of its makers expires; 0: never."""
+    """When the key or one of its makers expires, or its user's sign-in lapses; 0: never."""
 
 
 class _KeptHolder(NamedTuple):
@@ -78,6 +79,7 @@ class Credentials:
         sessions: Sessions,
         passes: Passes,
         policies: Policies,
+        providers: Providers,
     ) -> None:
         self._replica = replica
         self._tenants = tenants
@@ -86,6 +88,7 @@ class Credentials:
         self._sessions = sessions
         self._passes = passes
         self._policies = policies
+        self._providers = providers
         self._epoch: Epoch | None = None
         self._root = b""
         self._holders: OrderedDict[str, _KeptHolder] = OrderedDict()
@@ -181,12 +184,13 @@ class Credentials:
         if user is None or tenant is None or self._is_over(key.until_us):
             return None
         sources: Sources = []
-        if (makers := await self._makers(key, sources)) is None:
+        lapses_us = await self._providers.lapses_us(user, sources)
+        if self._is_over(lapses_us) or (makers := await self._makers(key, sources)) is None:
             return None
         keys = [*makers, key]
         limits = await self._policies.limits(user, keys, sources)
         handed_on = (self._keys.as_maker(key), *key.narrowing.makers) if has_policies(key) else ()
-        until_us = min((one.until_us for one in keys if one.until_us), default=0)
+        until_us = min(filter(None, [lapses_us, *(one.until_us for one in keys)]), default=0)
         holder = Holder(
             _principal(user, tenant, limits, keys, handed_on), self._keys.secret_of(key), until_us
         )
@@ -285,12 +289,18 @@ class Credentials:
         )
 
     async def _user(self, id: bytes) -> tuple[User | None, Tenant | None]:
-        """Return a user and its tenant; (None, None) if one of them is gone or not ACTIVE."""
+        """Return a user and its tenant; (None, None) if one of them is gone or not ACTIVE, or the sign-in has lapsed."""
         user = await self._users.fresh.get(id)
-        if user is None or user.state != ACTIVE:
+        if user is not None and await self._has_lapsed(user):
+            self._users.fresh.forget(id)  # the person may just have signed in at another peer
+            user = await self._users.fresh.get(id)
+        if user is None or user.state != ACTIVE or await self._has_lapsed(user):
             return None, None
         tenant = await self._tenants.fresh.get(user.tenant)
         return (None, None) if tenant is None or tenant.state != ACTIVE else (user, tenant)
+
+    async def _has_lapsed(self, user: User) -> bool:
+        return user.sso and self._is_over(await self._providers.lapses_us(user, []))
 
 
 def _principal(
@@ -352,7 +362,8 @@ def _wrong(access_key: str = "") -> Denied:
     elif key_in(access_key) is not None:
         why = (
             f"access key {access_key} is not valid: it was revoked, has expired, its user is disabled, the key that"
-            " made it has ended, it is of another cluster, or the secret is wrong; use another key"
+            " made it has ended, it is of another cluster, or the secret is wrong; use another key, or with single"
+            " sign-on sign in again"
         )
     elif access_key == ROOT_OFF:
         why = "the root key is switched off; sign in, or run `atoll recover root --data DIR` on a peer's machine"

@@ -1,6 +1,8 @@
 """Providers of OpenID Connect as they are stored, and their rules for who gets which rights. `peer.oidc` talks to them.
 
 PROVIDER-1  Whom no rule matches gets nothing. A rule names its tenant by id, so a later tenant of the same name gets nobody.
+PROVIDER-2  A person who has not signed in for the provider's `lapse_s` counts as disabled until the next sign-in. The
+    people of a provider that is gone keep its last `lapse_s` in their own records, so that its removal revives no key.
 """
 
 from __future__ import annotations
@@ -12,9 +14,11 @@ from fnmatch import fnmatchcase
 from typing import Any, Final, NamedTuple
 
 from peer.accounts.fresh import Fresh
-from peer.accounts.records import OPERATOR, ROLES, USER, Reference
+from peer.accounts.records import OPERATOR, ROLES, SSO, USER, Reference, User
 from peer.accounts.sealing import Sealer
+from peer.accounts.signin.throttles import signed_in_us
 from peer.accounts.tables import IDENTITY_LEVEL, Table
+from peer.base.times import SECOND_US
 from peer.errors import Conflict, NotFound
 from peer.objects.levels import need
 from peer.replication.replica import Replica
@@ -23,6 +27,10 @@ SPACE: Final = 23
 SUBJECTS_SPACE: Final = 24
 MOST: Final = 32
 WHOLE_TENANT: Final = "readwrite"
+LAPSE: Final = "lapse_s"
+"""The optional field of a provider, and of a user whose provider is gone (PROVIDER-2)."""
+LAPSE_LEVEL: Final = 8
+"""Earlier peers would let lapsed keys in."""
 _ALL: Final = b"providers"
 
 
@@ -100,6 +108,15 @@ class Provider(NamedTuple):
         rules = (Rule(*fields) for fields in self.table)
         return tuple(rule._replace(policies=tuple(rule.policies)) for rule in rules)
 
+    @property
+    def lapse_s(self) -> int:
+        """For how long a sign-in keeps a person's sessions, keys and links working; 0: for ever."""
+        return int((self.more or {}).get(LAPSE, 0))
+
+    def signs_in(self, user: User) -> bool:
+        """Whether the user signs in through this provider."""
+        return bool(self.label) and user.sso and (user.more or {})[SSO][0] == self.issuer
+
     def marked(self) -> Provider:
         judged = [self.issuer, self.audiences, self.groups_claim, self.rules, self.created_us]
         return self._replace(
@@ -165,6 +182,16 @@ class Providers:
         found = (await self.fresh.get(_ALL) or {}).get(name)
         return found or next((one for one in await self.all() if one.name == name), None)
 
+    async def lapses_us(self, user: User, sources: list[tuple[Fresh[Any], bytes, Any]]) -> int:
+        """When a user's last sign-in lapses (PROVIDER-2); 0: never. Adds the records that it used to `sources`."""
+        if not user.sso:
+            return 0
+        found = await self.fresh.get(_ALL) or {}
+        sources.append((self.fresh, _ALL, found))
+        kept_s = int((user.more or {}).get(LAPSE, 0))
+        lapse_s = next((one.lapse_s for one in found.values() if one.signs_in(user)), kept_s)
+        return signed_in_us(user) + lapse_s * SECOND_US if lapse_s else 0
+
     def seal(self, name: str, secret: str) -> bytes:
         return self._sealer.seal(secret.encode(), sealed_about(name)) if secret else b""
 
@@ -174,7 +201,7 @@ class Providers:
 
     async def put(self, provider: Provider) -> None:
         """Store a provider that was checked. Raises Conflict if there are MOST others."""
-        need(self._replica.epoch, IDENTITY_LEVEL)
+        need(self._replica.epoch, LAPSE_LEVEL if provider.lapse_s else IDENTITY_LEVEL)
         if sum(one.name != provider.name for one in await self.all()) >= MOST:
             raise Conflict(
                 f"there are {MOST} providers; delete one first", code="TooManyProviders", status=409

@@ -58,7 +58,7 @@ async def check_access_key(call: Call, access_key: Named, body: Question) -> Acc
         if (holder := await call.context.accounts.credentials.of_key(found.id)) is None:
             return AccessCheck(
                 False,
-                "the key has expired or ended with its maker, or its user or tenant is disabled",
+                "the key has expired or ended with its maker, or its user or tenant is disabled, or the sign-in has lapsed",
                 [],
             )
         sender = holder.principal

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from typing import Annotated, Final, TypeAlias
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from peer.access.actions import Action
 from peer.accounts import providers as stored
-from peer.accounts.records import FOUNDERS, NO_USER, OPERATOR, SSO, USER, encode
-from peer.accounts.schema import Role, shown
+from peer.accounts.records import FOUNDERS, NO_USER, OPERATOR, SSO, USER, encode, updated
+from peer.accounts.schema import LIFETIME_MOST_S, Role, shown
 from peer.accounts.tables import IDENTITY_LEVEL
 from peer.accounts.users import check_role
 from peer.api.context import Call
@@ -21,6 +22,7 @@ from peer.base.shapes import about
 from peer.errors import Invalid
 from peer.objects.levels import need
 from peer.oidc import checkup, settings
+from peer.oidc.people import People
 
 RULES_MOST: Final = 200
 STORED_BYTES: Final = 48 << 10
@@ -59,6 +61,9 @@ class ProviderSettings(Struct, kw_only=True):
     """Certificates as PEM, which are trusted for it in place of the system's."""
     local: bool = False
     """Whether it may speak plain HTTP, and have an address of the peers' own machines."""
+    lapse_s: Annotated[float, Meta(ge=0, le=LIFETIME_MOST_S)] | UnsetType = UNSET
+    """A person's sessions, keys and links work only for this long after their last sign-in. 0, or missing in an answer:
+    without limit. Left out of a request, it stays as it is."""
     rules: Annotated[list[ProviderRule], Meta(max_length=RULES_MOST)] = field(default_factory=list)
 
 
@@ -134,7 +139,11 @@ async def set_provider(
     ).marked()  # fmt: skip
     if body.secret not in (None, secret):
         new = new._replace(sealed=providers.seal(name, body.secret or ""))
-    settings.check(new, list(others.values()))
+    if body.lapse_s is not UNSET:
+        new = updated(new, {stored.LAPSE: math.ceil(body.lapse_s)})
+    if new.lapse_s:
+        need(call.context.replica.epoch, stored.LAPSE_LEVEL)  # also for a plan
+    settings.check(new, list(others.values()), old)
     if len(encode(new)) > STORED_BYTES:
         raise Invalid(f"`ca` and the rules are larger than {STORED_BYTES >> 10} KiB", code="InvalidArgument")
     entry = _entry(call, new)
@@ -143,6 +152,8 @@ async def set_provider(
     if not plan:
         for rule in rules:
             await accounts.policies.checked(NO_USER if rule.tenant is None else rule.tenant, rule.policies)
+        if old and (old.issuer != new.issuer or not new.label):
+            await People(accounts).leave(old)
         await providers.put(new)
     return entry
 
@@ -155,9 +166,12 @@ async def set_provider(
     errors=[(409, _OWN)],
 )
 async def delete_provider(call: Call, name: Named) -> None:
-    """Delete a provider, which ends its temporary keys. Its people keep their accounts, sessions and access keys."""
+    """Delete a provider, which ends its temporary keys. Its people keep their accounts, and until they lapse their
+    sessions and access keys."""
     providers = call.context.accounts.providers
-    await _check_way_in(call, next((one for one in await providers.all() if one.name == name), None), None)
+    if old := next((one for one in await providers.all() if one.name == name), None):
+        await _check_way_in(call, old, None)
+        await People(call.context.accounts).leave(old)
     await providers.delete(name)
 
 

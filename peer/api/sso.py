@@ -15,7 +15,7 @@ from peer.api.console import keep_session
 from peer.api.context import Call, reached_url
 from peer.api.declare import Answer, Header, route
 from peer.base.shapes import about
-from peer.oidc.flow import COMMAND, SIGN_IN_S, Failed
+from peer.oidc.flow import COMMAND, SIGN_IN_S, Again, Failed
 
 BEGIN: Final = "/v1/auth/sso"
 CALLBACK: Final = f"{BEGIN}/callback"
@@ -88,6 +88,8 @@ async def finish_sso(call: Call) -> web.StreamResponse:
         given, to = await call.context.oidc.flow.finish(call.query, _browser(call), call.origin)
     except Failed as failed:
         return _refused(failed)
+    except Again as again:
+        return _redirect(again.url)
     if command := COMMAND.fullmatch(to):
         return _redirect(f"http://127.0.0.1:{command['port']}/?code={given}")
     response = _redirect(f"/#/{to}")

@@ -36,7 +36,7 @@ class ProviderOperations:
 
     @Operation
     def set_provider(self, /, name: str, *, plan: bool = False, **settings: Any) -> Call[dict[str, Any]]:
-        """Create a provider, or replace all its settings; without `secret` that one stays. The result has the
+        """Create a provider, or replace all its settings; `secret` and `lapse_s` stay if left out. The result has the
         `redirect_urls` to register, and the `changes`. With `plan` nothing is changed."""
         path, repeat = (
             path_of("providers", name) + "?plan=true" * plan,

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import secrets
+from contextlib import suppress
 
 from peer.accounts.providers import Provider, Rule
 from peer.accounts.records import ACTIVE, NO_USER
 from peer.accounts.service import Accounts
-from peer.oidc.flow import scopes_of
+from peer.oidc.flow import request_url, scopes_of
 from peer.oidc.remote import Document, Down, Remote, refusal_of
+from peer.oidc.settings import too_wide
 from peer.oidc.tokens import ALGORITHMS, signing_keys
 from peer.replication.env import Env
 
@@ -17,7 +19,7 @@ async def problems_of(env: Env, accounts: Accounts, provider: Provider, redirect
     """What is wrong, each with what to do. No cache is used."""
     found = [] if provider.rules else ["it has no rule, so it lets nobody in"]
     for number, rule in enumerate(provider.rules, 1):
-        if why := await _fault_of(accounts, rule):
+        if why := too_wide(provider, rule) or await _fault_of(accounts, rule):
             found.append(f"rule {number} {why}")
     remote = Remote(env, provider)
     try:
@@ -30,7 +32,7 @@ async def problems_of(env: Env, accounts: Accounts, provider: Provider, redirect
         if algorithms and set(algorithms).isdisjoint(ALGORITHMS):
             found.append(f"it signs only with {', '.join(algorithms)[:80]}; let it sign with RS256 or ES256")
         if provider.label:
-            found += _of_sign_in(provider, document)
+            found += _of_sign_in(provider, document) or await _of_scopes(provider, remote, redirect_url)
             grant = {
                 "code": "atoll-doctor",
                 "redirect_uri": redirect_url,
@@ -62,10 +64,32 @@ def _of_sign_in(provider: Provider, document: Document) -> list[str]:
     asked, offered = scopes_of(provider, document), document.scopes_supported
     if offered is not None and (unknown := [one for one in asked if one not in offered]):
         found.append(f"it does not offer the scope {', '.join(unknown)}; it has {', '.join(offered)[:200]}")
-    needs_groups = provider.groups_claim == "groups" and any(rule.group for rule in provider.rules)
-    if needs_groups and "groups" in (offered or ()) and "groups" not in asked:
-        found.append("rules name groups, but the scope groups is not asked for; add it")
     methods = document.code_challenge_methods_supported
     if "S256" not in (methods or ()) and (methods is not None or not provider.sealed):
         found.append("it does not offer PKCE with S256; switch that on")
     return found
+
+
+async def _of_scopes(provider: Provider, remote: Remote, redirect_url: str) -> list[str]:
+    """Begin sign-ins for nobody: only so does a provider tell which of its scopes this client may have."""
+    document = await remote.document.get()
+
+    async def error_for(scopes: list[str]) -> str | None:
+        word = secrets.token_urlsafe(32)
+        url = request_url(
+            provider, document, scopes, redirect_url, word, state=word, nonce=word, prompt="none"
+        )
+        with suppress(Down):  # only browsers need to reach this address
+            return await remote.error_for(url)
+        return None
+
+    asked = scopes_of(provider, document, without_groups=True)
+    if await error_for(asked) == "invalid_scope":
+        return [
+            f"it refuses one of the scopes {', '.join(asked)}; assign them to the client, or change --scope"
+        ]
+    needs_groups = provider.groups_claim == "groups" and any(rule.group for rule in provider.rules)
+    left_out = provider.scopes and "groups" not in asked and "groups" in (document.scopes_supported or ())
+    if needs_groups and left_out and await error_for([*asked, "groups"]) not in (None, "invalid_scope"):
+        return ["rules name groups, but the scope groups is not asked for; add it"]
+    return []

@@ -10,7 +10,7 @@ import base64
 import hashlib
 import re
 import secrets
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode
 
@@ -35,6 +35,7 @@ _REASONS: Final = {
     "SignInExpired": "expired",
     "Declined": "denied",
     "Unmapped": "unmapped",
+    "TooManyGroups": "groups",
     "AccountDisabled": "disabled",
     "TooManyTries": "throttled",
     Down.code: "down",
@@ -52,6 +53,13 @@ class Failed(Exception):
         self.reason, self.to = reason, to
 
 
+class Again(Exception):
+    """The provider has refused a scope that a sign-in can do without. `url`: where the browser tries without it."""
+
+    def __init__(self, url: str) -> None:
+        self.url = url
+
+
 class State(NamedTuple):
     provider: str
     issuer: str
@@ -60,14 +68,34 @@ class State(NamedTuple):
     redirect_url: str
     to: str
     until_us: int
+    without_groups: bool = False
 
 
-def scopes_of(provider: Provider, document: Document) -> list[str]:
-    """Dex and Authelia name groups only for the scope `groups`, and Keycloak refuses a scope that it does not offer."""
+def scopes_of(provider: Provider, document: Document, without_groups: bool = False) -> list[str]:
+    """Dex and Authelia name groups only for the scope `groups`. Keycloak refuses a scope that is not assigned to the
+    client, even one that it offers."""
     offered = document.scopes_supported
     usual = [one for one in USUAL_SCOPES if offered is None or one in offered]
-    usual += ["groups"] if "groups" in (offered or ()) else []
+    usual += ["groups"] if "groups" in (offered or ()) and not without_groups else []
     return list(dict.fromkeys(["openid", *(provider.scopes or usual)]))
+
+
+def request_url(
+    provider: Provider, document: Document, scopes: Sequence[str], redirect_url: str, verifier: str, **more: str
+) -> str:  # fmt: skip
+    """The provider's address that asks for a code. Raises Down."""
+    endpoint = document.authorization_endpoint or ""
+    if why := refusal_of(endpoint, provider.local):
+        raise Down(f"authorization endpoint: {why}")
+    query = {
+        "response_type": "code",
+        "client_id": provider.client_id,
+        "redirect_uri": redirect_url,
+        "scope": " ".join(scopes),
+        "code_challenge": url_text(hashlib.sha256(verifier.encode()).digest()),
+        "code_challenge_method": "S256",
+    }
+    return f"{endpoint}{'&' if '?' in endpoint else '?'}{urlencode(query | more, quote_via=quote)}"
 
 
 class Flow:
@@ -85,36 +113,23 @@ class Flow:
             await self._accounts.throttles.take_step(origin.network)
             # Asked each time: if the provider is down, the person stays where the password works.
             document = await self._remotes.of(provider).document.anew()
-            endpoint = document.authorization_endpoint or ""
-            if why := refusal_of(endpoint, provider.local):
-                raise Down(f"authorization endpoint: {why}")
+            until_us = self._env.wall_us() + SIGN_IN_S * SECOND_US
+            nonce, verifier = secrets.token_urlsafe(16), secrets.token_urlsafe(32)
+            state = State(name, provider.issuer, nonce, verifier, redirect_url, to, until_us)
+            return self._request(provider, document, state, browser)
         except AtollError as error:
             raise await self._failed(error, UNKNOWN, name, to, origin) from None
-        until_us = self._env.wall_us() + SIGN_IN_S * SECOND_US
-        state = State(
-            name,
-            provider.issuer,
-            secrets.token_urlsafe(16),
-            secrets.token_urlsafe(32),
-            redirect_url,
-            to,
-            until_us,
+
+    def _request(self, provider: Provider, document: Document, state: State, browser: str) -> str:
+        sealed = url_text(self._accounts.sealer.seal(msgpack.packb(state), _ABOUT + browser.encode()))
+        scopes = scopes_of(provider, document, state.without_groups)
+        return request_url(
+            provider, document, scopes, state.redirect_url, state.verifier, state=sealed, nonce=state.nonce
         )
-        query = {
-            "response_type": "code",
-            "client_id": provider.client_id,
-            "redirect_uri": redirect_url,
-            "scope": " ".join(scopes_of(provider, document)),
-            "state": url_text(self._accounts.sealer.seal(msgpack.packb(state), _ABOUT + browser.encode())),
-            "nonce": state.nonce,
-            "code_challenge": url_text(hashlib.sha256(state.verifier.encode()).digest()),
-            "code_challenge_method": "S256",
-        }
-        return f"{endpoint}{'&' if '?' in endpoint else '?'}{urlencode(query, quote_via=quote)}"
 
     async def finish(self, answer: Mapping[str, str], browser: str, origin: Origin) -> tuple[str, str]:
         """Take the query with which the provider has sent the browser back. Return a session's token, or for a
-        COMMAND its code; and `to`. Raises Failed."""
+        COMMAND its code; and `to`. Raises Failed, Again."""
         who, name, to, people = UNKNOWN, "", "", People(self._accounts)
         try:
             state = self._open(answer.get("state", ""), browser)
@@ -122,11 +137,14 @@ class Flow:
             provider = await self._provider(name)
             if self._env.wall_us() >= state.until_us or provider.issuer != state.issuer:
                 raise Denied("it began too long ago", code="SignInExpired")
+            if answer.get("error") == "invalid_scope" and not (state.without_groups or provider.scopes):
+                document = await self._remotes.of(provider).document.get()
+                raise Again(self._request(provider, document, state._replace(without_groups=True), browser))
             await self._accounts.throttles.take_step(origin.network)
             subject, claims = await self._claims(provider, state, answer)
             user = await people.find(provider.issuer, subject)
             who = f"{name}:{subject}" if user is None else user.name
-            groups = tokens.texts_in(tokens.claim_in(claims, provider.groups_claim))
+            groups = tokens.groups_in(claims, provider)
             rights = rights_of(provider.rules, subject, groups)
             if rights is None:
                 if user is not None:

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Final
 
 from peer.accounts.names import check_name
-from peer.accounts.providers import Rights, subject_key
+from peer.accounts.providers import LAPSE, Provider, Rights, subject_key
 from peer.accounts.records import (
     ACTIVE,
     DISABLED,
@@ -30,7 +30,7 @@ from peer.accounts.records import (
 from peer.accounts.service import Accounts
 from peer.accounts.tenants import MADE_FOR
 from peer.accounts.users import NewUser
-from peer.errors import Conflict, Denied, Invalid
+from peer.errors import Conflict, Denied, Invalid, NotFound
 from peer.objects.callers import ID_BYTES
 
 OWN_TENANT: Final = "own tenant"
@@ -98,6 +98,13 @@ class People:
             return updated(now, {"state": DISABLED, "generation": now.generation + 1, UNMAPPED: True})
 
         await self._users.change(user.id, judge)
+
+    async def leave(self, provider: Provider) -> None:
+        """Hand its `lapse_s` to the people of a provider through which they will no longer sign in (PROVIDER-2)."""
+        async for user in self._rows.each():
+            if provider.signs_in(user) and (user.more or {}).get(LAPSE, 0) != provider.lapse_s:
+                with suppress(NotFound):
+                    await self._users.change(user.id, lambda now: updated(now, {LAPSE: provider.lapse_s}))
 
     async def _create(self, issuer: str, subject: str, wishes: Sequence[str], rights: Rights) -> User:
         """Make a NEW account. If two sign-ins do so at once, the row of the subject decides."""

@@ -14,7 +14,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any, Final, Generic, TypeVar
-from urllib.parse import quote
+from urllib.parse import parse_qsl, quote
 
 import aiohttp
 import msgspec
@@ -169,7 +169,7 @@ class Remote:
         if not document.token_endpoint:
             raise Down("the provider has no token endpoint, so nobody can sign in through it")
         status, answer = await self._ask(document.token_endpoint, headers, form)
-        if answer is not None and (status == 200 or (status < 500 and "error" in answer)):
+        if answer is not None and (status == 200 or (400 <= status < 500 and "error" in answer)):
             return answer
         raise Down(f"{document.token_endpoint[:200]} answered {status}")
 
@@ -178,8 +178,17 @@ class Remote:
         url = (await self.document.get()).userinfo_endpoint
         return await self._get(url, {"Authorization": f"Bearer {access_token}"}) if url else None
 
+    async def error_for(self, url: str) -> str | None:
+        """The error with which an authorization request is sent back; "" for none. None if the answer does not tell."""
+        status, answer = await self._ask(url, {})
+        return str((answer or {}).get("error", "")) if status < 400 else None
+
     async def _get(self, url: str, headers: Mapping[str, str] | None = None) -> dict[str, Any]:
         status, answer = await self._ask(url, headers or {})
+        if status in (401, 403) and not headers:
+            raise Down(
+                f"{url[:200]} answered {status}; let the provider serve this address without credentials"
+            )
         if status != 200 or answer is None:
             raise Down(f"{url[:200]} answered {status if status != 200 else 'no JSON object'}")
         return answer
@@ -187,7 +196,7 @@ class Remote:
     async def _ask(
         self, url: str, headers: Mapping[str, str], form: Mapping[str, str] | None = None
     ) -> tuple[int, dict[str, Any] | None]:
-        """One request (OIDC-1). Return the status, and the body if that is a JSON object."""
+        """One request (OIDC-1). Return the status, and the body if that is a JSON object; of a redirect, its query."""
         if why := refusal_of(url, self._local):
             raise Down(why)
         try:
@@ -204,6 +213,8 @@ class Remote:
             raise Down(f"no connection to {url[:200]}: {error.strerror or error.os_error}") from None
         except (OSError, aiohttp.ClientError, ValueError) as error:  # their texts may have the headers
             raise Down(f"{url[:200]} gave no answer: {type(error).__name__}") from None
+        if status // 100 == 3:
+            return status, dict(parse_qsl(body.decode(errors="replace").partition("?")[2]))
         try:
             answer = json.loads(body)
         except (ValueError, RecursionError):
@@ -222,6 +233,8 @@ class Remote:
             aiohttp.ClientSession(connector=connector, cookie_jar=aiohttp.DummyCookieJar()) as session,
             session.request(method, url, data=form, headers=headers, allow_redirects=False) as answer,
         ):
+            if answer.status // 100 == 3:
+                return answer.status, answer.headers.get("Location", "").encode(errors="replace")
             async for piece in answer.content.iter_chunked(1 << 16):
                 body += piece
                 if len(body) > ANSWER_BYTES:

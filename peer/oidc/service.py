@@ -36,7 +36,8 @@ class Oidc:
         return Flow(self._replica.env, self._accounts, self._remotes)
 
     async def identity_of(self, text: str) -> WebIdentity:
-        """Check a token, and map it by the rules. Raises Denied (InvalidIdentityToken, ExpiredToken, AccessDenied), Down."""
+        """Check a token, and map it by the rules. Raises Denied (InvalidIdentityToken, ExpiredToken, AccessDenied,
+        TooManyGroups), Down."""
         token = tokens.parse(text)
         providers = self._accounts.providers
         provider = _for(token, await providers.cached()) or _for(token, await providers.all())
@@ -49,7 +50,7 @@ class Oidc:
         now_s = self._replica.env.wall_us() / 1e6
         subject = tokens.check_claims(token, provider.issuer, provider.audiences, now_s)
         rules = [rule for rule in provider.rules if rule.tenant is not None and rule.role != OPERATOR]
-        groups = tokens.texts_in(tokens.claim_in(token.claims, provider.groups_claim))
+        groups = tokens.groups_in(token.claims, provider)
         rights = rights_of(rules, subject, groups)
         if rights is None or rights.tenant is None:
             raise Denied(f"no rule of provider {provider.name!r} gives {subject!r} a tenant; ask an operator")

@@ -19,16 +19,38 @@ from peer.oidc.remote import refusal_of
 
 NAME: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 _SCOPE: Final = re.compile(r"[!#-\[\]-~]+")
+LAPSE_LEAST_S: Final = 60
+_PUBLIC: Final = re.compile(
+    r"https://(token\.actions\.githubusercontent\.com|gitlab\.com|agent\.buildkite\.com|app\.terraform\.io"
+    r"|accounts\.google\.com|appleid\.apple\.com"
+    r"|login\.microsoftonline\.com/9188040d-6c67-4c5b-b112-36a304b66dad/v2\.0)/?"
+)
+"""Issuers at which anybody can have an account. The last is that of personal Microsoft accounts."""
+_OWNED: Final = re.compile(r"[^*]+$|[^*/:]+/|[^*:]+:[^*/:]+[/:]")
+"""A pattern that spells out an owner before its first `*`, as `acme/*` and `repo:acme/*` do."""
 
 
-def check(provider: Provider, others: Sequence[Provider]) -> None:
-    """Raise Invalid unless the provider can be stored beside the others."""
+def check(provider: Provider, others: Sequence[Provider], old: Provider | None = None) -> None:
+    """Raise Invalid unless the provider can be stored beside the others, in place of `old`."""
+    kept = old.rules if old and old.issuer == provider.issuer else ()
     why = _of_address(provider) or _of_use(provider, [one for one in others if one.issuer == provider.issuer])
     for number, rule in enumerate(provider.rules, 1):
-        if not why and (fault := _of_rule(rule, bool(provider.label))):
+        fault = _of_rule(rule, bool(provider.label)) or ("" if rule in kept else too_wide(provider, rule))
+        if fault and not why:
             why = f"rule {number} {fault}"
     if why:
         raise Invalid(f"provider {provider.name[:80]!r}: {why}", code="InvalidArgument")
+
+
+def too_wide(provider: Provider, rule: Rule) -> str:
+    """Why a rule lets in strangers at an issuer that serves everybody; "" if it does not."""
+    owned = _OWNED.match(rule.subject) or _OWNED.match(rule.group.removeprefix("/"))
+    if owned or not _PUBLIC.fullmatch(provider.issuer):
+        return ""
+    return (
+        f"lets in strangers, as anybody can get a token of {provider.issuer}; name your organization before the"
+        " first *, as in subject=repo:acme/*, or give a subject or group without *"
+    )
 
 
 def _of_address(provider: Provider) -> str:
@@ -60,6 +82,10 @@ def _of_use(provider: Provider, siblings: Sequence[Provider]) -> str:
         return "give a label and a client id, for people, or an audience, for the tokens of programs"
     if provider.label and not provider.client_id:
         return "people sign in through a client; give its id"
+    if provider.lapse_s and not provider.label:
+        return "only sign-ins lapse, and without a label nobody signs in; set the lapse to 0"
+    if 0 < provider.lapse_s < LAPSE_LEAST_S:
+        return f"a lapse of {provider.lapse_s} seconds is too short; give a minute or more, as in 7d, or 0 for none"
     if not all(map(_SCOPE.fullmatch, provider.scopes)):
         return "a scope is one word"
     for other in siblings:
@@ -75,7 +101,7 @@ def _of_use(provider: Provider, siblings: Sequence[Provider]) -> str:
 
 def _of_rule(rule: Rule, for_people: bool) -> str:
     if not rule.group and not rule.subject:
-        return "needs a group or a subject; the subject * is everybody"
+        return "needs a group or a subject, as in group=staff"
     if rule.role == OPERATOR and rule.policies:
         return "gives policies to an operator, who would be none under them"
     if rule.tenant is None and not BUILT_IN.keys() >= set(rule.policies):

@@ -8,6 +8,7 @@ import warnings
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from peer.accounts.providers import Provider
 from peer.errors import Denied
 from peer.oidc.remote import Remote
 
@@ -129,6 +130,21 @@ def claim_in(claims: Mapping[str, Any], name: str) -> Any:
         if isinstance(inner, dict) and name.startswith(f"{key}."):
             return claim_in(inner, name[len(key) + 1 :])
     return None
+
+
+def groups_in(claims: Mapping[str, Any], provider: Provider) -> list[str]:
+    """The groups of a token. Raises Denied if the rules need them and the provider says that it has left them out, as
+    Entra does beyond 200: that is not the same as having none."""
+    name, elsewhere = provider.groups_claim, claims.get("_claim_names")
+    groups = claim_in(claims, name)
+    announced = (isinstance(elsewhere, dict) and name in elsewhere) or claims.get(f"has{name}")
+    if groups is None and announced and any(rule.group for rule in provider.rules):
+        raise Denied(
+            f"the provider has left {name[:80]!r} out of the token, as there are too many; let it send only the groups"
+            " that are assigned to the application",
+            code="TooManyGroups",
+        )
+    return texts_in(groups)
 
 
 def texts_in(claim: object) -> list[str]:

@@ -105,6 +105,8 @@ class Provider:
         """As Authelia."""
         self.groups_need_scope = False
         """As Dex."""
+        self.refused_scopes: set[str] = set()
+        """As Keycloak with a scope of the realm that is not assigned to the client."""
         self.user_info: dict[str, Any] = {}
         self.document: dict[str, Any] = {}
         """With `user_info`: fields that replace those of the answer."""
@@ -185,7 +187,10 @@ class Provider:
         }
 
     def _authorize(self, fields: dict[str, str]) -> tuple[int, str]:
-        if not set(fields["scope"].split()) <= set(self._described()["scopes_supported"]):
+        if (
+            not set(fields["scope"].split())
+            <= set(self._described()["scopes_supported"]) - self.refused_scopes
+        ):
             result = {"error": "invalid_scope"}  # as Keycloak
         elif "deny" in fields:
             result = {"error": "access_denied"}

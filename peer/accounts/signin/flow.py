@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Awaitable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Final, TypeVar
 
@@ -162,11 +162,13 @@ class SignIn:
 
     async def _begin(self, user: User, origin: Origin) -> NewSession:
         """Begin a session, and note in the user's record when and from which network. The note is skipped for a known
-        network within SIGNED_IN_S of the last one, and its failure is ignored."""
+        network within SIGNED_IN_S of the last one, and its failure is ignored. Not so with single sign-on, where
+        the user's keys may depend on it (PROVIDER-2)."""
         begun = await self._sessions.begin(user, str(origin))
         now_us = begun.session.created_us
-        if not knows(user, origin.network) or now_us - signed_in_us(user) > SIGNED_IN_S * SECOND_US:
-            with suppress(AtollError):  # the next sign-in stores it
+        is_due = not knows(user, origin.network) or now_us - signed_in_us(user) > SIGNED_IN_S * SECOND_US
+        if user.sso or is_due:
+            with nullcontext() if user.sso else suppress(AtollError):  # the next sign-in stores it
                 await self._users.change(user.id, lambda now: with_sign_in(now, origin.network, now_us))
         return begun
 

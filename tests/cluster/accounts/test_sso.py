@@ -147,6 +147,59 @@ def test_providers_differ_and_rotate_their_keys(world: ClusterWorld, provider: P
     assert first["name"].startswith("dora") and first["tenant"] == "acme"
 
 
+def test_a_scope_that_is_offered_but_refused(world: ClusterWorld, provider: Provider) -> None:
+    """Goal: a sign-in does without `groups`, once; the check names scopes that keep people out, and no others."""
+
+    def problems(*scopes: str) -> str:
+        put(world, provider.settings(scopes=scopes, rules=[{"group": "staff"}]))
+        return " ".join(world.json_of("/v1/providers?check=true")["providers"][0]["problems"])
+
+    def signs_in() -> bool:
+        browser = Browser()
+        place = browser.sign_in(world.api_url(), "id", "uma")
+        if place.startswith(provider.url):
+            assert browser.ask(browser.ask(place, "sub=uma")[0])[0].startswith("/#/")
+        return bool(browser.token)
+
+    provider.person("uma", groups=["staff"])
+    provider.document = {"scopes_supported": ["openid", "profile", "groups"]}
+    provider.refused_scopes = {"groups"}
+    assert not problems() and signs_in()
+    assert not problems("profile") and signs_in()
+    assert "refuses one of the scopes" in problems("groups") and not signs_in()
+    provider.refused_scopes = {"profile"}
+    assert "refuses one of the scopes" in problems() and not signs_in()
+    provider.refused_scopes, provider.groups_need_scope = set(), True
+    assert "groups is not asked for" in problems("profile")
+
+
+@pytest.mark.parametrize("sign", [{"_claim_names": {"groups": "src1"}}, {"hasgroups": True}])
+def test_groups_that_the_provider_leaves_out_disable_nobody(
+    world: ClusterWorld, provider: Provider, sign: dict[str, Any]
+) -> None:
+    put(world, provider.settings(rules=[{"group": "staff", "tenant": "acme"}]))
+    provider.person("max", groups=["staff"])
+    token, _ = enter(world, provider, "max")
+    provider.person("max", **sign)
+    assert refusal(world, "max") == "groups"
+    assert "TooManyGroups" in world.json_of("/v1/audit?kind=session.sso")["events"][-1]["result"]
+    assert send(world, "GET", "/v1/buckets", token=token).status == 200
+    put(world, provider.settings(rules=[{"subject": "max", "tenant": "acme"}]))
+    enter(world, provider, "max")
+
+
+def test_the_lapse_is_set_by_option_or_file_and_stays_until_it_is_set_again(
+    world: ClusterWorld, provider: Provider, tmp_path: Path
+) -> None:
+    assert "lapse_s" not in put(world, provider.settings())
+    assert "7 d after" in world.atoll("provider", "set", "id", "--lapse", "7d").stdout
+    assert put(world, provider.settings())["lapse_s"] == 7 * 86_400
+    (tmp_path / "file").write_text(f'[providers.id]\nissuer = "{provider.issuer}"\nlapse = "12h"')
+    assert world.atoll("apply", str(tmp_path / "file")).returncode == 0
+    assert put(world, provider.settings())["lapse_s"] == 12 * 3600
+    assert put(world, provider.settings(lapse_s=0))["changes"] == ["lapse_s"]
+
+
 def test_no_claim_leads_into_another_account(world: ClusterWorld, provider: Provider) -> None:
     """Goal: OIDC-3."""
     local = {"name": "ann", "email": "ann@example.org", "password": "correct horse", "role": "operator"}
@@ -246,6 +299,8 @@ def test_bad_settings_change_nothing_and_the_secret_is_never_shown(
         ({"issuer": provider.url, "secret": None}, "give it again"),
         ({"client_id": ""}, "give its id"),
         ({"audiences": [CLIENT]}, "cannot be an audience"),
+        ({"lapse_s": 7}, "too short"),
+        ({"lapse_s": 600, "label": ""}, "only sign-ins lapse"),
         ({"ca": "x"}, "no certificate"),
         ({"rules": [{"tenant": "acme"}]}, "rule 1 needs a group"),
         ({"rules": [{"group": "a", "tenant": "nobody"}]}, "no tenant 'nobody'"),

@@ -16,17 +16,19 @@ from joserfc.jwk import ECKey
 from peer.accounts import providers
 from peer.accounts.networks import Origin
 from peer.accounts.providers import Rights, Rule, rights_of, subject_key
-from peer.accounts.records import DISABLED, OPERATOR, USER, VIEWER, decode, encode
+from peer.accounts.records import DISABLED, OPERATOR, USER, VIEWER, Narrowing, decode, encode, updated
 from peer.accounts.service import AccountOptions, Accounts
 from peer.accounts.signin.throttles import STEPS
-from peer.errors import AtollError, Invalid
+from peer.accounts.users import NewUser
+from peer.errors import AtollError, Denied, Invalid
 from peer.objects.callers import OPERATORS
+from peer.oidc import settings
 from peer.oidc.flow import Failed
 from peer.oidc.people import People
 from peer.oidc.remote import AGAIN_S, KEPT_S, STALE_S, Down, Remote
 from peer.oidc.service import Oidc
 from tests.support.accounts_world import Plain
-from tests.support.catalog_world import NEW, OLD, Cluster, in_cluster
+from tests.support.catalog_world import HERE, NEW, OLD, Cluster, in_cluster
 from tests.support.provider import AUDIENCE, CLIENT, Provider
 from tools.cli.admin.providers import rule_in, rule_text
 
@@ -190,6 +192,86 @@ def test_keys_are_cached_follow_a_rotation_and_are_not_asked_for_at_each_forgery
             assert await code_for(oidc, token(issuer)) == Down.code
 
     in_cluster(OLD, scenario)
+
+
+def test_a_token_whose_groups_were_left_out_gets_no_key(issuer: Provider) -> None:
+    async def scenario(it: Cluster) -> None:
+        rules = Rule(subject="*", tenant=OPERATORS), Rule("guests", tenant=OPERATORS, policies=("denies",))
+        oidc = await trust(it, issuer, *rules)
+        assert await code_for(oidc, token(issuer, _claim_names={"groups": "src1"})) == "TooManyGroups"
+
+    in_cluster(OLD, scenario)
+
+
+@pytest.mark.parametrize("then", ["signs in", "provider deleted", "no lapse"])
+def test_all_that_comes_from_a_sign_in_lapses(then: str) -> None:
+    """Goal (PROVIDER-2): also credentials in steady use, at another peer, and those from before the setting."""
+
+    async def scenario(it: Cluster) -> None:
+        here, there = it.accounts, Accounts(it.world.peers[1].replica, it.accounts.sealer, Plain())
+        record = providers.Provider("id", "i", label="ID")
+        await here.providers.put(record)
+        user = await People(here).admit("i", "s", ["ann"], OWN)
+        session = (await here.signin.admit(user, HERE)).token
+        key, local = (await here.keys.create(user.id)).key, await here.users.create(NewUser("bob"))
+        made = await here.keys.create(user.id, narrowing=Narrowing(makers=(here.keys.as_maker(key),)))
+        holder = await here.credentials.of_key(key.id)
+        assert holder is not None
+        issued = here.temporary.for_key(holder, 3600, None)
+        named = issued.principal.access_key, issued.token
+
+        async def working() -> list[bool]:
+            async def temporary() -> object:
+                return there.temporary.known(*named) or await there.temporary.holder(
+                    there.temporary.open(*named)
+                )
+
+            known = there.credentials
+            uses = known.of_token(session), known.of_key(key.id), known.of_key(made.key.id), temporary()
+            found = await asyncio.gather(*uses, known.without_session(user.id, ()), return_exceptions=True)
+            assert await known.without_session(local.id, ())
+            return [one is not None and not isinstance(one, Denied) for one in found]
+
+        async def after(seconds: int) -> list[bool]:
+            for _ in range(seconds):
+                await working()
+                await asyncio.sleep(1)
+            return await working()
+
+        assert all(await after(5))
+        record = updated(record, {providers.LAPSE: 60})
+        await here.providers.put(record)
+        assert all(await after(35))
+        await here.signin.admit(await here.users.get(user.id), HERE)
+        assert all(await after(45)) and not any(await after(20))
+        if then == "signs in":
+            await here.signin.admit(user, HERE)
+            assert all(await working())
+        elif then == "no lapse":
+            await here.providers.put(updated(record, {providers.LAPSE: 0}))
+            assert all(await after(5))
+        else:
+            await People(here).leave(record)
+            await here.providers.delete("id")
+            assert not any(await after(5))
+
+    in_cluster(OLD, scenario)
+
+
+def test_a_rule_at_a_public_issuer_names_an_owner_unless_it_is_stored_already() -> None:
+    github = providers.Provider("ci", "https://token.actions.githubusercontent.com", audiences=("a",))
+
+    def having(rule: Rule) -> providers.Provider:
+        return github._replace(table=(rule._replace(tenant=b"1"),))
+
+    wide = ("*", "**", "repo:*", "repo:acme*", "repo:*/site:*", "*:ref:refs/heads/main")
+    for rule in (*(Rule(subject=one) for one in wide), Rule("*"), Rule("/*"), Rule("acme*", "*")):
+        with pytest.raises(Invalid, match="lets in strangers"):
+            settings.check(having(rule), [], github)
+        settings.check(having(rule), [], having(rule))
+        settings.check(having(rule)._replace(issuer=f"{github.issuer}/acme"), [])
+    for rule in (Rule(subject="repo:acme/*"), Rule(subject="1234"), Rule("acme", "*"), Rule("acme/*")):
+        settings.check(having(rule), [])
 
 
 def test_first_sign_ins_at_once_make_one_account() -> None:

@@ -29,6 +29,7 @@ _REASONS: Final = {
     "expired": "it took too long; try again",
     "denied": "it was declined at the provider",
     "unmapped": "no rule of the provider lets you in; ask an operator",
+    "groups": "you are in too many groups for the provider to name them; ask an operator",
     "disabled": "your account is disabled; ask an operator",
     "throttled": "too many sign-ins from your network have failed; wait up to an hour, or sign in with a password",
     "down": "the peer cannot reach the provider; try again later, or sign in with a password",

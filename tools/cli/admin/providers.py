@@ -11,9 +11,10 @@ from typing import Any
 import click
 
 from peer.base.textfile import read_text
+from peer.base.words import seconds_text
 from peer.errors import Invalid
 from tools.clikit.candidates import providers
-from tools.clikit.common_options import confirms, connects, lists
+from tools.clikit.common_options import DAY_S, Seconds, confirms, connects, lists
 from tools.clikit.output import Column, clean, emit, emit_one
 from tools.clikit.session import confirm, connect, note, read_secret
 
@@ -65,6 +66,10 @@ def provider() -> None:
 @click.option(
     "--rule", "rules", metavar="RULE", multiple=True,
     help="Who gets what: group=PATTERN or subject=PATTERN, then tenant=NAME, role=ROLE, policy=NAME, with commas.",
+)  # fmt: skip
+@click.option(
+    "--lapse", "lapse_s", metavar="TIME", type=Seconds(0, 100 * 365 * DAY_S),
+    help="A person's sessions, keys and links stop working this long after their last sign-in, as in 7d.  [0: never]",
 )  # fmt: skip
 @click.option(
     "--audience", "audiences", metavar="TEXT", multiple=True, help="Tokens for it get temporary keys."
@@ -123,6 +128,10 @@ def set_provider(name: str, secret_file: str | None, provider_ca_file: str | Non
         ("secret", "is set" if made["has_secret"] else "none"),
     ]
     lines += [("label", made["label"] or "none: no button on the sign-in page")]
+    if lapse_s := made.get("lapse_s"):
+        lines += [("lapse", f"{seconds_text(lapse_s)} after a person's last sign-in")]
+    elif made["label"]:
+        lines += [("lapse", "never: people who leave keep their keys; see --lapse")]
     lines += [("audience", one) for one in made["audiences"]] + [
         ("rule", rule_text(one)) for one in made["rules"]
     ]
@@ -158,7 +167,7 @@ def list_providers() -> None:
 @confirms
 @connects
 def delete(names: tuple[str, ...]) -> None:
-    """Delete providers, which ends their temporary keys. Their people keep accounts, sessions and access keys."""
+    """Delete providers, which ends their temporary keys. Their people keep accounts, and keys until they lapse."""
     with connect() as client:
         for name in names:
             confirm(f"Delete provider {clean(name)}, so that nobody can sign in through it?")

@@ -30,6 +30,7 @@ from peer.errors import Invalid
 from peer.objects.names import check_bucket_name
 from tools.cli.admin import keys, policies, tenants, users
 from tools.cli.admin.policy_files import names_in, policy_in, read_policy
+from tools.cli.admin.providers import set_provider
 from tools.cli.apply import providers, settings
 from tools.cli.apply.tables import Table, about, called, heading, read_toml, suggestion
 from tools.cli.data import bucket_settings, buckets
@@ -160,7 +161,7 @@ def _group(name: str, table: Table, values: dict[str, Any]) -> Wish:
 
 
 def _provider(name: str, table: Table, values: dict[str, Any]) -> Wish:
-    return Wish(PROVIDERS, name, providers.provider_in(table), table.secret("secret"))
+    return Wish(PROVIDERS, name, providers.provider_in(table) | values, table.secret("secret"))
 
 
 def _names(values: dict[str, Any]) -> dict[str, Any]:
@@ -230,7 +231,7 @@ KINDS: Final = {
     POLICIES: Kind(_options(policies.set_policy, "tenant"), ("file", "text"), _policy),
     GROUPS: Kind(_options(policies.set_group, "tenant") | _POLICIES, (), _group),
     USERS: Kind(_options_of(users.set_, USER_FIELDS) | _ENABLED, ("password-file", "password-env"), _user),
-    PROVIDERS: Kind({}, providers.KEYS, _provider),
+    PROVIDERS: Kind(_options(set_provider, "lapse"), providers.KEYS, _provider),
     BUCKETS: Kind(
         _options(bucket_settings.set_, "tenant", "title", "encrypt") | _options(buckets.mb, "shards") | _LIMITS,
         settings.KEYS, _bucket,

@@ -9,6 +9,7 @@ const FAILURES = new Map([
   ["expired", "That sign-in took too long, or began in another browser. Try again."],
   ["denied", "The provider did not sign you in. Try again, or ask who runs it for access."],
   ["unmapped", "The provider knows you, but none of your groups has access here. Ask an operator."],
+  ["groups", "You are in too many groups for the provider to name them. Ask an operator."],
   ["disabled", "Your account here is disabled. Ask an operator."],
   ["throttled", "Too many sign-ins from your network have failed. Wait up to an hour, or sign in with a password."],
   ["down", "The provider cannot be reached. Try again later, or sign in with a password if you have one."],
