@@ -48,7 +48,7 @@ def at_creation(flag: str, given: Sequence[str]) -> list[str] | None:
 
 @click.group()
 def policy() -> None:
-    """Policies narrow what users, groups and access keys may do in their tenant. Operators manage them.
+    """Policies limit what users, groups and access keys may do in their tenant. Operators manage them.
 
     They are written as for AWS or MinIO. readonly, readwrite, writeonly and backup are built in. For the policy of a
     bucket see `atoll bucket policy`.
@@ -67,7 +67,7 @@ def policy() -> None:
 @lists
 @connects
 def set_policy(name: str, file: str, tenant: str | None) -> None:
-    """Create or replace a policy, from a JSON file; `-` reads stdin. It holds on all peers within 5 seconds.
+    """Create or replace a policy, from a JSON file; `-` reads stdin. It takes effect on all peers within 5 seconds.
 
     The file may also be the output of `mc admin policy info` or `aws iam get-policy-version`.
     """
@@ -115,7 +115,7 @@ def list_policies(tenant: str | None) -> None:
 @confirms
 @connects
 def delete_policies(names: tuple[str, ...], tenant: str | None) -> None:
-    """Delete policies. One that is in use is refused."""
+    """Delete policies. A policy that is in use cannot be deleted."""
     _delete("policy", names, tenant, Client.policies, Client.delete_policy)
 
 
@@ -169,7 +169,7 @@ def list_groups(tenant: str | None) -> None:
 @confirms
 @connects
 def delete_groups(names: tuple[str, ...], tenant: str | None) -> None:
-    """Delete groups. One that has members is refused."""
+    """Delete groups. A group with members cannot be deleted."""
     _delete("group", names, tenant, Client.groups, Client.delete_group)
 
 

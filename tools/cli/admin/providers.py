@@ -48,7 +48,8 @@ def rule_text(rule: Mapping[str, Any]) -> str:
 
 @click.group()
 def provider() -> None:
-    """Providers of OpenID Connect: people sign in through them, and programs get temporary keys for their tokens.
+    """Set up single sign-on with OpenID Connect. People sign in through a provider, and programs exchange its tokens
+    for temporary keys.
 
     \b
       atoll provider set company --issuer https://id.example.org --client-id atoll --secret-file secret.txt \\
@@ -59,10 +60,10 @@ def provider() -> None:
 
 @provider.command("set")
 @click.argument("name", shell_complete=providers)
-@click.option("--issuer", metavar="URL", help="Exactly as the provider spells it.")
-@click.option("--client-id", metavar="ID", help="The client through which people sign in.")
-@click.option("--secret-file", metavar="FILE", help="Has the client's secret; - for stdin.")
-@click.option("--label", metavar="TEXT", help="Of the button on the sign-in page. Without one there is none.")
+@click.option("--issuer", metavar="URL", help="The issuer URL, exactly as the provider spells it.")
+@click.option("--client-id", metavar="ID", help="Atoll's client id at the provider.")
+@click.option("--secret-file", metavar="FILE", help="File with the client secret; `-` reads stdin.")
+@click.option("--label", metavar="TEXT", help="Show a button with this text on the sign-in page.")
 @click.option(
     "--rule", "rules", metavar="RULE", multiple=True,
     help="Who gets what: group=PATTERN or subject=PATTERN, then tenant=NAME, role=ROLE, policy=NAME, with commas.",
@@ -72,19 +73,23 @@ def provider() -> None:
     help="A person's sessions, keys and links stop working this long after their last sign-in, as in 7d.  [0: never]",
 )  # fmt: skip
 @click.option(
-    "--audience", "audiences", metavar="TEXT", multiple=True, help="Tokens for it get temporary keys."
+    "--audience",
+    "audiences",
+    metavar="TEXT",
+    multiple=True,
+    help="Programs can exchange tokens with this audience for temporary keys.",
 )
 @click.option(
     "--scope",
     "scopes",
     metavar="WORD",
     multiple=True,
-    help="In place of profile, email and, if offered, groups.",
+    help="Request this scope instead of the default ones.",
 )
-@click.option("--name-claim", metavar="CLAIM", help="Names new users; by default preferred_username.")
-@click.option("--groups-claim", metavar="CLAIM", help="Has the groups; by default groups.")
+@click.option("--name-claim", metavar="CLAIM", help="The claim with the user's name.  [preferred_username]")
+@click.option("--groups-claim", metavar="CLAIM", help="The claim with the user's groups.  [groups]")
 @click.option(
-    "--provider-ca-file", metavar="FILE", help="The authority of the provider's certificate, as PEM."
+    "--provider-ca-file", metavar="FILE", help="The CA certificate to trust for the provider, as PEM."
 )
 @click.option(
     "--local/--no-local", default=None, help="Allow plain HTTP, and an address on a peer's own machine."
@@ -92,7 +97,7 @@ def provider() -> None:
 @lists
 @connects
 def set_provider(name: str, secret_file: str | None, provider_ca_file: str | None, **given: Any) -> None:
-    """Create a provider, or change what the options name. Shows the address to register there.
+    """Create or change a provider, and print the redirect URI to register with it.
 
     --rule, --audience and --scope may be repeated, and replace the former list; '' empties it.
     """
@@ -167,7 +172,8 @@ def list_providers() -> None:
 @confirms
 @connects
 def delete(names: tuple[str, ...]) -> None:
-    """Delete providers, which ends their temporary keys. Their people keep accounts, and keys until they lapse."""
+    """Delete providers, and revoke their temporary keys. Their users keep their accounts, and keep their access keys
+    until --lapse has passed."""
     with connect() as client:
         for name in names:
             confirm(f"Delete provider {clean(name)}, so that nobody can sign in through it?")
