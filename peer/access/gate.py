@@ -26,14 +26,15 @@ from peer.access.explanation import Explanation, supposed
 from peer.access.facts import PLAIN, Ask, Does, Facts
 from peer.access.judge import NO_SIGNATURE, Judge, Verdict, is_owner, is_rescue
 from peer.access.layers import OF_STORE, Cited, Refusal, layers_of
-from peer.access.rules import POLICY
+from peer.access.policy import OF_LISTINGS
+from peer.access.rules import POLICY, policy_in
 from peer.accounts.principal import READ, STRANGER, WRITE, Principal
 from peer.errors import Denied, NotFound
 from peer.objects.buckets import rights_id
 from peer.objects.callers import CALLER, JUDGED, Judged, acting_for, as_system
 from peer.objects.conditions import Conditions
 from peer.objects.deletions import Deletion, Deletions
-from peer.objects.heads import Bucket, Head
+from peer.objects.heads import NULL, Bucket, Head
 from peer.objects.rights import NONE
 from peer.objects.store import Objects
 from peer.replication.replica import Replica
@@ -70,7 +71,8 @@ def _object_of(ask: Ask) -> str:
 def forbidden(action: Action, bucket: str, key: bytes, version: str | None, does: Does = PLAIN) -> Forbidden:
     """The error for a request that a bucket's policy denies. It names each action that the request takes."""
     tags = [Action.PutObjectTagging] if action is Action.PutObject and does.tags else []
-    names = dict.fromkeys(one.in_policies(version) for one in (action, *does.also, *tags))
+    versions = (NULL, None) if version == NULL else (version,)  # ACCESS-5
+    names = dict.fromkeys(one.in_policies(each) for one in (action, *does.also, *tags) for each in versions)
     what = f"{key[:80].decode('utf-8', 'replace')!r} in it" if key else "it"
     return Forbidden(
         f"the policy of bucket {bucket!r} denies {' or '.join(names)} for {what};"
@@ -162,7 +164,16 @@ class Gate:
             self._check(ask)
         read = await (await self._judge(bucket)).read_ahead(asks)
         asks = [ask._replace(does=does) for ask, does in zip(asks, read, strict=True)]
-        return [await self.offer(*ask) or await self.refused(*ask) for ask in asks]
+        return [await self._deletion(ask, one.conditions) for ask, one in zip(asks, unwanted, strict=True)]
+
+    async def _deletion(self, ask: Ask, conditions: Conditions | None) -> Permit | Forbidden:
+        if (permit := await self.offer(*ask)) is None:
+            return await self.refused(*ask)
+        try:
+            await permit.guarded(conditions)
+        except Forbidden as error:
+            return error
+        return permit
 
     async def refused(
         self, principal: Principal, action: Action, bucket: str, key: bytes, version: str | None, facts: Facts,
@@ -302,7 +313,7 @@ class Gate:
         known = self._objects.rights.known(ask.bucket)
         if known is None or known[0].tenant != ask.principal.caller.tenant or POLICY in known[1]:
             return None
-        if ask.principal.limits and layers_of(ask.principal).asks_store:
+        if ask.principal.limits and (ask.version == NULL or layers_of(ask.principal).asks_store):
             return None
         permit = Permit(self, ask, known[0].tenant, known[0], known[1])
         return self._open(permit) if not JUDGED.get() or permit.follows() else None
@@ -431,6 +442,31 @@ class Permit(Judged):
         if self._verdict is Verdict.ALLOWED:
             return conditions
         return replace(conditions or Conditions(), user=self.ask.principal.caller.user)
+
+    async def guarded(self, conditions: Conditions | None) -> Conditions | None:
+        """As `guard`. Raises Denied if the conditions compare an ETag that the sender may neither read nor list: the
+        outcome would tell what the object holds."""
+        if conditions is not None and (conditions.if_match | conditions.if_none_match) - {"*"}:
+            read = self.ask._replace(action=Action.GetObject, does=PLAIN)
+            if not await self.allows(Action.GetObject) and not (
+                read.principal.may(READ, read.bucket, read.key) and await self._judge().may_list(read)
+            ):
+                name = read.key[:80].decode("utf-8", "replace")
+                raise Forbidden(
+                    f"a condition on the ETag of {name!r} needs the right to read or list it; send no ETag"
+                )
+        return self.guard(conditions)
+
+    async def need_tags(self, head: Head) -> None:
+        """For the source of a copy that keeps its tags: raise Denied unless the sender may read them."""
+        if head.tags and not self.allows_all:
+            await self._gate.permit(*self.ask._replace(action=Action.GetObjectTagging, does=Does(head=head)))
+
+    @property
+    def lists_below(self) -> bool:
+        policy, sender = policy_in(self.rights, self.ask.bucket), self.ask.principal
+        keys = [*(policy.keys if policy else ()), *(layers_of(sender).keys if sender.limits else ())]
+        return OF_LISTINGS.isdisjoint(keys)
 
     def begun_by(self) -> dict[str, bool]:
         """The optional fields by which a new upload in parts is known as the sender's, besides its user."""

@@ -4,6 +4,8 @@ ACCESS-1  A request that is not allowed is refused whether its key exists or not
     that it is missing.
 ACCESS-2  A bucket's ACL lets others add objects. It lets them replace or delete only the objects that their user has stored,
     and reach only the uploads that they have begun. The commit judges the object that it replaces (`Permit.guard`).
+ACCESS-5  In a bucket that never had versions, the null version is the object. A Deny for the object also binds a request
+    that names this version.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from peer.access.rules import CANNED, RESTRICT, SIGNED_ONLY, acl_of, blocks, obe
 from peer.accounts.principal import ROOT, STRANGER
 from peer.errors import NotFound
 from peer.objects.callers import as_system
-from peer.objects.heads import ACL, INLINE, Bucket, Head
+from peer.objects.heads import ACL, INLINE, NEVER, NULL, Bucket, Head
 from peer.objects.multipart.parts import UploadRecord
 from peer.objects.store import Objects
 from peer.replication.replica import Replica
@@ -82,6 +84,8 @@ class Judge:
         tags = ask.action is Action.PutObject and ask.does.tags
         if DENY in said.values() or (tags and await self._said(ask, Action.PutObjectTagging) == DENY):
             return Verdict.REFUSED
+        if self._names_object(ask) and await self._said(ask._replace(version=None), ask.action) == DENY:
+            return Verdict.REFUSED
         left = [action for action, effect in said.items() if effect != ALLOW]
         if own or not left:
             return Verdict.ALLOWED
@@ -94,6 +98,12 @@ class Judge:
         layers = layers_of(ask.principal)
         ask, undecided = await self._completed(ask, layers)
         now_s, encrypted = self._replica.env.wall_us() / 1e6, bool(self._bucket.key_number)
+        if self._names_object(ask):
+            plain = layers.refusal(
+                ask._replace(version=None), now_s, encrypted=encrypted, undecided=undecided
+            )
+            if plain is not None and plain.denied_by is not None:
+                return plain
         return layers.refusal(ask, now_s, encrypted=encrypted, undecided=undecided, allowing=allowing)
 
     async def may_list(self, ask: Ask) -> bool:
@@ -116,6 +126,9 @@ class Judge:
                     break
                 found += [Does(head=head if isinstance(head, Head) else _MISSING) for head in heads]
         return found + [PLAIN] * (len(asks) - len(found))
+
+    def _names_object(self, ask: Ask) -> bool:
+        return ask.version == NULL and self._bucket.versioning == NEVER  # ACCESS-5
 
     def _is_open(self) -> bool:
         """RestrictPublicBuckets closes a bucket with a public policy to all other tenants."""

@@ -83,6 +83,8 @@ async def copy_object(call: Call, bucket: str, body: Copy) -> Reply[Copied]:
     source = await call.need(Action.GetObject, bucket, key, body.version)
     await call.need(Action.PutObject, to_bucket, to_key, does=does._replace(tags_later=True))
     found = await _found(source, bucket, key, body.version, body.if_match)
+    if tags is None:
+        await source.need_tags(found.head)
     metadata = _metadata(found.head, body.headers, body.metadata) if describes else None
     kind = (
         None
@@ -92,8 +94,9 @@ async def copy_object(call: Call, bucket: str, body: Copy) -> Reply[Copied]:
     stored_tags = found.head.tags or {} if tags is None else tags
     target = await call.need(Action.PutObject, to_bucket, to_key, does=does._replace(tags=stored_tags))
     headers = call.request.headers
+    conditions = await target.guarded(write_conditions(headers))
     head = await target.objects.copies.copy(
-        found, to_bucket, to_key, Changes(kind, metadata, tags), conditions=write_conditions(headers),
+        found, to_bucket, to_key, Changes(kind, metadata, tags), conditions=conditions,
         operation=operation_of(headers),
     )  # fmt: skip
     copied = Copied(to_key.decode(), head.size, head.etag, to_bucket, head.version)
@@ -120,15 +123,15 @@ async def move_object(call: Call, bucket: str, body: Move) -> Reply[Moved]:
     found = None
     try:
         found = await _found(source, bucket, key, None, body.if_match)
+        await source.need_tags(found.head)
         if body.rename and (await source.objects.buckets.find(bucket)).versioning != NEVER:
             await call.need(Action.DeleteObject, bucket, key, found.head.version)
         target = await call.need(
             Action.PutObject, to_bucket, to_key, does=does._replace(tags=found.head.tags or {})
         )
         move = target.objects.renames.rename if body.rename else target.objects.copies.move
-        head, removed = await move(
-            found, to_bucket, to_key, conditions=write_conditions(headers), operation=operation
-        )
+        conditions = await target.guarded(write_conditions(headers))
+        head, removed = await move(found, to_bucket, to_key, conditions=conditions, operation=operation)
     except NotFound:
         if found is not None and not body.rename:
             raise

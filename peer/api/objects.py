@@ -155,6 +155,7 @@ async def put_object(call: Call, bucket: str, key: bytes) -> Reply[Stored]:
     operation = operation_of(headers)
     tags = tags_of(headers) if TAGS.name in headers else None
     permit = await call.need(Action.PutObject, bucket, key, None, Does(tags=tags) if tags else PLAIN)
+    conditions = conditions and await permit.guarded(conditions)
     body = Body(request, call.context.transfers)
     try:
         body.expect(md5_in(headers), sha256_in(headers))
@@ -220,7 +221,7 @@ async def delete_object(call: Call, bucket: str, key: bytes, *, version: Version
     version. With version, that version is removed for good."""
     headers = call.request.headers
     deleted = await call.objects.delete(
-        bucket, key, write_conditions(headers), operation_of(headers), version
+        bucket, key, await call.permit.guarded(write_conditions(headers)), operation_of(headers), version
     )
     told = {} if deleted.version is None else {_DELETED.name: deleted.version}
     return Reply(None, headers=told | ({_MARKER.name: "true"} if deleted.marker else {}))

@@ -58,9 +58,9 @@ class Groups(Struct):
 
 @route("GET /v1/policies", "view_account", Action.Authenticated, errors=[404])
 async def list_policies(call: Call, *, tenant: InTenant = None) -> Policies:
-    """The policies of your tenant."""
+    """The policies of your tenant. Not for an access key that has grants, or is bound by a policy."""
     if not call.principal.operator:
-        call.principal.need_user()
+        call.principal.need_account()
     owner = await _tenant(call, tenant)
     built_in = [Policy(name, owner.name, text, True, None) for name, text in BUILT_IN.items()]
     return Policies(

@@ -212,7 +212,7 @@ async def change_upload(
     asked = await body()
     head = await permit.objects.multipart.complete(
         bucket, key, upload, None if asked.parts is None else [_requested(one) for one in asked.parts],
-        conditions=write_conditions(call.request.headers),
+        conditions=await permit.guarded(write_conditions(call.request.headers)),
         own=None if asked.metadata is None else own_metadata(asked.metadata),
     )  # fmt: skip
     told = {"ETag": f'"{head.etag}"'} | version_header(head)

@@ -45,6 +45,11 @@ class Judged:
     tenant: bytes | None
     rights_id: str | None
 
+    @property
+    def lists_below(self) -> bool:
+        """Whether the right to list a folder surely includes the folders in it."""
+        return True
+
     async def judge_again(self) -> None:
         """Called when the bucket has other rights. The request goes on if this takes over their id."""
 

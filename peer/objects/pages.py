@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Generic, TypeVar
 
+from peer.objects.callers import JUDGED
 from peer.objects.heads import Bucket, Head
 from peer.objects.names import MAX_KEY_BYTES
 from peer.replication.env import Env
@@ -93,8 +94,17 @@ class PageBuilder(Generic[E]):
         """If the page's time (LONGEST_S) is up, end it by setting `next` to `position`. Return whether `next` is set,
         by this call or before."""
         if self._now() >= self._until_s:
-            self.next = position
+            self.end_at(position)
         return self.next is not None
+
+    def end_at(self, position: Position) -> Position:
+        """End the page early, and return `next`. A sender that may see a folder only from outside gets no position
+        within it: the page ends with that folder instead, although all its keys may turn out to be deleted."""
+        if self.common(position[0]) and not all(one.lists_below for one in (JUDGED.get() or {}).values()):
+            self.add(position[0], None)
+            position = self._last
+        self.next = position
+        return position
 
     def add(self, key: bytes, entry: E | None, which: str = "") -> bool:
         """Add an entry, or the common prefix of its key; a key under the last common prefix is skipped. `entry` is None

@@ -272,4 +272,4 @@ class Past:
                 if page.common(last) == last:  # as `after`, this key would stand for its whole folder
                     continue
             if self.is_late:
-                return last
+                return page.end_at((last, ""))[0]

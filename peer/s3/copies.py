@@ -73,7 +73,7 @@ def source_of(call: S3Call) -> Source:
     return named
 
 
-async def find_source(call: S3Call, named: Source) -> Found:
+async def find_source(call: S3Call, named: Source, *, with_tags: bool = False) -> Found:
     """Return the object to copy. Raises Denied or S3Error if the sender may not read it; S3Error if a condition on the
     source fails, or if the named version is a delete marker; NotFound, Unavailable. A missing object is AccessDenied
     for a sender outside the bucket's tenant that may not list it (ACCESS-1)."""
@@ -98,6 +98,8 @@ async def find_source(call: S3Call, named: Source) -> Found:
     )
     if wanted and read_conditions(wanted, found.head) != 200:
         raise S3Error("PreconditionFailed")
+    if with_tags:
+        await permit.need_tags(found.head)
     return found
 
 
@@ -117,7 +119,7 @@ async def copy(call: S3Call) -> web.StreamResponse:
             "This copy request is illegal because it is trying to copy an object to itself without changing the object's"
             " metadata, storage class, website redirect location or encryption attributes.",
         )
-    found = await find_source(call, named)
+    found = await find_source(call, named, with_tags=changes.tags is None)
     if changes.tags is None:
         await call.stores(tags=found.head.tags or {})
     if found.head.size > LARGEST_COPY:
@@ -134,7 +136,7 @@ async def copy(call: S3Call) -> web.StreamResponse:
         call.bucket,
         call.key,
         changes,
-        conditions=call.permit.guard(write_conditions(call.headers)),
+        conditions=await call.permit.guarded(write_conditions(call.headers)),
         operation=operation_id(call),
     )
     answer = xml_answer(

@@ -350,7 +350,7 @@ async def complete(call: S3Call) -> web.StreamResponse:
         call.key,
         call.query["uploadId"],
         wanted,
-        conditions=call.permit.guard(write_conditions(call.headers)),
+        conditions=await call.permit.guarded(write_conditions(call.headers)),
         least_bytes=LEAST_PART,
         seal=_seal(call),
     )

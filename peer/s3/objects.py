@@ -82,7 +82,7 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
             size=body.size,
             content_type=content_type,
             metadata=metadata,
-            conditions=call.permit.guard(write_conditions(headers)),
+            conditions=await call.permit.guarded(write_conditions(headers)),
             operation=operation_id(call),
             tags=tags_of(headers),
             seal=body.seal,
@@ -257,7 +257,7 @@ async def delete(call: S3Call) -> web.StreamResponse:
     deleted = await call.objects.delete(
         call.bucket,
         call.key,
-        call.permit.guard(write_conditions(call.headers)),
+        await call.permit.guarded(write_conditions(call.headers)),
         operation_id(call),
         version_of(call),
         bypass=await may_bypass(call, call.permit),

@@ -55,7 +55,7 @@ def test_policies_and_groups_are_set_listed_audited_and_deleted(
     assert user["groups"] == ["g"] and "policies" not in user
     assert [one["members"] for one in api.call("GET", "/v1/groups", query=there).json["groups"]] == [[team]]
     key = pair(root.create_access_key(user=team))
-    assert made in api.call("GET", "/v1/policies", by=key).json["policies"]
+    assert api.call("GET", "/v1/policies", by=key).status == 403
     me = api.call("GET", "/v1/auth/me", by=key).json
     assert me["limited"]
     assert api.call("DELETE", POLICY, one="a b", query=there).code == "PolicyInUse"

@@ -193,7 +193,7 @@ async def test_a_deny_binds_its_principals_on_both_ports(scene: Scene) -> None:
         Denied, match=r"^the policy of bucket 'box' denies s3:GetObject for 'red' in it; see `atoll"
     ):
         await scene.permit(ANN, Action.GetObject, b"red")
-    with pytest.raises(Denied, match="denies s3:DeleteObjectVersion for 'red'"):
+    with pytest.raises(Denied, match="denies s3:DeleteObjectVersion or s3:DeleteObject for 'red'"):
         await scene.permit(ANN, Action.DeleteObject, b"red", version="null")
     with pytest.raises(Denied, match="denies s3:PutObject or s3:PutObjectTagging for 'red'"):
         await scene.permit(ANN, Action.PutObject, b"red", tags={"a": "b"})

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import json
+import re
 from typing import Any
 
+import pytest
+
 from peer.access.rules import ENFORCED, OWNERSHIP
+from peer.objects import pages
 from peer.objects.buckets import BucketChanged
 from peer.objects.heads import ACL, Head
+from peer.replication.registers import scan
 from tests.support.s3_inside import Inside
 
 PUBLIC = {"x-amz-acl": "public-read"}
@@ -68,3 +74,25 @@ def test_a_put_can_lock_its_object_although_the_cached_bucket_is_outdated() -> N
         for method, target in (("PUT", "/box/key"), ("POST", "/box/key?uploads")):
             port.objects.buckets._keep(outdated)
             assert port.ask(method, target, {"x-amz-object-lock-legal-hold": "ON"}).status == 200
+
+
+def test_a_late_page_names_no_key_in_a_folder_that_is_seen_from_outside(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(pages, "LONGEST_S", 0.0)
+    monkeypatch.setattr(scan, "WALK_ROWS", 4)
+    monkeypatch.setattr(scan, "SEEKS_LEVEL", 99)  # with the index, a scan passes few deleted keys
+    denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::box"}
+    policy = {"Statement": denial | {"Condition": {"StringLike": {"s3:prefix": "shut/*"}}}}
+    with Inside() as port:
+        port.run(port.objects.buckets.create("box", 1))
+        for key in (*(f"shut/secret-{number:02}" for number in range(40)), "z"):
+            port.ask("PUT", f"/box/{key}")
+            if key not in ("shut/secret-39", "z"):
+                port.ask("DELETE", f"/box/{key}")
+        assert port.ask("PUT", "/box?policy", body=json.dumps(policy).encode()).status == 204
+        told, markers = "", [""]
+        while markers:
+            page = port.ask("GET", f"/box?delimiter=%2F&max-keys=2&marker={markers[0]}").body.decode()
+            told, markers = told + page, re.findall("<NextMarker>(.*)</NextMarker>", page)
+        assert "secret" not in told and told.count("<Prefix>shut/<") == told.count("<Key>z<") == 1
