@@ -5,6 +5,7 @@ actions   the table of actions: which grant and which ACL allow each, and what p
 judge     what a bucket's policy and ACLs say about one request
 facts     what the conditions of a policy see of a request
 policy    the language of policies: parses one, and finds the statements that apply
+vocabulary  the actions, condition keys and variables of AWS and MinIO, and which of them work
 identity  the policies of users, groups and keys: parses one, and names the place of a mistake
 layers    what those policies say about one request
 explanation  whether a request would be allowed, in words

@@ -109,6 +109,7 @@ class Action(Enum):
     PutBucketAcl = Rule(Needs.NO_GRANTS)
     GetBucketCORS = Rule(Needs.READ_ALL)
     PutBucketCORS = Rule(Needs.NO_GRANTS)
+    DeleteBucketCors = Rule(Needs.NO_GRANTS)
     GetBucketNotification = Rule(Needs.READ_ALL)
     PutBucketNotification = Rule(Needs.NO_GRANTS)
     GetBucketObjectLockConfiguration = Rule(Needs.READ_ALL)
@@ -152,3 +153,10 @@ class Action(Enum):
     def in_policies(self, version: str | None) -> str:
         """The action's name in policies, for a request that names this version."""
         return self._plain if version is None else self._of_version
+
+
+NOT_OF_S3 = (
+    *(Action.Anybody, Action.Authenticated, Action.ViewCluster, Action.Operate),
+    *(Action.DescribeBucket, Action.ManageBucket),
+)
+"""The actions that no policy names."""

@@ -5,22 +5,18 @@ from __future__ import annotations
 from difflib import get_close_matches
 from typing import ClassVar, Final, NamedTuple
 
-from peer.access.actions import Action
-from peer.access.facts import PLAIN, Ask, Does, Facts
+from peer.access.actions import NOT_OF_S3, Action
+from peer.access.facts import PLAIN, SIGNED_BY_HEADER, Ask, Does, Facts
 from peer.access.layers import Cited
 from peer.access.policy import ON_OBJECTS
 from peer.accounts.principal import Principal
 from peer.errors import Invalid
 
-_NOT_OF_S3: Final = (
-    *(Action.Anybody, Action.Authenticated, Action.ViewCluster, Action.Operate),
-    *(Action.DescribeBucket, Action.ManageBucket),
-)
 _NAMED: Final = {
     action.in_policies(version): (action, version)
     for version in ("null", None)
     for action in Action
-    if action not in _NOT_OF_S3 and not action.rule.called
+    if action not in NOT_OF_S3 and not action.rule.called
 }
 _LISTINGS: Final = (Action.ListBucket, Action.ListBucketVersions, Action.ListBucketMultipartUploads)
 
@@ -42,9 +38,13 @@ class Supposed:
     def __init__(self, asking: Facts | None) -> None:
         self._asking = asking
 
-    def fact(self, key: str) -> str | None:
+    def fact(self, key: str) -> str | tuple[str, ...] | None:
         of_connection = key in ("aws:sourceip", "aws:securetransport")
-        return self._asking.fact(key) if self._asking is not None and of_connection else None
+        return (
+            self._asking.fact(key)
+            if self._asking is not None and of_connection
+            else SIGNED_BY_HEADER.get(key)
+        )
 
     def audit(self, kind: str, about: str = "") -> None:
         """Nothing has happened."""

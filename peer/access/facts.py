@@ -6,22 +6,36 @@ ACCESS-4  A request to the API has no headers of S3. It is denied only if every 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping
 from itertools import product
 from typing import ClassVar, Final, NamedTuple, Protocol
 from urllib.parse import quote
 
 from peer.access.actions import Action
-from peer.access.policy import COPY_SOURCE, OBJECT_TAG, REQUEST_TAG, USERNAME, Fact
+from peer.access.policy import (
+    COPY_SOURCE,
+    OBJECT_TAG,
+    OF_HEADERS,
+    OF_LOCK,
+    REQUEST_TAG,
+    TAG_KEYS,
+    USERNAME,
+    Fact,
+)
 from peer.access.rules import SAME
 from peer.accounts.principal import Principal
+from peer.base.sigv4 import V4
 from peer.objects.heads import Head
+from peer.objects.versions.locks import Lock
 
 ACL_KEY: Final = "s3:x-amz-acl"
 ENCRYPTION_KEY: Final = "s3:x-amz-server-side-encryption"
 CLASS_KEY: Final = "s3:x-amz-storage-class"
 DIRECTIVE_KEY: Final = "s3:x-amz-metadata-directive"
 PAYLOAD_KEY: Final = "s3:x-amz-content-sha256"
+AUTH_KEY, SIGNATURE_KEY, AGE_KEY = "s3:authtype", "s3:signatureversion", "s3:signatureage"
+SIGNED_BY_HEADER: Final = {AUTH_KEY: "REST-HEADER", SIGNATURE_KEY: V4}
 SETS_ACL: Final = (Action.PutObject, Action.PutObjectAcl, Action.PutBucketAcl, Action.CreateBucket)
 
 
@@ -31,7 +45,7 @@ class Facts(Protocol):
     is_s3: ClassVar[bool]
     """Only at the S3 port can a policy or an ACL admit senders from outside the bucket's tenant."""
 
-    def fact(self, key: str) -> str | None:
+    def fact(self, key: str) -> str | tuple[str, ...] | None:
         """What the connection or a header says for a condition key in lower case. Address and TLS are the client's, as
         trusted proxies report them."""
 
@@ -59,6 +73,10 @@ class Does(NamedTuple):
     """The object's head, if the handler has read it already."""
     also: tuple[Action, ...] = ()
     """Actions that are part of it, such as PutObjectAcl in a put. They need no grant of their own."""
+    lock: Lock | None = None
+    """The retention or legal hold that it sets. A handler that finds it in the body must ask again."""
+    life_s: int | None = None
+    """How long the temporary key that it asks for lasts."""
 
 
 PLAIN: Final = Does()
@@ -95,6 +113,7 @@ def _as_headers(does: Does, encrypted: bool) -> dict[str, tuple[str | None, ...]
         ACL_KEY: (None, "private", *SAME),
         ENCRYPTION_KEY: (None, "AES256") if encrypted else (None,),
         CLASS_KEY: (None, "STANDARD"),
+        **{key: (value,) for key, value in SIGNED_BY_HEADER.items()},
     }
     if does.source is not None:
         bucket, key = does.source
@@ -108,12 +127,20 @@ class _View(NamedTuple):
     now_s: float
     headers: Mapping[str, str | None]
 
-    def fact(self, key: str) -> str | None:
+    def fact(self, key: str) -> str | tuple[str, ...] | None:
         ask, does = self.ask, self.ask.does
         if key.startswith(OBJECT_TAG):
             return None if does.head is None else (does.head.tags or {}).get(key.removeprefix(OBJECT_TAG))
         if key.startswith(REQUEST_TAG) and does.tags is not None:
             return does.tags.get(key.removeprefix(REQUEST_TAG))
+        if key == TAG_KEYS and does.tags is not None:
+            return tuple(does.tags)
+        if key.startswith(OF_LOCK):
+            return (
+                None
+                if does.lock is None
+                else _of_lock(does.lock, ask, self.now_s).get(key.removeprefix(OF_LOCK))
+            )
         if key == "s3:prefix":
             return None if does.prefix is None else does.prefix.decode("utf-8", "replace")
         if key == "s3:delimiter" and does.delimiter:
@@ -122,6 +149,10 @@ class _View(NamedTuple):
             return str(does.limit)
         if key == USERNAME:
             return ask.principal.name
+        if key == "aws:userid":  # the name as in MinIO, and the id that GetCallerIdentity tells
+            return ask.principal.name, ask.principal.caller.user.hex()
+        if key == "sts:durationseconds":
+            return None if does.life_s is None else str(does.life_s)
         if key == "s3:versionid":
             return ask.version
         if key in ("aws:currenttime", "aws:epochtime"):
@@ -133,9 +164,24 @@ class _View(NamedTuple):
         return self.headers[key] if key in self.headers else ask.facts.fact(key)
 
 
+def _of_lock(lock: Lock, ask: Ask, now_s: float) -> dict[str, str]:
+    """The values of the keys that begin with OF_LOCK. A day that has begun counts."""
+    found = {}
+    if (
+        ask.action in (Action.PutObjectLegalHold, Action.LiftLegalHold)
+        or Action.PutObjectLegalHold in ask.does.also
+    ):
+        found["legal-hold"] = "ON" if lock.held else "OFF"
+    if lock.mode:
+        until_s = lock.until_us / 1e6
+        found["mode"], found["retain-until-date"] = lock.mode.upper(), str(until_s)
+        found["remaining-retention-days"] = str(math.ceil((until_s - now_s) / 86_400))
+    return found
+
+
 def _is_ignored(key: str, action: Action) -> bool:
     """Whether the condition key stands for a header that this action ignores (ACCESS-3)."""
     if key == ACL_KEY:
         return action not in SETS_ACL
-    of_puts = key.startswith((REQUEST_TAG, "s3:x-amz-")) and key not in (COPY_SOURCE, PAYLOAD_KEY)
+    of_puts = key.startswith(OF_HEADERS) and key not in (COPY_SOURCE, PAYLOAD_KEY)
     return of_puts and action is not Action.PutObject

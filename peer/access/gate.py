@@ -25,7 +25,7 @@ from peer.access.actions import About, Action, Needs
 from peer.access.explanation import Explanation, supposed
 from peer.access.facts import PLAIN, Ask, Does, Facts
 from peer.access.judge import NO_SIGNATURE, Judge, Verdict, is_owner, is_rescue
-from peer.access.layers import OF_STORE, Cited, Refusal, layers_of
+from peer.access.layers import OF_STORE, Cited, Refusal, account_refusal, layers_of
 from peer.access.policy import OF_LISTINGS
 from peer.access.rules import POLICY, policy_in
 from peer.accounts.principal import READ, STRANGER, WRITE, Principal
@@ -277,6 +277,12 @@ class Gate:
             case Needs.NO_GRANTS:
                 principal.need_whole(bucket)
 
+    def need_undenied(self, principal: Principal, actions: str, facts: Facts, does: Does = PLAIN) -> None:
+        """Raise Denied if a policy of the sender denies one of these DENIABLE actions (`vocabulary`)."""
+        ask = Ask(principal, Action.Authenticated, "", b"", None, facts, does)
+        if (refusal := account_refusal(ask, actions, self._now_s())) is not None:
+            raise limited(ask, refusal)
+
     def _check(self, ask: Ask) -> None:
         principal, action = ask.principal, ask.action
         if action.has_rules:
@@ -417,7 +423,7 @@ class Permit(Judged):
     async def allows(self, action: Action, key: bytes | None = None, head: Head | None = None) -> bool:
         """Whether the sender may also take this action: on the same key and version, or on the current version of `key`.
         `head`: that object's, if the handler has read it."""
-        ask = self.ask._replace(action=action, does=Does(head=head))
+        ask = self.ask._replace(action=action, does=Does(head=head, lock=self.ask.does.lock))
         if key is not None:
             ask = ask._replace(key=key, version=None)
         try:

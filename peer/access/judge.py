@@ -18,7 +18,7 @@ from typing import Final
 from peer.access.actions import OBJECT, About, Action
 from peer.access.facts import ACL_KEY, CLASS_KEY, ENCRYPTION_KEY, PLAIN, Ask, Does, views
 from peer.access.layers import Cited, Layers, Refusal, layers_of
-from peer.access.policy import ALLOW, DENY, REQUEST_TAG, Policy, RequestedAction
+from peer.access.policy import ALLOW, DENY, OF_LOCK, REQUEST_TAGS, Policy, RequestedAction
 from peer.access.rules import CANNED, RESTRICT, SIGNED_ONLY, acl_of, blocks, obeys_acls, owner_of, policy_in
 from peer.accounts.principal import ROOT, STRANGER
 from peer.errors import NotFound
@@ -30,7 +30,7 @@ from peer.replication.replica import Replica
 
 LOCKING: Final = (Action.PutObjectRetention, Action.PutObjectLegalHold)
 """Actions that no ACL allows, not even as a part of a put, because they keep the owner from deleting an object."""
-OF_UPLOADS: Final = (ENCRYPTION_KEY, CLASS_KEY)
+OF_UPLOADS: Final = (ENCRYPTION_KEY, CLASS_KEY, OF_LOCK)
 """How the condition keys begin whose headers a part cannot have, and which change nothing in what is stored."""
 NO_SIGNATURE: Final = "unsigned"
 """The optional field of an upload that was begun without a signature. Like those of the root key, it names no user."""
@@ -155,7 +155,9 @@ class Judge:
     async def _completed(self, ask: Ask, policy: Policy | Layers) -> tuple[Ask, tuple[str, ...]]:
         """The request with what the conditions need of its object or upload, and the keys that stay undecided."""
         does = ask.does
-        undecided: tuple[str, ...] = (REQUEST_TAG,) if does.tags_later else ()
+        undecided: tuple[str, ...] = (REQUEST_TAGS,) if does.tags_later else ()
+        if ask.action in LOCKING and does.lock is None:
+            undecided = (OF_LOCK,)
         if policy.asks_for_headers and ask.action is Action.PutObject and does.upload:
             does, undecided = _of_upload(ask, await self._upload(ask))
         if policy.asks_for_tags and ask.key:
@@ -209,7 +211,7 @@ def _of_upload(ask: Ask, upload: UploadRecord | None) -> tuple[Does, tuple[str, 
     """Return what a part or the completion of `upload` stores, and the condition keys that only its beginning decides. An
     upload does not keep by which name it was made private. Without an upload nothing is stored."""
     if upload is None:
-        return ask.does, (*OF_UPLOADS, ACL_KEY, REQUEST_TAG)
+        return ask.does, (*OF_UPLOADS, ACL_KEY, REQUEST_TAGS)
     acl = (upload.more or {}).get(ACL)
     decided = acl is not None or not _has_begun(ask, upload)
     return ask.does._replace(tags=upload.tags or {}, acl=acl), OF_UPLOADS if decided else (

@@ -12,14 +12,14 @@ from functools import lru_cache
 from typing import Final, Literal, NamedTuple
 
 from peer.access.actions import About, Action
-from peer.access.facts import ACL_KEY, Ask, Does, no_facts, views
-from peer.access.identity import Numbered, read
+from peer.access.facts import ACL_KEY, SIGNED_BY_HEADER, Ask, Does, no_facts, views
+from peer.access.identity import Numbered, account_denials, read
 from peer.access.policy import (
     ALLOW,
     DENY,
     OBJECT_TAG,
+    OF_HEADERS,
     ON_OBJECTS,
-    REQUEST_TAG,
     Fact,
     Pattern,
     Policy,
@@ -29,7 +29,7 @@ from peer.access.policy import (
 from peer.access.rules import CANNED, SAME
 from peer.accounts.principal import Layer, Named, Principal
 
-OF_STORE: Final = (OBJECT_TAG, REQUEST_TAG, "s3:x-amz-")
+OF_STORE: Final = (OBJECT_TAG, *OF_HEADERS)
 """How the condition keys begin whose values may depend on the bucket, an object or an upload."""
 LIST_ALL: Final = "s3:ListAllMyBuckets"
 FINDING: Final = ("s3:ListBucket", "s3:GetBucketLocation")
@@ -98,7 +98,7 @@ class Layers:
             for condition in one.statement.conditions
         )
         self.asks_for_tags = any(key.startswith(OBJECT_TAG) for key in self.keys)
-        self.asks_for_headers = any(key.startswith((REQUEST_TAG, "s3:x-amz-")) for key in self.keys)
+        self.asks_for_headers = any(key.startswith(OF_HEADERS) for key in self.keys)
         self.asks_store = self.asks_for_tags or self.asks_for_headers
         """Whether a condition has a key of OF_STORE."""
 
@@ -201,6 +201,19 @@ def layers_of(principal: Principal) -> Layers:
     return _layers(principal.limits, principal.name)
 
 
+def account_refusal(ask: Ask, actions: str, now_s: float) -> Refusal | None:
+    """The Deny of one of these DENIABLE actions, if the sender has one. A session policy binds only the key that it is
+    for, which can take none of them."""
+    view = next(views(ask, frozenset(SIGNED_BY_HEADER), now_s, encrypted=False))
+    for layer in (one for one in ask.principal.limits if one.of != "session"):
+        for policy in layer.policies:
+            for one in _account_denials(policy.text, ask.principal.name):
+                named = next(filter(one.statement.names, actions.split()), None)
+                if named and one.statement.reaches("", view, ()):
+                    return Refusal(named, layer, Cited(layer.of, policy, *one))
+    return None
+
+
 def opened_by(policy: Policy, bucket: str) -> Iterator[tuple[str, str]]:
     """Yield each action that a bucket's policy may allow to somebody, with a pattern of the keys."""
     actions = [one for one in Action if one.rule.about is About.BUCKET]
@@ -229,6 +242,11 @@ def _statements(text: str, name: str) -> tuple[Numbered, ...]:
         return read(text, name)
     except PolicyError:
         return _UNREADABLE
+
+
+@lru_cache(1000)
+def _account_denials(text: str, name: str) -> tuple[Numbered, ...]:
+    return _UNREADABLE if _statements(text, name) is _UNREADABLE else account_denials(text, name)
 
 
 def _cited(layer: Layer, name: str) -> Iterator[Cited]:

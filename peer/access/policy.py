@@ -10,6 +10,7 @@ the unknown part.
 
 from __future__ import annotations
 
+import base64
 import ipaddress
 import json
 import re
@@ -20,6 +21,7 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
+from peer.access.vocabulary import ACTION, DENIABLE, KEY, LACKING, OF_SENDER, WORKS, names, row_of
 from peer.errors import Invalid
 
 ALLOW: Final = "Allow"
@@ -35,62 +37,39 @@ LITERAL: Final = {ord("*"): "\ud800", ord("?"): "\ud801"}
 _UNQUOTED: Final = {ord(spelling): re.escape(chr(sign)) for sign, spelling in LITERAL.items()}
 OBJECT_TAG: Final = "s3:existingobjecttag/"
 REQUEST_TAG: Final = "s3:requestobjecttag/"
+REQUEST_TAGS: Final = "s3:requestobjecttag"
+"""How REQUEST_TAG and TAG_KEYS begin."""
+TAG_KEYS: Final = "s3:requestobjecttagkeys"
+OF_LOCK: Final = "s3:object-lock-"
+OF_HEADERS: Final = (REQUEST_TAGS, OF_LOCK, "s3:x-amz-")
+"""How the keys begin that say what a request stores."""
 COPY_SOURCE: Final = "s3:x-amz-copy-source"
 OF_LISTINGS: Final = frozenset(("s3:prefix", "s3:delimiter", "s3:max-keys"))
 """The keys for which only LISTINGS have a value."""
-KEYS: Final = frozenset(
-    (
-        *("aws:sourceip", "aws:securetransport", "aws:referer", "aws:useragent", "aws:currenttime"),
-        *("aws:epochtime", "s3:prefix", "s3:delimiter", "s3:max-keys", "s3:versionid"),
-        *("s3:x-amz-acl", "s3:x-amz-copy-source", "s3:x-amz-metadata-directive", "s3:x-amz-storage-class"),
-        *("s3:x-amz-server-side-encryption", "s3:x-amz-server-side-encryption-aws-kms-key-id"),
-        *("s3:x-amz-server-side-encryption-customer-algorithm", "s3:x-amz-content-sha256"),
-        *("s3:x-amz-grant-read", "s3:x-amz-grant-write", "s3:x-amz-grant-read-acp"),
-        *("s3:x-amz-grant-write-acp", "s3:x-amz-grant-full-control"),
-    )
-)
-"""The keys that conditions may have, in lower case, besides those for tags of objects."""
-
-_NAMES: Final = """
-    AbortMultipartUpload BypassGovernanceRetention CreateBucket CreateBucketMetadataTableConfiguration DeleteBucket
-    DeleteBucketMetadataTableConfiguration DeleteBucketPolicy DeleteBucketWebsite DeleteObject DeleteObjectAnnotation
-    DeleteObjectTagging DeleteObjectVersion DeleteObjectVersionTagging ForceDeleteBucket GetAccelerateConfiguration
-    GetAnalyticsConfiguration GetBucketAbac GetBucketAcl GetBucketCORS GetBucketLocation GetBucketLogging
-    GetBucketMetadataTableConfiguration GetBucketNotification GetBucketObjectLockConfiguration
-    GetBucketOwnershipControls GetBucketPolicy GetBucketPolicyStatus GetBucketPublicAccessBlock
-    GetBucketRequestPayment GetBucketTagging GetBucketVersioning GetBucketWebsite GetEncryptionConfiguration
-    GetIntelligentTieringConfiguration GetInventoryConfiguration GetLifecycleConfiguration GetMetricsConfiguration
-    GetObject GetObjectAcl GetObjectAnnotation GetObjectAttributes GetObjectLegalHold GetObjectRetention
-    GetObjectTagging GetObjectTorrent GetObjectVersion GetObjectVersionAcl GetObjectVersionAttributes
-    GetObjectVersionForReplication GetObjectVersionTagging GetObjectVersionTorrent GetReplicationConfiguration
-    HeadBucket InitiateReplication ListAllMyBuckets ListBucket ListBucketMultipartUploads ListBucketVersions
-    ListMultipartUploadParts ListObjectAnnotations ListTagsForResource ListenBucketNotification ListenNotification
-    ObjectOwnerOverrideToBucketOwner PauseReplication PutAccelerateConfiguration PutAnalyticsConfiguration
-    PutBucketAbac PutBucketAcl PutBucketCORS PutBucketLogging PutBucketNotification PutBucketObjectLockConfiguration
-    PutBucketOwnershipControls PutBucketPolicy PutBucketPublicAccessBlock PutBucketRequestPayment PutBucketTagging
-    PutBucketVersioning PutBucketWebsite PutEncryptionConfiguration PutIntelligentTieringConfiguration
-    PutInventoryConfiguration PutLifecycleConfiguration PutMetricsConfiguration PutObject PutObjectAcl
-    PutObjectAnnotation PutObjectFanOut PutObjectLegalHold PutObjectRetention PutObjectTagging PutObjectVersionAcl
-    PutObjectVersionTagging PutReplicationConfiguration ReplicateDelete ReplicateObject ReplicateTags
-    ResetBucketReplicationState RestoreObject TagResource UntagResource
-    UpdateBucketMetadataAnnotationTableConfiguration UpdateBucketMetadataInventoryTableConfiguration
-    UpdateBucketMetadataJournalTableConfiguration UpdateObjectEncryption
-"""
-ACTIONS: Final = frozenset(f"s3:{name}" for name in _NAMES.lower().split())
-"""The actions that a policy may name, in lower case: those of S3 on buckets and objects, and those that only MinIO has."""
+KEYS: Final = names(KEY, WORKS)
+"""The keys that the conditions of all policies may have, in lower case."""
+ACTIONS: Final = names(ACTION) - names(ACTION, DENIABLE)
+"""The actions that a policy may name, in lower case: those of S3, and those that only MinIO has."""
 _ON_OBJECT: Final = re.compile(
-    "s3:(?!.*bucketobjectlock)(.*object|replicate|initiatereplication|abortmultipart|listmultipart|bypassgovernance)"
+    "s3:(?!.*(bucketobjectlock|objectlambda))(.*object|replicate|initiatereplication|abortmultipart|listmultipart|bypassgovernance)"
 )
 ON_OBJECTS: Final = frozenset(filter(_ON_OBJECT.match, ACTIONS))
 """The actions whose resource is an object. That of the others is the bucket."""
 LISTINGS: Final = frozenset(("s3:listbucket", "s3:listbucketversions", "s3:listbucketmultipartuploads"))
 
-Fact = Callable[[str], str | None]
-"""Key of a condition in lower case -> its value for the request; None if it has none."""
+DELETE_CORS: Final = "s3:deletebucketcors"
+"""MinIO's name for what AWS counts as s3:PutBucketCORS. No wildcard stands for it."""
+
+Fact = Callable[[str], str | tuple[str, ...] | None]
+"""Key of a condition in lower case -> its value or values for the request; None if it has none."""
 
 
 class PolicyError(Invalid):
     """A policy is malformed, or uses what Atoll lacks. The message is S3's."""
+
+
+class Lacking(PolicyError):
+    """A policy has a condition key or variable that is valid at AWS or MinIO, and has no value here."""
 
 
 class RequestedAction(NamedTuple):
@@ -196,6 +175,9 @@ TESTS: Final[dict[str, Test]] = {
     "DateGreaterThanEquals": lambda found, wanted: _unix_time(found) >= _unix_time(wanted),
     "Bool": lambda found, wanted: _truth(found) == _truth(wanted),
     "IpAddress": _within,
+    "ArnEquals": lambda found, wanted: _pattern(wanted).matches(found),
+    "ArnLike": lambda found, wanted: _pattern(wanted).matches(found),
+    "BinaryEquals": lambda found, wanted: base64.b64decode(found) == base64.b64decode(wanted),
 }
 NEGATED: Final = {
     "StringNotEquals": "StringEquals",
@@ -204,10 +186,13 @@ NEGATED: Final = {
     "NumericNotEquals": "NumericEquals",
     "DateNotEquals": "DateEquals",
     "NotIpAddress": "IpAddress",
+    "ArnNotEquals": "ArnEquals",
+    "ArnNotLike": "ArnLike",
 }
 SAMPLES: Final = {"Numeric": "0", "Date": "0", "Bool": "true", "IpAddress": "127.0.0.1", "NotIp": "127.0.0.1"}
 """Beginning of an operator -> a value that it can compare, to check the values in a policy."""
 NULL: Final = "Null"
+FOR_ALL, FOR_ANY = "ForAllValues", "ForAnyValue"
 
 
 class Condition(NamedTuple):
@@ -220,20 +205,22 @@ class Condition(NamedTuple):
     """Whether it also holds if the request has no value for the key."""
     key: str
     wanted: tuple[str, ...]
+    quantifier: str = ""
+    """FOR_ALL or FOR_ANY: each of the request's values is judged on its own."""
 
     @staticmethod
     def parse(name: str, key: str, wanted: tuple[str, ...], *, of_identity: bool = False) -> Condition:
         """Read one condition. `name` is its operator as written, such as `StringNotLikeIfExists`. Raises PolicyError:
         NotImplemented for an unknown operator or key, or a policy variable; MalformedPolicy for an invalid value.
-        `of_identity`: it may ask for USERNAME, and its variables have been replaced."""
-        operator = name.removesuffix("IfExists")
+        `of_identity`: it may have the keys OF_SENDER, and its variables have been replaced."""
+        quantifier, _, operator = name.removesuffix("IfExists").rpartition(":")
         base = NEGATED.get(operator, operator)
         lower = key.lower()
-        if base not in TESTS and operator != NULL:
+        if (base not in TESTS and operator != NULL) or quantifier not in ("", FOR_ALL, FOR_ANY):
             raise _unknown(f"the condition operator {name[:80]}")
-        known = lower in KEYS or (of_identity and lower == USERNAME)
-        if not known and not lower.startswith((OBJECT_TAG, REQUEST_TAG)):
-            raise _unknown(f"the condition key {key[:80]}")
+        row = row_of(KEY, key)
+        if row is None or row.treatment == LACKING or (row.treatment == OF_SENDER and not of_identity):
+            raise _unknown(f"the condition key {key[:80]}", PolicyError if row is None else Lacking)
         if not of_identity and any("${" in value for value in wanted):
             raise _unknown("policy variables")
         sample = next((sample for start, sample in SAMPLES.items() if operator.startswith(start)), "")
@@ -246,21 +233,28 @@ class Condition(NamedTuple):
         kept = lower.partition("/")[0] + "/" + key.partition("/")[2] if tagged else lower
         if lower == COPY_SOURCE and base.startswith("String"):
             wanted = tuple(map(spelled, wanted))
-        return Condition(base, operator in NEGATED, name != operator, kept, wanted)
+        return Condition(base, operator in NEGATED, name.endswith("IfExists"), kept, wanted, quantifier)
 
     def holds(self, facts: Fact) -> bool:
         """Whether the condition holds for a request. Null tests whether the request lacks a value for the key. If it
-        lacks one, any other condition holds only if it is negated or IfExists. A malformed value matches nothing."""
+        lacks one, any other condition holds only if it is IfExists, FOR_ALL, or negated without a
+        quantifier."""
         found = facts(self.key)
+        values = (found,) if isinstance(found, str) else found or ()
         if self.operator == NULL:
-            return any(_truth(value) == (found is None) for value in self.wanted)
-        if found is None:
-            return self.if_exists or self.negated
+            return any(_truth(value) == (not values) for value in self.wanted)
+        if not values and self.if_exists:
+            return True
+        if self.quantifier:
+            each = (self._fits(value) != self.negated for value in values)
+            return all(each) if self.quantifier == FOR_ALL else any(each)
+        return any(map(self._fits, values)) != self.negated
+
+    def _fits(self, found: str) -> bool:
         try:
-            fits = any(TESTS[self.operator](found, value) for value in self.wanted)
-        except (ValueError, KeyError):
-            fits = False
-        return fits != self.negated
+            return any(TESTS[self.operator](found, value) for value in self.wanted)
+        except (ValueError, KeyError):  # a malformed value matches nothing
+            return False
 
     @property
     def narrows(self) -> bool:
@@ -308,6 +302,11 @@ class Statement:
 
     def names(self, action: str) -> bool:
         """Whether it is about this action."""
+        if action.lower() == DELETE_CORS:
+            named = any(
+                one.text.lower() == DELETE_CORS or one.matches("s3:PutBucketCORS") for one in self.actions
+            )
+            return named != self.other_actions
         return any(one.matches(action) for one in self.actions) != self.other_actions
 
     def is_on(self, resource: str) -> bool:
@@ -327,9 +326,16 @@ class Statement:
             )
         )
 
+    def check_obeyed(self) -> None:
+        """Refuse a Deny of MinIO's s3:HeadBucket alone, which would have no effect (NAMES-1)."""
+        heads = any(one.text.lower() == "s3:headbucket" for one in self.actions) and not self.other_actions
+        if self.effect == DENY and heads and not self.names("s3:ListBucket"):
+            raise malformed("a Deny of s3:HeadBucket has no effect: that request takes s3:ListBucket")
+
     def check_applies(self, bucket: str) -> None:
         """Refuse a statement that can never apply to one of its actions: it has no resource of the action's kind, or
         a condition that only listings can meet. Of the actions that a pattern or a NotAction stands for, one suffices."""
+        self.check_obeyed()
         on_bucket = self.is_on(bucket)
         on_objects = self.reaches_objects()
         unmet = self.needs_of_listings()
@@ -382,7 +388,7 @@ class Policy:
         self.keys = frozenset(condition.key for one in statements for condition in one.conditions)
         self.asks_for_tags = any(key.startswith(OBJECT_TAG) for key in self.keys)
         """Whether a condition needs the tags of the object."""
-        self.asks_for_headers = any(key.startswith((REQUEST_TAG, "s3:x-amz-")) for key in self.keys)
+        self.asks_for_headers = any(key.startswith(OF_HEADERS) for key in self.keys)
         """Whether a condition is about a header of S3."""
 
     @staticmethod
@@ -419,9 +425,9 @@ def malformed(why: str) -> PolicyError:
     return PolicyError(why, code="MalformedPolicy")
 
 
-def _unknown(what: str) -> PolicyError:
+def _unknown(what: str, kind: type[PolicyError] = PolicyError) -> PolicyError:
     """The error (NotImplemented) for a feature of policies that Atoll lacks."""
-    return PolicyError(f"Atoll does not implement {what} in policies.", code="NotImplemented", status=501)
+    return kind(f"Atoll does not implement {what} in policies.", code="NotImplemented", status=501)
 
 
 def _document(text: str) -> dict[str, Any]:
@@ -485,7 +491,7 @@ def _statement(one: dict[str, Any], bucket: str, principals: Mapping[str, str]) 
     effect = one.get("Effect")
     if effect not in (ALLOW, DENY):
         raise malformed("Invalid effect: it is Allow or Deny")
-    names, others = _principals(one)
+    who, others = _principals(one)
     if others and effect == ALLOW:
         raise malformed("Allow with NotPrincipal is not supported")
     actions, other_actions = _field_or_negation(one, "Action")
@@ -499,7 +505,7 @@ def _statement(one: dict[str, Any], bucket: str, principals: Mapping[str, str]) 
             raise malformed(f"Policy has invalid resource: {resource[:200]} is not in the bucket {bucket}")
     return Statement(
         effect,
-        frozenset(principals.get(name, name) for name in names),
+        frozenset(principals.get(name, name) for name in who),
         others,
         tuple(Pattern(action, re.IGNORECASE) for action in actions),
         other_actions,
@@ -527,7 +533,7 @@ def _principals(one: dict[str, Any]) -> tuple[tuple[str, ...], bool]:
         raise malformed("Invalid principal in policy")
     if unknown := told.keys() - {"AWS", "CanonicalUser"}:
         raise _unknown(f"principals of the kind {min(unknown)[:80]}")
-    return tuple(name for names in told.values() for name in _texts(names, "principal")), others
+    return tuple(name for some in told.values() for name in _texts(some, "principal")), others
 
 
 def _field_or_negation(one: dict[str, Any], name: str) -> tuple[tuple[str, ...], bool]:

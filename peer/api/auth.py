@@ -9,6 +9,7 @@ from aiohttp import web
 from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
+from peer.access.vocabulary import CHANGE_PASSWORD
 from peer.accounts import records
 from peer.accounts.records import ACTIVE, DISABLED, NEW
 from peer.accounts.schema import Factors, NewPassword
@@ -291,6 +292,7 @@ async def logout(
 @route("POST /v1/auth/password", "change_account", Action.Authenticated, errors=[404, _RACED, 429])
 async def set_password(call: Call, body: PasswordChange) -> None:
     """Change the own password. All other sessions end; access keys stay valid."""
+    call.context.gate.need_undenied(call.principal, CHANGE_PASSWORD, call)
     await call.context.accounts.signin.set_password(call.principal, body.old, body.new, call.origin)
 
 

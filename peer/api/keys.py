@@ -7,7 +7,8 @@ from typing import Annotated, Any, TypeAlias, TypeVar
 from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
-from peer.access.identity import check_policy, warning_about
+from peer.access.identity import check_policy, need_level, warning_about
+from peer.access.vocabulary import LIST_KEYS, MAKE_KEY, REVOKE_KEY
 from peer.accounts import records
 from peer.accounts.keys import Given
 from peer.accounts.policies import is_within, narrowing, need_within
@@ -45,6 +46,7 @@ async def list_keys(
 
     A key with policies only finds itself and the keys that it binds."""
     accounts = call.context.accounts
+    call.context.gate.need_undenied(call.principal, LIST_KEYS, call)
     if not all_:
         owner = await _owner(call, user or "")
         keys = [key for key in await accounts.keys.of(owner.id) if is_within(key, call.principal)]
@@ -68,6 +70,7 @@ async def create_key(call: Call, body: KeyToCreate) -> IssuedKey:
     accounts = call.context.accounts
     until_us = 0 if body.expires is None else time_us(body.expires, "the key: expires")
     call.audit("key.create", body.user or call.principal.name)
+    call.context.gate.need_undenied(call.principal, MAKE_KEY, call)
     owner = await _owner(call, body.user)
     if call.principal.access_key:
         mine = await accounts.keys.get(call.principal.access_key)
@@ -78,6 +81,7 @@ async def create_key(call: Call, body: KeyToCreate) -> IssuedKey:
             )
     if body.policy is not None:
         check_policy(body.policy)
+        need_level(call.context.replica.epoch, body.policy)
     policies = await accounts.policies.checked(owner.tenant, body.policies)
     limits = narrowing(call.principal, owner.tenant, policies, body.policy or "")
     issued = await accounts.keys.create(
@@ -109,6 +113,9 @@ async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
     )
     if body.policy:
         check_policy(body.policy)
+        known = await accounts.keys.cached(access_key)
+        if known is None or known.narrowing.policy != body.policy:
+            need_level(call.context.replica.epoch, body.policy)
     if await accounts.users.of_login(body.user) is None:
         try:
             await accounts.keys.give(given, plan=True)  # first say what creating the user would not mend
@@ -142,6 +149,7 @@ async def get_key(call: Call, access_key: Named) -> AccessKey:
 @route("DELETE /v1/keys/{key}", "change_account", Action.Authenticated, audit="key.revoke")
 async def revoke_key(call: Call, access_key: Named) -> None:
     """Revoke an access key. Within 5 s no peer accepts it, nor the keys and links that it has made under a policy."""
+    call.context.gate.need_undenied(call.principal, REVOKE_KEY, call)
     key, _ = await find_key(call, access_key)
     await call.context.accounts.keys.revoke(key.id)
 

@@ -9,7 +9,7 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
-from peer.access.identity import check_policy, warning_about
+from peer.access.identity import check_policy, need_level, warning_about
 from peer.accounts import records
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.schema import Group, GroupToSet, Text, shown
@@ -76,6 +76,7 @@ async def set_tenant_policy(call: Call, name: Named, body: PolicyToSet, *, tenan
     """Create a policy, or replace its text. Within 5 s every peer goes by it."""
     owner = await _owner(call, tenant)
     check_policy(body.policy)
+    need_level(call.context.replica.epoch, body.policy)
     policies = call.context.accounts.policies
     is_new = not await policies.has(owner.id, name)
     policy = await policies.set(owner.id, name, body.policy)

@@ -7,6 +7,7 @@ import json
 from msgspec import Struct
 
 from peer.access.gate import need_to_open
+from peer.access.identity import need_level
 from peer.access.layers import opened_by
 from peer.access.policy import Policy, check_actions, malformed, names_in
 from peer.access.rules import BLOCK_POLICY, blocks, owner_of, read_policy
@@ -26,6 +27,7 @@ async def check(wanted: BucketPolicy, change: Change) -> tuple[str, str]:
     text, bucket = wanted.policy, change.bucket.name
     principals = json.dumps({name: await _id_of(change.parts, name) for name in sorted(names_in(text))})
     policy = checked(text, bucket, principals)
+    need_level(change.parts.replica.epoch, text)
     need_to_open(bucket, opened_by(policy, bucket))
     _, rights = await change.objects.rights.judging(bucket)
     if policy.is_public and BLOCK_POLICY in blocks(rights):

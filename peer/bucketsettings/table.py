@@ -166,7 +166,7 @@ POLICY: Final = Setting[policies.BucketPolicy](
 
 CORS: Final = Setting[cors.Cors](
     name="cors", type=cors.Cors, level=3, place=InRights(cors.NAME), check=cors.check, load=cors.load,
-    get=Action.GetBucketCORS, put=Action.PutBucketCORS, delete=Action.PutBucketCORS,
+    get=Action.GetBucketCORS, put=Action.PutBucketCORS, delete=Action.DeleteBucketCors,
     missing=Missing(code="NoSuchCORSConfiguration", what="CORS rules"),
 )  # fmt: skip
 

@@ -100,7 +100,7 @@ class Call(Generic[ContextT_co]):
         """The objects, by way of `permit`."""
         return self.permit.objects
 
-    def fact(self, key: str) -> str | None:
+    def fact(self, key: str) -> str | tuple[str, ...] | None:
         """What the request's connection or headers say for a policy's condition key (`peer.access.facts`)."""
         if key == "aws:sourceip":
             return self._connection("aws:SourceIp").remote

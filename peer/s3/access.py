@@ -5,11 +5,14 @@ Keys in a body or a header (DeleteObjects, a form, the source of a copy) are ask
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from multidict import istr
 
 from peer.access.actions import Action
 from peer.access.facts import PLAIN, Does
 from peer.access.gate import Forbidden
+from peer.errors import Invalid
 from peer.objects.versions.locks import Default
 from peer.s3 import acls, encryption, locks, tagging
 from peer.s3.context import S3Call
@@ -48,7 +51,10 @@ def _does(call: S3Call, action: Action) -> Does:
     if action is Action.PutObject:
         also = tuple(besides for header, besides in ALSO.items() if header in headers)
         copies = "x-amz-copy-source" in headers and headers.get("x-amz-tagging-directive") != "REPLACE"
-        return Does(tags_later=copies, upload=query.get("uploadId", ""), also=also)
+        lock = None
+        with suppress(S3Error, Invalid):  # which the handler raises, if the sender gets that far
+            lock = locks.lock_in(call)
+        return Does(tags_later=copies, upload=query.get("uploadId", ""), also=also, lock=lock)
     return Does(
         tags_later=action is Action.PutObjectTagging,
         upload=query.get("uploadId", ""),

@@ -8,13 +8,14 @@ from typing import ClassVar
 
 from multidict import CIMultiDict
 
-from peer.access.facts import PAYLOAD_KEY
-from peer.access.policy import COPY_SOURCE, OF_LISTINGS, REQUEST_TAG, spelled
+from peer.access.facts import AGE_KEY, AUTH_KEY, PAYLOAD_KEY, SIGNATURE_KEY, SIGNED_BY_HEADER
+from peer.access.policy import COPY_SOURCE, OF_LISTINGS, REQUEST_TAG, TAG_KEYS, spelled
 from peer.access.rules import owner_of
 from peer.base.sigv4 import UNSIGNED
 from peer.http import context
 from peer.http.urls import parse_query
 from peer.notifications.targets import Targets
+from peer.objects.versions.locks import Lock
 from peer.s3.checksums import HEADER_PREFIX
 from peer.s3.errors import S3Error, bad_argument
 from peer.s3.payload import S3Body
@@ -62,10 +63,14 @@ class S3Call(context.Call[S3Context]):
 
     is_s3: ClassVar[bool] = True
 
-    def fact(self, key: str) -> str | None:
+    def fact(self, key: str) -> str | tuple[str, ...] | None:
         """As `Call.fact`, and for the condition keys that stand for S3's headers and parameters."""
         if key.startswith(REQUEST_TAG):
             return parse_query(self.headers.get("x-amz-tagging", "")).get(key.removeprefix(REQUEST_TAG))
+        if key == TAG_KEYS:
+            return tuple(parse_query(self.headers.get("x-amz-tagging", "")))
+        if key in (AUTH_KEY, SIGNATURE_KEY, AGE_KEY):
+            return self._of_signature().get(key)
         name = key.removeprefix("s3:")
         if not name.startswith("x-amz-"):
             return self.query.get(name) if key in OF_LISTINGS else context.Call.fact(self, key)
@@ -75,10 +80,22 @@ class S3Call(context.Call[S3Context]):
         payload = self.signed.payload
         return UNSIGNED if given and key == PAYLOAD_KEY and not (payload.sha256 or payload.chunked) else given
 
-    async def stores(self, *, tags: Mapping[str, str] | None = None, acl: str | None = None) -> None:
-        """Ask the gate again, now that the handler knows which tags or ACL the request stores (ACCESS-3)."""
+    def _of_signature(self) -> dict[str, str]:
+        signed = self.signed
+        if signed.access_key is None:
+            return {}
+        if not (signed.presigned or signed.form):
+            return SIGNED_BY_HEADER | {SIGNATURE_KEY: signed.version}
+        age_s = abs(self.context.replica.env.wall_us() / 1e6 - signed.signed_s)  # a date ahead gains nothing
+        how = "POST" if signed.form else "REST-QUERY-STRING"
+        return {AUTH_KEY: how, SIGNATURE_KEY: signed.version, AGE_KEY: str(age_s * 1000)}
+
+    async def stores(
+        self, *, tags: Mapping[str, str] | None = None, acl: str | None = None, lock: Lock | None = None
+    ) -> None:
+        """Ask the gate again, now that the handler knows which tags, ACL or lock the request stores (ACCESS-3)."""
         ask = self.permit.ask
-        does = ask.does._replace(tags=tags, tags_later=False, acl=acl)
+        does = ask.does._replace(tags=tags, tags_later=False, acl=acl, lock=lock or ask.does.lock)
         self.permit = await self.need(ask.action, ask.bucket, ask.key, ask.version, does)
 
     @property

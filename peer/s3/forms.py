@@ -36,7 +36,7 @@ from peer.s3.headers import check_headers
 from peer.s3.objects import LARGEST_PUT, store
 from peer.s3.payload import S3Body
 from peer.s3.senders import known_sender
-from peer.s3.signature import HEADERS_IN_QUERY, Payload, Signed, authenticate_form
+from peer.s3.signature import HEADERS_IN_QUERY, authenticate_form, signed_form
 from peer.s3.xml import XML_TYPE, document, element, read
 
 FIELDS_BYTES = 64 << 10
@@ -126,7 +126,7 @@ async def _store(call: S3Call, fields: dict[str, str], part: FormPart, filename:
     call.key = fields["key"].encode()
     headers = _headers(fields)
     check_headers(headers, (ACL_HEADER, tagging.HEADER, ENCRYPTION))
-    call.signed = Signed(access_key, Payload(), False, headers)
+    call.signed = signed_form(fields, access_key, headers)
     if access_key is None:
         call.act_for(STRANGER)  # also if the request's own headers are signed
     await enter(call, Action.PutObject)

@@ -122,6 +122,7 @@ async def put_retention(call: S3Call) -> web.StreamResponse:
     if (mode is None) != (until is None):
         raise malformed("a Retention has a Mode and a RetainUntilDate, or neither")
     wanted = UNLOCKED if mode is None or until is None else Lock(_mode(mode), _until_us(call, until))
+    await call.stores(lock=wanted)
 
     def change(lock: Lock) -> Lock:
         """Return the requested retention, with the legal hold of the present `lock`."""
@@ -148,6 +149,7 @@ async def put_hold(call: S3Call) -> web.StreamResponse:
     asked = await call.read_xml("LegalHold")
     asked.only("Status")
     held = _held(asked.need("Status"))
+    await call.stores(lock=Lock(held=held))
     keeps = not await call.permit.allows(Action.LiftLegalHold)
 
     def change(lock: Lock) -> Lock:

@@ -53,7 +53,7 @@ class S3Server(Server[S3Context]):
         call.bucket = decode_name(name)
         if call.method == "OPTIONS":
             return await cors.preflight(context, call.bucket, request.headers)
-        if not name and not path and call.method == "POST" and sts.is_asked(call, query):
+        if not name and not path and sts.is_asked(call, query):
             return await sts.answer(call, query)
         if hdrs.ORIGIN in request.headers:
             with suppress(NotFound):  # the request may be about to create the bucket

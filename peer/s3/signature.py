@@ -12,6 +12,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import hmac
+import math
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -33,6 +34,7 @@ SecretOf = Callable[[str], str | None]
 Headers = CIMultiDict[str] | CIMultiDictProxy[str]
 Arguments = list[tuple[str, str]]
 
+V2 = "AWS"
 MAX_SKEW_S = 15 * 60
 MAX_EXPIRES_S = 7 * 24 * 3600
 EMPTY_SHA256 = hashlib.sha256().hexdigest()
@@ -106,6 +108,11 @@ class Signed:
     """Whether the signature is in the URL. Anybody may have got such a URL."""
     headers: Headers
     """The headers of the request, and those in the query of a presigned URL. Read headers here, not in the request."""
+    version: str = V4
+    """V4 or V2."""
+    form: bool = False
+    signed_s: float = -math.inf
+    """When a URL or form was signed. Version 2 does not say, and counts as older than any limit."""
 
 
 def authenticate(call: Call[Any], secret_of: SecretOf, now: float, host_bucket: str = "") -> Signed:
@@ -209,7 +216,8 @@ class _SignedRequest:
         body has to be checked. Raises S3Error for a wrong signature, an unknown access key, an unsigned Host or
         `x-amz-` header, or an invalid `payload`. The age of `date` is not checked here."""
         if not claim.accepted.issuperset(map(str.lower, self.headers)):
-            self._all_signed(claim.names)
+            # GDAL signs only Host for STS. The date is in the string to sign anyway.
+            self._all_signed((*claim.names, "x-amz-date") if claim.service == "sts" else claim.names)
         secret = secret_of(claim.access_key)
         if secret is None:
             raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=claim.access_key)
@@ -363,7 +371,7 @@ def _by_url(signed: _SignedRequest, given: Mapping[str, str], secret_of: SecretO
     headers = signed.headers
     payload = given.get("X-Amz-Content-Sha256") or headers.get(_CONTENT_SHA256) or UNSIGNED
     body = signed.check(claim, given["X-Amz-Signature"], secret_of, date, payload)
-    return Signed(claim.access_key, body, True, _with_query(headers, signed.arguments))
+    return Signed(claim.access_key, body, True, _with_query(headers, signed.arguments), signed_s=sent_s)
 
 
 def _other_day(claim: _Claim, date: str, code: str) -> S3Error:
@@ -462,7 +470,7 @@ def _by_old_url(
         raise _expired(int(expires), now)
     signed.headers = headers = _with_query(signed.headers, signed.arguments)
     _check_old(signed, access_key, given["Signature"].replace(" ", "+"), secret_of, expires, host_bucket)
-    return Signed(access_key, _payload(headers, headers.get(_CONTENT_SHA256, "")), True, headers)
+    return Signed(access_key, _payload(headers, headers.get(_CONTENT_SHA256, "")), True, headers, V2)
 
 
 def _by_old_header(
@@ -485,7 +493,7 @@ def _by_old_header(
     if abs(now - sent_s) > MAX_SKEW_S:
         raise _skewed(date, now)
     _check_old(signed, access_key, signature, secret_of, plain_date, host_bucket)
-    return Signed(access_key, _payload(headers, headers.get(_CONTENT_SHA256, "")), False, headers)
+    return Signed(access_key, _payload(headers, headers.get(_CONTENT_SHA256, "")), False, headers, V2)
 
 
 def _check_old(
@@ -556,6 +564,15 @@ def authenticate_form(fields: Mapping[str, str], secret_of: SecretOf) -> str | N
     if not is_same_signature(expected, given):
         raise _mismatch(access_key, given, policy)
     return access_key
+
+
+def signed_form(fields: Mapping[str, str], access_key: str | None, headers: Headers) -> Signed:
+    """Describe a form that has passed `authenticate_form`."""
+    if "x-amz-signature" not in fields:
+        return Signed(access_key, Payload(), False, headers, V2, form=True)
+    date = fields.get("x-amz-date", "")
+    signed_s = _seconds(date) if _DATE.fullmatch(date) else -math.inf
+    return Signed(access_key, Payload(), False, headers, form=True, signed_s=signed_s)
 
 
 # --- shared

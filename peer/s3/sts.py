@@ -1,4 +1,4 @@
-"""STS at `POST /`: AssumeRole, AssumeRoleWithWebIdentity and GetCallerIdentity.
+"""STS at `POST /` and `GET /`: AssumeRole, AssumeRoleWithWebIdentity and GetCallerIdentity.
 
 Parameters come in a form or in the query. One that is neither obeyed nor known to limit nothing is refused, so a key never
 allows more than its caller has asked for. Errors have the XML and the codes of STS, not those of S3.
@@ -14,7 +14,9 @@ from urllib.parse import parse_qsl
 
 from aiohttp import hdrs, web
 
-from peer.access.identity import check_policy
+from peer.access.facts import Does
+from peer.access.identity import check_policy, need_level
+from peer.access.vocabulary import ASSUME, ASSUME_BY_TOKEN
 from peer.accounts.credentials import Holder
 from peer.accounts.providers import WebIdentity
 from peer.accounts.tables import IDENTITY_LEVEL
@@ -55,9 +57,10 @@ Content = tuple[Xml, ...]
 
 
 def is_asked(call: S3Call, query: str) -> bool:
-    """Whether a POST that names no bucket is meant for STS."""
+    """Whether a request that names no bucket is meant for STS."""
     kind = call.request.headers.get(hdrs.CONTENT_TYPE, "")
-    return kind.lower().startswith(FORM) or "&Action=" in f"&{query}"
+    is_form = call.method == "POST" and kind.lower().startswith(FORM)
+    return is_form or (call.method in ("GET", "POST") and "&Action=" in f"&{query}")
 
 
 async def answer(call: S3Call, query: str) -> web.Response:
@@ -84,7 +87,8 @@ async def answer(call: S3Call, query: str) -> web.Response:
 async def _assume_role(call: S3Call, given: Parameters, body: str) -> Content:
     parent = await _sender(call, body)
     life_s, session = _life_s(given, MOST_S), _session_name(given)
-    issued = call.context.accounts.temporary.for_key(parent, life_s, _policy(given))
+    call.context.gate.need_undenied(parent.principal, ASSUME, call, Does(life_s=life_s))
+    issued = call.context.accounts.temporary.for_key(parent, life_s, _policy(call, given))
     return _described(call, issued, session)
 
 
@@ -95,7 +99,8 @@ async def _assume_role_with_web_identity(call: S3Call, given: Parameters, body: 
     # MinIO's clients ask for the life of the provider's token, however long that is.
     life_s, session = min(_life_s(given, None), MOST_S), _session_name(given)
     identity = await _identity(call, token)  # first, so that no policy of a stranger is parsed
-    issued = await call.context.accounts.temporary.for_identity(identity, life_s, _policy(given))
+    issued = await call.context.accounts.temporary.for_identity(identity, life_s, _policy(call, given))
+    call.context.gate.need_undenied(issued.principal, ASSUME_BY_TOKEN, call, Does(life_s=life_s))
     return (
         *_described(call, issued, session),
         element("SubjectFromWebIdentityToken", identity.subject),
@@ -183,7 +188,7 @@ def _session_name(given: Parameters) -> str:
     return given.get("RoleSessionName", "")[:64] or "session"
 
 
-def _policy(given: Parameters) -> str | None:
+def _policy(call: S3Call, given: Parameters) -> str | None:
     """The session policy, checked; None only if the request has no such parameter."""
     if "Policy" not in given:
         return None
@@ -194,6 +199,7 @@ def _policy(given: Parameters) -> str | None:
         check_policy(text, session=True)
     except Invalid as error:
         raise Invalid(str(error), code="MalformedPolicyDocument") from None
+    need_level(call.context.replica.epoch, text, session=True)
     return text
 
 

@@ -26,6 +26,7 @@ from peer.access.policy import (
     malformed,
     written_conditions,
 )
+from peer.access.vocabulary import ACTION, DENIABLE, TABLE
 from peer.errors import Invalid
 
 Json = dict[str, Any]
@@ -60,6 +61,14 @@ ALL_BUCKETS: Final = "ListAllMyBuckets"
 LACKING: Final = re.compile(
     "s3:(Listen|Replicate|ResetBucketReplication|RestoreObject|PutObjectFanOut|ForceDelete)"
 )
+OF_ACCOUNT: Final = [
+    name
+    for row in TABLE
+    if (row.kind, row.treatment) == (ACTION, DENIABLE)
+    for name in row.names.split()
+    if not name.startswith("iam:")
+]
+"""MinIO's actions that a user may take unless they are denied."""
 NAME: Final = "${aws:username}"
 
 _TEXTS: Final = "String(Not)?(Equals(IgnoreCase)?|Like)"
@@ -172,17 +181,23 @@ class _Statement:
 
     def rewritten(self) -> list[Json]:
         actions = self._actions_here()
-        conditions = self._conditions() if actions else None
+        of_account = self._of_account(self._actions) if self.denies and not self._other_actions else []
+        conditions = self._conditions() if actions or of_account else None
         if conditions is None:
             return []
         head = {name: self._given[name] for name in ("Sid", "Effect") if self._given.get(name)}
-        found = []
+        tail = {"Condition": conditions} if conditions else {}
+        found = [head | {"Action": of_account, "Resource": ["*"]} | tail] if of_account else []
         for some, resources in self._grouped(actions):
             if some and (resources or self._other_resources):
                 field = "NotResource" if resources and self._other_resources else "Resource"
                 where = {field: [ARN + one for one in resources or ["*"]]}
-                found.append(head | _listed(some) | where | ({"Condition": conditions} if conditions else {}))
+                found.append(head | _listed(some) | where | tail)
         return found
+
+    @staticmethod
+    def _of_account(actions: list[str]) -> list[str]:
+        return [name for name in OF_ACCOUNT if any(Pattern(one).matches(name) for one in actions)]
 
     def _actions_here(self) -> set[str]:
         found = {here for here, there in ASKS_FOR.items() if self.names(there)}
@@ -207,6 +222,7 @@ class _Statement:
             self._left("s3:GetObjectVersionAttributes without s3:GetObjectVersion")
         if not self._other_actions:
             lacking = [one for one in self._actions if not one.startswith(("s3:", "*")) or LACKING.match(one)]
+            lacking = [one for one in lacking if not (self.denies and self._of_account([one]))]
             if lacking:
                 self._left(f"{', '.join(sorted(lacking))}, which policies of Atoll do not govern")
         return found

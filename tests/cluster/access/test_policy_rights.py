@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import secrets
+from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 
+import boto3
 import pytest
+import urllib3
+from botocore.config import Config
 from botocore.exceptions import ClientError
 
+from peer.base.sigv4 import V4, signature_of, signing_key, text_to_sign
 from tests.support.cluster_world import ClusterWorld
 from tests.support.s3_world import boto
 
@@ -58,6 +64,12 @@ class Home(NamedTuple):
             return self.under(ALL, *statements)
         self.govern(*statements)
         return self.s3
+
+    def client(self, service: str, key: tuple[str, str], **options: Any) -> Any:
+        return boto3.client(
+            service, endpoint_url=self.world.place(0).s3_url, region_name="us-east-1", config=Config(**options),
+            aws_access_key_id=key[0], aws_secret_access_key=key[1],
+        )  # fmt: skip
 
     def api(self, key: tuple[str, str], method: str, path: str, body: Any = None, **headers: str) -> Any:
         sent = {name.replace("_", "-"): value for name, value in headers.items()}
@@ -138,3 +150,118 @@ def test_only_a_sender_that_may_see_an_etag_compares_it(home: Home, by: str) -> 
 def test_a_key_under_a_policy_does_not_read_the_policies_of_its_tenant(home: Home) -> None:
     assert home.api(home.key(policies=["writeonly"]), "GET", "/v1/policies").status == 403
     assert home.api(home.key(), "GET", "/v1/policies").status == 200
+
+
+@pytest.mark.parametrize("whose", ["key", "bucket"])
+def test_a_policy_caps_locks(home: Home, whose: str) -> None:
+    home.s3.put_bucket_versioning(Bucket=home.name, VersioningConfiguration={"Status": "Enabled"})
+    home.s3.put_object_lock_configuration(
+        Bucket=home.name, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"}
+    )
+    s3 = home.denied_by(
+        whose,
+        statement(
+            "Deny", "PutObjectRetention", NumericGreaterThan={"s3:object-lock-remaining-retention-days": 30}
+        ),
+        statement("Deny", "PutObjectRetention", StringNotEquals={"s3:object-lock-mode": "GOVERNANCE"}),
+        statement("Deny", "PutObjectLegalHold", StringEquals={"s3:object-lock-legal-hold": "OFF"}),
+    )
+    b = {"Bucket": home.name, "Key": "b"}
+    for mode, days, denied in (
+        ("GOVERNANCE", 30, False),
+        ("GOVERNANCE", 30.1, True),
+        ("COMPLIANCE", 1, True),
+    ):
+        until = datetime.now(UTC) + timedelta(days)
+        lock = {"ObjectLockMode": mode, "ObjectLockRetainUntilDate": until}
+        assert (
+            is_denied(s3.put_object, **b, **lock)
+            == is_denied(s3.create_multipart_upload, **b, **lock)
+            == denied
+        )
+        assert is_denied(s3.copy_object, **b, **lock, CopySource=f"{home.name}/a") == denied
+        assert (
+            is_denied(s3.put_object_retention, **b, Retention={"Mode": mode, "RetainUntilDate": until})
+            == denied
+        )
+    for status in ("ON", "OFF"):
+        assert is_denied(s3.put_object_legal_hold, **b, LegalHold={"Status": status}) == (status == "OFF")
+
+
+def test_conditions_see_the_signature(home: Home) -> None:
+    def statuses(version: str, **condition: dict[str, Any]) -> list[int]:
+        """Of a presigned URL, a form, a signed header, and the API."""
+        key = home.key(ALL, statement("Deny", "*", **condition))
+        s3 = home.client("s3", key, signature_version=version)
+        url = s3.generate_presigned_url("get_object", {"Bucket": home.name, "Key": "a"})
+        form = s3.generate_presigned_post(home.name, "b")
+        return [
+            urllib3.request("GET", url).status,
+            urllib3.request("POST", form["url"], fields=form["fields"] | {"file": ("b", b"")}).status,
+            403 if is_denied(s3.head_object, Bucket=home.name, Key="a") else 200,
+            home.api(key, "GET", f"/v1/buckets/{home.name}/objects/a").status,
+        ]
+
+    assert statuses("s3v4", NumericGreaterThan={"s3:signatureAge": 600_000}) == [200, 204, 200, 200]
+    assert statuses("s3v4", NumericGreaterThan={"s3:signatureAge": 0}) == [403, 403, 200, 200]
+    assert statuses("s3", NumericGreaterThan={"s3:signatureAge": 600_000}) == [403, 403, 200, 200]
+    assert statuses("s3v4", StringNotEquals={"s3:authType": ["REST-HEADER", "POST"]}) == [403, 204, 200, 200]
+    assert statuses("s3", StringNotEquals={"s3:signatureversion": V4}) == [403, 403, 403, 200]
+
+
+def test_a_condition_on_all_names_of_tags(home: Home) -> None:
+    s3 = home.under(
+        ALL, statement("Deny", "Put*", **{"ForAnyValue:StringNotLike": {"s3:RequestObjectTagKeys": "c*"}})
+    )
+    b = {"Bucket": home.name, "Key": "b"}
+    assert not is_denied(s3.put_object, **b) and not is_denied(s3.put_object, **b, Tagging="c1=1&c2=2")
+    assert is_denied(s3.put_object, **b, Tagging="c1=1&d=2")
+    assert is_denied(s3.put_object_tagging, **b, Tagging={"TagSet": [{"Key": "d", "Value": ""}]})
+    assert is_denied(s3.copy_object, **b, CopySource=f"{home.name}/a")
+
+
+def test_cors_rules_are_deleted_by_the_action_of_either_store(home: Home) -> None:
+    for action in ("DeleteBucketCors", "PutBucketCORS"):
+        assert not is_denied(home.under(statement("Allow", action)).delete_bucket_cors, Bucket=home.name)
+        assert is_denied(home.under(ALL, statement("Deny", action)).delete_bucket_cors, Bucket=home.name)
+    assert is_denied(home.under(statement("Allow", "Delete*")).delete_bucket_cors, Bucket=home.name)
+
+
+def test_a_deny_of_making_keys_is_obeyed(home: Home) -> None:
+    def denied(*statements: dict[str, Any]) -> list[str]:
+        key = home.key(ALL, *statements)
+        role = {"RoleArn": "arn:aws:iam::123456789012:role/any", "RoleSessionName": "job"}
+        refused = {
+            "assume": is_denied(home.client("sts", key).assume_role, **role),
+            "make": home.api(key, "POST", "/v1/keys", {}).status == 403,
+            "list": home.api(key, "GET", "/v1/keys").status == 403,
+            "revoke": home.api(key, "DELETE", f"/v1/keys/{key[0]}").status == 403,
+        }
+        return [what for what, is_refused in refused.items() if is_refused]
+
+    assert denied(statement("Deny", "s3:*")) == []
+    assert denied(statement("Deny", "sts:AssumeRole")) == ["assume"]
+    assert denied(statement("Deny", "sts:*", NumericGreaterThan={"sts:DurationSeconds": 3600})) == []
+    assert denied(statement("Deny", "sts:*", NumericGreaterThan={"sts:DurationSeconds": 900})) == ["assume"]
+    assert denied({"Effect": "Deny", "Action": "admin:CreateServiceAccount"}) == ["make"]
+    assert denied(statement("Deny", "iam:CreateAccessKey")) == ["make"]
+    assert denied(statement("Deny", "iam:*")) == ["make", "list", "revoke"]
+    assert denied({"Effect": "Deny", "Action": "*", "Resource": "*"}) == ["assume", "make", "list", "revoke"]
+
+
+def test_sts_by_get_with_only_the_host_signed(home: Home) -> None:
+    """Goal: GDAL gets a temporary key."""
+    (access_key, secret), url = home.key(), home.world.place(0).s3_url
+    query, date = (
+        "Action=AssumeRole&RoleSessionName=gdal&Version=2011-06-15",
+        f"{datetime.now(UTC):%Y%m%dT%H%M%SZ}",
+    )
+    scope, host = f"{date[:8]}/us-east-1/sts/aws4_request", url.partition("//")[2]
+    canonical = f"GET\n/\n{query}\nhost:{host}\n\nhost\n{hashlib.sha256().hexdigest()}"
+    signature = signature_of(
+        signing_key(secret, date[:8], "us-east-1", "sts"), text_to_sign(date, scope, canonical)
+    )
+    signed = f"{V4} Credential={access_key}/{scope},SignedHeaders=host,Signature={signature}"
+    headers = {"X-Amz-Date": date, "Authorization": signed}
+    assert b"<SessionToken>" in urllib3.request("GET", f"{url}/?{query}", headers=headers).data
+    assert urllib3.request("GET", f"{url}/?{query}&DurationSeconds=900", headers=headers).status == 403

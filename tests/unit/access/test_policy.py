@@ -123,7 +123,7 @@ def test_a_policy_limited_to_a_narrow_source_network_is_not_public() -> None:
         ({"NotPrincipal": {"AWS": "ann"}}, "MalformedPolicy"),
         ({"Condition": {"IpAddress": {"aws:SourceIp": "10"}}}, "MalformedPolicy"),
         ({"Condition": {"StringEquals": {"aws:SourceVpc": "v"}}}, "NotImplemented"),
-        ({"Condition": {"ForAllValues:StringEquals": {"s3:prefix": "v"}}}, "NotImplemented"),
+        ({"Condition": {"ForSomeValues:StringEquals": {"s3:prefix": "v"}}}, "NotImplemented"),
         ({"Resource": "arn:aws:s3:::box/${aws:username}/*"}, "NotImplemented"),
     ],
 )
@@ -282,7 +282,7 @@ def test_a_policy_may_have_the_optional_fields_and_the_full_length() -> None:
         ({}, {"Condition": {"Null": {"s3:prefix": "so"}}}, 400, "condition Null of s3:prefix"),
         ({}, {"Condition": {"Null": {"s3:prefix": "${a}"}}}, 501, "policy variables"),
         ({}, {"Condition": {"Null": {"s3:other": True}}}, 501, "condition key s3:other"),
-        ({}, {"Condition": {"ArnLike": {"s3:prefix": "a"}}}, 501, "condition operator ArnLike"),
+        ({}, {"Condition": {"ArnNear": {"s3:prefix": "a"}}}, 501, "condition operator ArnNear"),
     ],
 )
 def test_a_refused_policy_is_told_what_is_wrong(

@@ -82,3 +82,10 @@ def test_a_condition_that_only_listings_meet(action: str, resource: str, operato
     statement = {"Effect": "Deny", "Action": f"s3:{action}", "Resource": f"arn:aws:s3:::{resource}"}
     text = json.dumps({"Statement": statement | {"Condition": {operator: {"s3:prefix": "secret/*"}}}})
     assert (f"never applies to s3:{action}" in warning_about(text)) == warned
+
+
+def test_everything_on_the_objects_alone_lists_nothing() -> None:
+    assert (
+        warning("Allow * box/*") == "statement 1 allows no listing: add a resource such as arn:aws:s3:::box"
+    )
+    assert not warning("Allow * box/*", "Allow ListBucket box") and not warning("Allow GetObject box/*")

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.access.identity import read
+from peer.access.identity import account_denials, read
 from peer.access.policy import Pattern, Policy, RequestedAction
 from peer.accounts.names import check_name
 from peer.errors import Invalid
@@ -210,3 +210,11 @@ def test_a_damaged_foreign_or_huge_zip_is_refused(tmp_path: Path, monkeypatch: p
     refused(path, "more than one")
     monkeypatch.setattr(minio_export, "BYTES_MOST", 1 << 20)
     refused(zipped(path, EMPTY | {"users": " " * (1 << 20)}), "users.json has more than 1 MiB")
+
+
+def test_a_deny_of_making_keys_is_kept() -> None:
+    denial = {"Effect": "Deny", "Action": ["admin:CreateServiceAccount", "sts:*"]}
+    said: list[str] = []
+    (kept,) = account_denials(rewritten({"Statement": [statement("Allow", "*"), denial]}, said.append), "ann")
+    assert kept.statement.names("admin:CreateServiceAccount") and kept.statement.names("sts:AssumeRole")
+    assert not kept.statement.names("admin:ListServiceAccounts") and not said
