@@ -79,7 +79,7 @@ class Principal:
         if not self.may(action, bucket, key):
             what = (
                 f"bucket {bucket!r}"
-                if key is None
+                if not key
                 else f"{key[:80].decode('utf-8', 'replace')!r} in bucket {bucket!r}"
             )
             raise Denied(f"access key {self.access_key} may not {action} {what}; use another key")

@@ -35,7 +35,7 @@ READING = '{"Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resourc
 
 def example(heading: str, language: str) -> str:
     """The first block in this language below a heading of the manual."""
-    below = (ROOT / "docs" / "identity.md").read_text().partition(f"### {heading}\n")[2]
+    below = (ROOT / "docs" / "identity.md").read_text().partition(f"## {heading}\n")[2]
     return str(next(body for written, body in FENCE.findall(below) if written == language))
 
 
@@ -48,7 +48,11 @@ class Desk:
     mark: str
 
     def marked(self, text: str) -> str:
-        return re.sub(r"\b(team|other|homes|vault|ann|ben|nas|loki)\b(?!\.json)", rf"\1-{self.mark}", text)
+        return re.sub(
+            r"\b(team|other|homes|shared|vault|ann|ben|nas|loki|scanner)\b(?!\.json)",
+            rf"\1-{self.mark}",
+            text,
+        )
 
     def __call__(self, line: str, stdin: str = "") -> Ran:
         ran = self.atoll(*shlex.split(self.marked(line), comments=True), stdin=stdin.encode())
@@ -90,6 +94,17 @@ def is_refused(call: Callable[..., Any], **arguments: Any) -> bool:
     return code_of(refused) == (403, "AccessDenied")
 
 
+def test_a_key_for_one_folder(desk: Desk, cluster: ClusterWorld) -> None:
+    desk.script(example("A key for one folder", "sh"))
+    s3, shared = boto(cluster, key=key_in("scanner.json")), desk.marked("shared")
+    inside, outside, *said = example("A key for one folder", "console").splitlines()
+    assert desk(inside.removeprefix("$ atoll ")).code == 0
+    refused = desk(outside.removeprefix("$ atoll "))
+    assert refused.err.replace(key_in("scanner.json")[0], "KEY").splitlines() == said
+    s3.put_object(Bucket=shared, Key="inbox/a", Body=b"")
+    assert is_refused(s3.put_object, Bucket=shared, Key="inbox-old/a", Body=b"")
+
+
 def test_the_examples_of_the_manual(desk: Desk, cluster: ClusterWorld) -> None:
     Path("home.json").write_text(desk.marked(Path("home.json").read_text()))
     desk.script(example("A home folder for each user", "sh"))
@@ -110,7 +125,7 @@ def test_the_examples_of_the_manual(desk: Desk, cluster: ClusterWorld) -> None:
     desk.script("user set ann --policy ''")
 
     key = key_in("ann.json")[0]
-    desk.script(example("What is allowed", "sh").replace("KEY", key))
+    desk.script(example("Find out why a request is denied", "sh").replace("KEY", key))
     allowed = desk(f"key check {key} s3:getobject s3://homes/ann/a.txt")
     assert allowed.code == 0 and allowed.out.startswith("allowed") and "OwnFiles" in allowed.out
     refused = desk(f"key check {key} GetObject homes/ben/a.txt -o json")
@@ -190,7 +205,7 @@ def test_policies_and_groups_are_set_shown_completed_and_deleted(
     )
     assert (
         wrong.code == exits.USAGE
-        and "stdin: set policy home: line 13" in wrong.err
+        and "stdin: set policy home: line 14" in wrong.err
         and '"Action": "s3:Lst",' in wrong.err
     )
     desk.script("""

@@ -87,7 +87,7 @@ def may(who: Principal, action: Action, key: str = "", prefix: str | None = None
         (text_of(says("Deny", "GetObjekt")), "line 6, statement 1, Action: S3 has no action 's3:GetObjekt'"),
         (text_of(ALL | {"Action": "s4:GetObject"}), "Action: unknown action"),
         (text_of(ALL | {"Resource": "box/*"}), "Resource: 'box/*' is no resource"),
-        (text_of(says("Allow", on="!box/${jwt:sub}")), "NotResource: unknown variable '${jwt:sub}'"),
+        (text_of(says("Allow", on="!box/${name}")), "NotResource: unknown variable '${name}'"),
         (text_of(says("Allow", on="box/${aws:username")), "Resource: unknown variable"),
         (text_of(says("Deny", Bool={"aws:MultiFactorAuthPresent": False})), "Condition: Atoll does not implement"),
         (text_of(says("Deny", IpAddress={"aws:SourceIp": "here"})), "Condition: Invalid value"),
