@@ -103,7 +103,10 @@ def _of_object(root: Account, path: str) -> Iterator[Request]:
     yield Request("put object", "PUT", f"{path}-new", body=b"x")
     yield Request("put private", "PUT", f"{path}-new", None, b"x", {"x-amz-acl": "private"})
     yield Request("put tagged", "PUT", f"{path}-new", None, b"x", {"x-amz-tagging": "a=b"})
-    yield Request("copy", "PUT", f"{path}-new", headers={"x-amz-copy-source": "data/a"})
+    untagged = {
+        "x-amz-tagging-directive": "REPLACE"
+    }  # other requests tag the source, which then needs a further right
+    yield Request("copy", "PUT", f"{path}-new", headers={"x-amz-copy-source": "data/a"} | untagged)
     yield Request("delete object", "DELETE", f"{path}-new")
     yield Request("delete version", "DELETE", f"{path}-gone", gone)
     for which, named_one in (("", ""), (" version", f"<VersionId>{gone['versionId']}</VersionId>")):

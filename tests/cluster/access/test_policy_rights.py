@@ -249,6 +249,14 @@ def test_a_deny_of_making_keys_is_obeyed(home: Home) -> None:
     assert denied({"Effect": "Deny", "Action": "*", "Resource": "*"}) == ["assume", "make", "list", "revoke"]
 
 
+def test_a_deny_of_changing_the_password_is_obeyed(home: Home) -> None:
+    denial = json.dumps({"Statement": statement("Deny", "iam:ChangePassword")})
+    answer = home.api(
+        home.key(policy=denial), "POST", "/v1/auth/password", {"old": "", "new": "correct horse"}
+    )
+    assert answer.status == 403 and b"iam:ChangePassword" in answer.body
+
+
 def test_sts_by_get_with_only_the_host_signed(home: Home) -> None:
     """Goal: GDAL gets a temporary key."""
     (access_key, secret), url = home.key(), home.world.place(0).s3_url

@@ -298,6 +298,22 @@ def test_a_web_identity_has_the_rights_of_its_rule_until_its_provider_goes(
     wait_until(lambda: outcome(reader.get_object, Bucket=box, Key="web/a") == ENDED)
 
 
+def test_a_deny_limits_the_life_of_a_web_identitys_key(
+    cluster: ClusterWorld, owner: Owner, trusted: Provider
+) -> None:
+    long = {"NumericGreaterThan": {"sts:DurationSeconds": 900}}
+    denial = {"Effect": "Deny", "Action": "sts:AssumeRoleWithWebIdentity", "Condition": long}
+    api(cluster, "PUT", f"/v1/policies/short?tenant={owner.name}", policy=json.dumps({"Statement": denial}))
+    rules = [{"subject": "job-*", "tenant": owner.name, "policies": ["short"]}]
+    api(cluster, "PUT", "/v1/providers/jobs", **trusted.settings(audiences=[AUDIENCE], rules=rules))
+    ask, token = (
+        client(cluster, "sts", ("unused", "unused")).assume_role_with_web_identity,
+        trusted.token("job-1", AUDIENCE),
+    )
+    assert outcome(ask, **ROLE, WebIdentityToken=token, DurationSeconds=900) is None
+    assert outcome(ask, **ROLE, WebIdentityToken=token, DurationSeconds=901) == DENIED
+
+
 def test_a_web_identity_ends_with_the_account_of_its_subject(
     cluster: ClusterWorld, trusted: Provider
 ) -> None:

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from peer.access import identity
 from peer.access.rules import ENFORCED, OWNERSHIP
 from peer.objects import pages
 from peer.objects.buckets import BucketChanged
@@ -96,3 +97,15 @@ def test_a_late_page_names_no_key_in_a_folder_that_is_seen_from_outside(
             page = port.ask("GET", f"/box?delimiter=%2F&max-keys=2&marker={markers[0]}").body.decode()
             told, markers = told + page, re.findall("<NextMarker>(.*)</NextMarker>", page)
         assert "secret" not in told and told.count("<Prefix>shut/<") == told.count("<Key>z<") == 1
+
+
+def test_a_bucket_policy_that_earlier_peers_cannot_read_waits_for_the_level(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(identity, "LEVEL", 99)
+    denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::box/*"}
+    with Inside() as port:
+        port.ask("PUT", "/box")
+        for key, status in (("s3:signatureAge", 501), ("aws:EpochTime", 204)):
+            policy = {"Statement": denial | {"Condition": {"NumericGreaterThan": {key: 1}}}}
+            assert port.ask("PUT", "/box?policy", body=json.dumps(policy).encode()).status == status
