@@ -82,13 +82,16 @@ test-deps:
 	tests/install-deps.sh
 
 # Large clients of S3, the stores to import from, and receivers of alerts, for test-outside and test-figures.
-# Those that are no Python packages come from conda-forge, by micromamba.
+# Those that are no Python packages come from conda-forge, by micromamba; Keycloak comes by Maven.
 clients: .venv-clients/.installed
 .venv-clients/.installed: requirements-clients.txt Makefile | $(DEV)
 	$(BIN)/uv venv --quiet --clear --python $(BIN)/python .venv-clients
 	$(BIN)/uv pip install --quiet --python .venv-clients --require-hashes --requirement requirements-clients.txt
 	if command -v micromamba >/dev/null; then $(CONDA) .venv-clients/programs duckdb-cli duckdb-extension-httpfs \
 	  opentofu terraform-provider-aws s3fs-fuse minio-client minio-server garage seaweedfs mailpit ntfy; fi
+	set -e; if command -v mvn >/dev/null; then cd .venv-clients; \
+	  mvn -q -B dependency:copy -Dartifact=org.keycloak:keycloak-quarkus-dist:26.4.7:tar.gz -DoutputDirectory=keycloak; \
+	  tar -xzf keycloak/*.tar.gz -C keycloak --strip-components=1; rm keycloak/*.tar.gz; fi
 	@touch $@
 
 # What test-outside builds the image with, without a registry, and tries unit, Helm chart and alerts with. The base image is this
