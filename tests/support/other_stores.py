@@ -72,19 +72,12 @@ def _minio_server(root: Account, *drives: str | Path) -> tuple[list[str | Path],
 @contextmanager
 def minio(home: Path) -> Iterator[Account]:
     """Start MinIO with one drive, `home`/drive; yield its root user."""
-    with minio_alone(home) as ((root,), _):
-        yield root
-
-
-@contextmanager
-def minio_alone(home: Path) -> Iterator[tuple[list[Account], list[int]]]:
-    """As `minio`; yield the root user and the pid, as `minio_cluster` does."""
     root = Account(f"http://127.0.0.1:{free_base(1)}", "root", secrets.token_hex(16))
     command, environment = _minio_server(root, home / "drive")
     home.mkdir(parents=True, exist_ok=True)
     with _started(home, *command, **environment) as server:
         _wait(server, home, root)
-        yield [root], [server.pid]
+        yield root
 
 
 @contextmanager

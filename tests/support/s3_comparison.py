@@ -7,6 +7,7 @@ import hashlib
 import hmac
 import http.client
 import json
+import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -46,6 +47,7 @@ class Account:
     access: str
     secret: str
     region: str = "us-east-1"
+    tls: ssl.SSLContext | None = None
 
     def send(
         self, method: str, path: str, query: Mapping[str, str] | None = None, body: bytes = b"",
@@ -69,7 +71,10 @@ class Account:
                 key = hmac.digest(key, part.encode(), "sha256")
             claim = f"Credential={self.access}/{scope}, SignedHeaders={names}, Signature={key.hex()}"
             sent["authorization"] = f"AWS4-HMAC-SHA256 {claim}"
-        connection = http.client.HTTPConnection(host, timeout=300)
+        if self.tls:
+            connection = http.client.HTTPSConnection(host, timeout=300, context=self.tls)
+        else:
+            connection = http.client.HTTPConnection(host, timeout=300)
         try:
             target = f"{path}?{listed}" if listed else path
             connection.request(method, target, body, {name: value.encode() for name, value in sent.items()})

@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from itertools import count, cycle
 from pathlib import Path
 from statistics import median
@@ -19,8 +20,10 @@ import pytest
 import uvloop
 
 from tests.support.cluster_world import ClusterWorld
+from tests.support.drills import claim_of
 from tests.support.effort import few
 from tests.support.s3_comparison import Account
+from tests.support.waiting import wait_until
 from tools.lab.bench.blocking import run_on_threads
 from tools.lab.bench.bodies import Bodies
 from tools.lab.bench.load import Load
@@ -34,6 +37,8 @@ BUCKET = "bench"
 ROUNDS = few(1, 5)
 LINGER_S = 0.3
 """A put is answered before its last copy is stored. That work counts, too."""
+POLL_S = 0.5
+"""Asking more often would show in the peers' CPU time."""
 _NEW_NETWORK = 0x40000000
 
 
@@ -80,7 +85,7 @@ class Servers:
     @classmethod
     def of(cls, world: ClusterWorld) -> Servers:
         peers = list(filter(world.running, range(world.layout.peers)))
-        accounts = [Account(world.place(one).s3_url, *world.credentials) for one in peers]
+        accounts = [Account(world.place(one).s3_url, *world.credentials, tls=world.trust()) for one in peers]
         return cls(accounts, [world.pid(one) for one in peers])
 
     @property
@@ -92,7 +97,7 @@ class Servers:
 
     def runner(self, plan: Plan) -> Runner:
         """Runs the S3 workloads of `atoll bench` on these servers, which need not be Atoll's."""
-        ends = [Endpoint.of(one.url) for one in self.accounts]
+        ends = [Endpoint.of(one.url, one.tls) for one in self.accounts]
         peers = [Peer(str(pid), end, pid, end) for pid, end in zip(self.pids, cycle(ends))]
         return Runner(_Local(peers, ends, self._heads, 4 << 20, ""), Bodies(BUCKET), plan, lambda _: None)
 
@@ -122,6 +127,15 @@ class Servers:
         time.sleep(LINGER_S)
         assert not done.errors, done.errors
         return done.moved_bytes / 1e6 / (self.cpu_s() - before_s)
+
+
+def wait_for(holds: Callable[[], object], what: str) -> None:
+    wait_until(lambda: holds() or time.sleep(POLL_S), what, 1200)
+
+
+def catch_up(world: ClusterWorld) -> None:
+    now = datetime.now(UTC)
+    wait_for(lambda: (claim_of(world) or now) > now, "the backup is complete")
 
 
 def in_turns(*measures: Callable[[], float], rounds: int = ROUNDS) -> list[float]:

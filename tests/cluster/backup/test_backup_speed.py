@@ -10,7 +10,6 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from datetime import UTC, datetime
 from itertools import count
 from pathlib import Path
 from statistics import median
@@ -22,11 +21,19 @@ from peer.backup.target.opening import open_store
 from peer.backup.target.store import Address, Credentials
 from tests.support import other_stores
 from tests.support.cluster_world import ClusterWorld
-from tests.support.drills import Target, claim_of, succeed
+from tests.support.drills import Target, succeed
 from tests.support.effort import few
 from tests.support.s3_comparison import Account
-from tests.support.throughput import BUCKET, LINGER_S, Servers, in_turns, proc_sum, store_small
-from tests.support.waiting import wait_until
+from tests.support.throughput import (
+    BUCKET,
+    LINGER_S,
+    Servers,
+    catch_up,
+    in_turns,
+    proc_sum,
+    store_small,
+    wait_for,
+)
 from tools.lab.bench.workloads import LARGE, LARGE_CLIENTS
 
 pytestmark = pytest.mark.figures
@@ -37,8 +44,6 @@ SMALL = few(100, 400)
 LARGE_MB = LARGE_CLIENTS * LARGE / 1e6
 SIZES = (few(200, 2_000), few(400, 8_000))
 IDLE_S = few(2, 40)
-POLL_S = 0.5
-"""Asking more often would show in the peers' CPU time."""
 
 
 @pytest.fixture(params=("folder", "minio"))
@@ -49,15 +54,6 @@ def target(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Target]:
             yield Target.folder(home)
         else:
             yield Target.bucket(home, running.enter_context(other_stores.minio(home)))
-
-
-def wait_for(holds: Callable[[], object], what: str) -> None:
-    wait_until(lambda: holds() or time.sleep(POLL_S), what, 1200)
-
-
-def catch_up(world: ClusterWorld) -> None:
-    now = datetime.now(UTC)
-    wait_for(lambda: (claim_of(world) or now) > now, "the backup is complete")
 
 
 def cpu_of(servers: Servers, *acts: Callable[[], object]) -> float:

@@ -1,12 +1,13 @@
-"""The workloads of `atoll bench` beside MinIO and SeaweedFS, and beside an earlier version (docs/benchmarks.md)."""
+"""Atoll beside MinIO and SeaweedFS, with each feature, and beside an earlier version (docs/benchmarks.md)."""
 
 from __future__ import annotations
 
 import os
-import shutil
+import secrets
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from statistics import mean, stdev
 
@@ -14,15 +15,16 @@ import pytest
 import uvloop
 
 from tests.support.cluster_world import ClusterWorld
+from tests.support.drills import Target, succeed
 from tests.support.earlier import BEFORE_INVENTORIES, earlier_code, runs
 from tests.support.effort import few
-from tests.support.other_stores import minio_alone, minio_cluster, seaweedfs_cluster
-from tests.support.throughput import BUCKET, LINGER_S, Servers, own_network, proc_sum
+from tests.support.machine_world import ACCESS, SECRET, MachineWorld
+from tests.support.other_stores import VERSIONING, minio_cluster, seaweedfs_cluster
+from tests.support.s3_comparison import Account
+from tests.support.throughput import BUCKET, LINGER_S, Servers, catch_up, in_turns, own_network, proc_sum
 from tools.lab.bench.bodies import Bodies
-from tools.lab.bench.figures import FIGURES
 from tools.lab.bench.report import number
 from tools.lab.bench.stats import Result, Round, summarise
-from tools.lab.bench.target import BenchError
 from tools.lab.bench.workloads import BY_NAME, RANGED, Plan, Runner
 
 pytestmark = pytest.mark.figures
@@ -40,6 +42,12 @@ ROWS = {
     "s3-range-128k": "range of 128 KiB",
     "s3-put-parts": "put 32 MiB in four parts",
     "s3-delete-1000": "delete 1,000 keys with one request",
+}
+OBJECTS = {
+    "s3-get-4k": "get 4 KiB",
+    "s3-get-64m": "get 64 MiB, MB",
+    "s3-put-4k": "put 4 KiB",
+    "s3-put-64m": "put 64 MiB, MB",
 }
 TURNS = few(1, 5)
 QUIET_CORES, QUIET_S = 0.05, few(1, 10)
@@ -74,7 +82,7 @@ def measure(stores: Mapping[str, Servers], runners: Mapping[str, Runner], name: 
         for store in (order := [*order[1:], order[0]]):
             before_s = stores[store].cpu_s()
             rounds[store].append(one := turn(runners[store], name))
-            if workload.kind == "parts":
+            if workload.kind in ("parts", "put"):
                 time.sleep(LINGER_S)
                 one.cpu_s = stores[store].cpu_s() - before_s
     return [summarise(name, workload.clients or 0, workload.size, its) for its in rounds.values()]
@@ -106,67 +114,103 @@ def check_what_was_written(stores: Mapping[str, Servers]) -> None:
 
 
 @contextmanager
-def three_stores(directory: Path, servers: int) -> Iterator[dict[str, Servers]]:
-    """Atoll, MinIO and SeaweedFS with one server or three, each in a directory of its name."""
-    with ExitStack() as running:
-        home = directory / "MinIO"
-        minio = running.enter_context(minio_cluster(home, HOSTS) if servers > 1 else minio_alone(home))
-        weed = running.enter_context(seaweedfs_cluster(directory / "SeaweedFS", servers, volume_mb=1024))
-        world = running.enter_context(
-            ClusterWorld(directory / "Atoll", servers, replicas=servers, executed=True)
-        )
+def three_stores(directory: Path) -> Iterator[dict[str, Servers]]:
+    """Atoll, MinIO and SeaweedFS with three servers each, in a directory of its name."""
+    with (
+        minio_cluster(directory / "MinIO", HOSTS) as minio,
+        seaweedfs_cluster(directory / "SeaweedFS", 3, volume_mb=1024) as weed,
+        ClusterWorld(directory / "Atoll", executed=True) as world,
+    ):
         yield {"Atoll": Servers.of(world), "MinIO": Servers(*minio), "SeaweedFS": Servers(*weed)}
-    shutil.rmtree(directory)
 
 
-def test_folders_ranges_parts_and_deletions_beside_minio_and_seaweedfs(
-    large_path: Path, record_property: Figure
-) -> None:
+def test_three_servers_beside_minio_and_seaweedfs(large_path: Path, record_property: Figure) -> None:
     """Goal: all three give the right answers to the same requests. Prints what each request costs them."""
-    table = ["", "| | Atoll | MinIO | SeaweedFS | aim |", "|---|---|---|---|---|"]
+    rates, costs = [""], [""]
 
-    def add(label: str, values: Iterable[float | None], aim: float | None = None) -> None:
-        table.append(f"| {label} | {' | '.join(map(number, values))} | {f'{aim:,g}' if aim else ''} |")
+    def add(table: list[str], label: str, values: Iterable[float | None]) -> None:
+        table.append(f"| {label} | {' | '.join(map(number, values))} |")
 
-    with own_network(*HOSTS):
-        with three_stores(large_path / "three", 3) as stores:
-            plan = Plan(seconds=0.6, deadline_s=300, verify=True)
-            runners = {store: servers.runner(plan) for store, servers in stores.items()}
-            for name, label in ROWS.items():
-                results = measure(stores, runners, name)
-                aim = next(
-                    one.aim for one in FIGURES if one.measure({name: results[0]}) and one.unit == "CPU ms"
-                )
-                add(f"{label}, CPU ms", (one.cpu_ms for one in results), aim)
-                if name == "s3-range-4k":
-                    add(
-                        "KiB read for it, from files and sockets",
-                        ((one.read_bytes or 0) / 1024 for one in results),
-                        128,
-                    )
-                    cold = [
-                        cold_range_kib(one, large_path / "three" / store) for store, one in stores.items()
-                    ]
-                    add("KiB from the disk, with a cold cache", cold)
-                    for servers in stores.values():  # warms it again
-                        servers.accounts[0].do("GET", f"{BUCKET}/{RANGED}")
-            check_what_was_written(stores)
-        with three_stores(large_path / "one", 1) as stores:
-            runners = {
-                store: servers.runner(Plan(deadline_s=300, verify=True)) for store, servers in stores.items()
-            }
-            for _ in range(5):  # SeaweedFS drops some large puts just after its start
-                with suppress(BenchError):
-                    turn(runners["SeaweedFS"], "s3-get-64m")
-                    break
+    with own_network(*HOSTS), three_stores(large_path) as stores:
+        plan = Plan(seconds=0.6, deadline_s=300, verify=True)
+        runners = {store: servers.runner(plan) for store, servers in stores.items()}
+        for name, label in ROWS.items():
+            add(costs, label, (one.cpu_ms for one in measure(stores, runners, name)))
+            if name == "s3-range-4k":
+                cold = [cold_range_kib(one, large_path / store) for store, one in stores.items()]
+                add(costs, "KiB that it reads from the disk, with a cold cache", cold)
+                for servers in stores.values():  # warms it again
+                    servers.accounts[0].do("GET", f"{BUCKET}/{RANGED}")
+        check_what_was_written(stores)
+        for name, label in OBJECTS.items():
             for runner in runners.values():
-                turn(runner, "s3-get-64m")
-                runner.plan = Plan(
-                    deadline_s=300
-                )  # a client that compares is slow, which changes the servers' work
-            results = measure(stores, runners, "s3-get-64m")
-            add("one server: get 64 MiB, MB per CPU-second", (one.mb_per_cpu_s for one in results), 1000)
-    record_property("medians of all servers together", "\n".join(table))
+                runner.plan = plan
+                turn(runner, name)
+                # A client that compares is slow, which changes the servers' work.
+                runner.plan = Plan(seconds=1.0, deadline_s=300)
+            results, large = measure(stores, runners, name), BY_NAME[name].large
+            figures = [one.mb_s if large else one.ops_s for one in results]
+            add(rates, label, figures + [one.mb_per_cpu_s if large else one.ops_per_cpu_s for one in results])
+    record_property("Atoll, MinIO, SeaweedFS: per second, then per CPU-second", "\n".join(rates))
+    record_property("Atoll, MinIO, SeaweedFS: CPU ms for one request", "\n".join(costs))
+    record_property("load of the machine", os.getloadavg())
+
+
+@contextmanager
+def feature_clusters(directory: Path) -> Iterator[dict[str, ClusterWorld]]:
+    """A cluster without any feature, and one for each."""
+    (master := directory / "master").write_text(secrets.token_hex(32))
+    master.chmod(0o600)
+    kinds = {
+        "plain": {},
+        "TLS": {"tls": "auto"},
+        "encryption": {"environment": {"ATOLL_ENCRYPTION_KEY_FILE": str(master)}},
+        "versions": {},
+        "code 2+1": {},
+        "backup": {},
+    }
+    with ExitStack() as running:
+        yield {
+            name: running.enter_context(ClusterWorld(directory / str(at), executed=True, **options))
+            for at, (name, options) in enumerate(kinds.items())
+        }
+
+
+def test_what_each_feature_costs(large_path: Path, record_property: Figure) -> None:
+    """Prints requests or MB per CPU-second: of the plain cluster, and of the others as a share of that."""
+    with feature_clusters(large_path) as worlds, MachineWorld(large_path / "four", 3, 4, options=()) as four:
+        succeed(worlds["encryption"], "encryption", "on")
+        worlds["code 2+1"].set_code("2+1")
+        stores = {feature: Servers.of(world) for feature, world in worlds.items()}
+        stores["four disks"] = Servers(
+            [Account(one.s3_url, ACCESS, SECRET) for one in four.machines],
+            [one.peer_pid(disk) for one in four.machines for disk in range(4)],
+        )
+        assert b"AES256" in stores["encryption"].accounts[0].do("GET", BUCKET, {"encryption": ""}).body
+        stores["versions"].accounts[0].do("PUT", BUCKET, {"versioning": ""}, VERSIONING)
+        succeed(worlds["backup"], *Target.folder(large_path / "usb").add)
+        runners = {feature: one.runner(Plan(seconds=1.0, deadline_s=300)) for feature, one in stores.items()}
+
+        def rate(feature: str, name: str) -> float:
+            before_s = stores[feature].cpu_s()
+            done = turn(runners[feature], name)
+            if BY_NAME[name].kind == "put":
+                time.sleep(LINGER_S)
+                if feature == "backup":
+                    catch_up(worlds[feature])
+            amount = done.moved_bytes / 1e6 if BY_NAME[name].large else done.ops
+            return amount / (stores[feature].cpu_s() - before_s)
+
+        for name, label in OBJECTS.items():
+            for runner in runners.values():
+                turn(runner, name)
+            catch_up(worlds["backup"])
+            let_rest(stores)
+            plain, *others = in_turns(*(partial(rate, feature, name) for feature in stores))
+            shares = [
+                f"{feature} {one / plain:.0%}" for feature, one in zip([*stores][1:], others, strict=True)
+            ]
+            record_property(label, f"plain {number(plain)}, {', '.join(shares)}")
     record_property("load of the machine", os.getloadavg())
 
 
