@@ -9,6 +9,7 @@ import os
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from importlib import import_module
+from itertools import takewhile
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -128,7 +129,7 @@ class Root(LazyGroup):
             click.echo(ctx.get_help())
             ctx.exit()
         if args[0] == "help":
-            args = [*args[1:], "--help"]
+            args = [*takewhile(lambda word: not word.startswith("-"), args[1:]), "--help"]
         return super().resolve_command(ctx, args)
 
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

@@ -51,6 +51,11 @@ def test_help_and_version_are_both_commands_and_options(atoll: Atoll) -> None:
         assert atoll("help", *words) == atoll(*words, "--help")
 
 
+def test_help_never_runs_the_command(atoll: Atoll) -> None:
+    assert atoll("help", "rm", "--", "box/k") == atoll("help", "rm")
+    assert atoll("cat", "box/k").out == "k"
+
+
 def test_every_command_takes_output_and_yes_after_its_name(atoll: Atoll) -> None:
     for name, _ in commands():
         with pytest.raises(click.exceptions.Exit):
