@@ -7,6 +7,7 @@ ACCESS-4  A request to the API has no headers of S3. It is denied only if every 
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Iterator, Mapping
 from itertools import product
 from typing import ClassVar, Final, NamedTuple, Protocol
@@ -26,6 +27,7 @@ from peer.access.policy import (
 from peer.access.rules import SAME
 from peer.accounts.principal import Principal
 from peer.base.sigv4 import V4
+from peer.objects.callers import ID_BYTES
 from peer.objects.heads import Head
 from peer.objects.versions.locks import Lock
 
@@ -37,6 +39,8 @@ PAYLOAD_KEY: Final = "s3:x-amz-content-sha256"
 AUTH_KEY, SIGNATURE_KEY, AGE_KEY = "s3:authtype", "s3:signatureversion", "s3:signatureage"
 SIGNED_BY_HEADER: Final = {AUTH_KEY: "REST-HEADER", SIGNATURE_KEY: V4}
 SETS_ACL: Final = (Action.PutObject, Action.PutObjectAcl, Action.PutBucketAcl, Action.CreateBucket)
+_LIKE_AN_ID: Final = re.compile(f"[0-9a-fA-F]{{{2 * ID_BYTES}}}")
+"""People may choose their names, and must not pass for another user by that."""
 
 
 class Facts(Protocol):
@@ -150,7 +154,8 @@ class _View(NamedTuple):
         if key == USERNAME:
             return ask.principal.name
         if key == "aws:userid":  # the name as in MinIO, and the id that GetCallerIdentity tells
-            return ask.principal.name, ask.principal.caller.user.hex()
+            name, id = ask.principal.name, ask.principal.caller.user.hex()
+            return id if _LIKE_AN_ID.fullmatch(name) else (name, id)
         if key == "sts:durationseconds":
             return None if does.life_s is None else str(does.life_s)
         if key == "s3:versionid":

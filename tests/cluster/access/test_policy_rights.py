@@ -209,6 +209,16 @@ def test_conditions_see_the_signature(home: Home) -> None:
     assert statuses("s3", StringNotEquals={"s3:signatureversion": V4}) == [403, 403, 403, 200]
 
 
+def test_a_name_does_not_pass_for_the_id_of_another_user(home: Home) -> None:
+    id = home.client("sts", home.key()).get_caller_identity()["UserId"]
+    user = json.dumps({"name": id, "tenant": home.name}).encode()
+    assert home.world.call("POST", "/v1/users", user).status == 201
+    others = statement("Deny", "GetObject", StringNotEquals={"aws:userid": id})
+    a = {"Bucket": home.name, "Key": "a"}
+    assert not is_denied(home.under(ALL, others).get_object, **a)
+    assert is_denied(home._replace(name=id).under(ALL, others).get_object, **a)
+
+
 def test_a_condition_on_all_names_of_tags(home: Home) -> None:
     s3 = home.under(
         ALL, statement("Deny", "Put*", **{"ForAnyValue:StringNotLike": {"s3:RequestObjectTagKeys": "c*"}})
