@@ -79,12 +79,15 @@ class Numbered(NamedTuple):
     statement: Statement
 
 
-def check_policy(text: str, *, session: bool = False) -> None:
-    """Raise Invalid (MalformedPolicy) with the place of the first mistake. `session`: it is for a temporary key."""
+def check_policy(text: str, *, session: bool = False, new: bool = True) -> None:
+    """Raise Invalid (MalformedPolicy) with the place of the first mistake. `session`: it is for a temporary key.
+    `new`: see NAMES-3."""
     most = MAX_SESSION_BYTES if session else MAX_BYTES
     if (size := len(text.encode(errors="replace"))) > most:
         raise malformed(f"the policy has {size} bytes, and may have {most}")
     statements, places = read(text, "name"), _Places(text)
+    if not new:
+        return
     for one in statements:
         with places.at(one.number, "Action"):
             one.statement.check_obeyed()
@@ -256,7 +259,8 @@ def account_denials(text: str, name: str, *, strict: bool = False) -> tuple[Numb
     cannot be judged."""
     found = []
     for number, one in enumerate(_written(text), 1):
-        everywhere = "Resource" in one and one["Resource"] in ("*", ["*"])
+        resources = one.get("Resource")
+        everywhere = "*" in (resources if isinstance(resources, list) else [resources])
         if not (_denies_by_name(one) or (everywhere and one["Effect"] == DENY)):
             continue
         actions = tuple(Pattern(text, re.IGNORECASE) for text in _values(one, "Action"))

@@ -335,7 +335,6 @@ class Statement:
     def check_applies(self, bucket: str) -> None:
         """Refuse a statement that can never apply to one of its actions: it has no resource of the action's kind, or
         a condition that only listings can meet. Of the actions that a pattern or a NotAction stands for, one suffices."""
-        self.check_obeyed()
         on_bucket = self.is_on(bucket)
         on_objects = self.reaches_objects()
         unmet = self.needs_of_listings()

@@ -2,6 +2,8 @@
 
 NAMES-1  A Deny is obeyed, or refused when it is set. An Allow of what Atoll lacks allows nothing.
 NAMES-2  A policy is stored only if all peers obey it alike. What earlier peers would refuse or ignore waits for LEVEL.
+NAMES-3  Earlier versions stored some Denies that NAMES-1 refuses. A file of `--apply` may repeat them, or its machine would
+    not start after an upgrade. So only a text that differs from the stored one is checked as `new`.
 
 A name of `s3:` or `aws:` that the table does not have is taken for a slip. Those of other services are LACKING.
 """

@@ -112,9 +112,9 @@ async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
         access_key, records.NO_USER, body.secret_key, body.label, body.lifetime_s, rights, policy=body.policy
     )
     if body.policy:
-        check_policy(body.policy)
         known = await accounts.keys.cached(access_key)
-        if known is None or known.narrowing.policy != body.policy:
+        if known is None or known.narrowing.policy != body.policy:  # NAMES-3
+            check_policy(body.policy)
             need_level(call.context.replica.epoch, body.policy)
     if await accounts.users.of_login(body.user) is None:
         try:

@@ -35,11 +35,13 @@ async def check(wanted: BucketPolicy, change: Change) -> tuple[str, str]:
     return text, principals
 
 
-def checked(text: str, bucket: str, principals: str | None = None) -> Policy:
+def checked(text: str, bucket: str, principals: str | None = None, *, new: bool = True) -> Policy:
     """Return the policy, or raise Invalid. Without `principals`, every name counts as one."""
     policy = read_policy(text, bucket, principals or json.dumps({name: name for name in names_in(text)}))
     check_actions(text)
     for statement in policy.statements:
+        if new:  # NAMES-3
+            statement.check_obeyed()
         statement.check_applies(bucket)
     return policy
 

@@ -340,6 +340,27 @@ def test_the_text_of_a_policy_follows_the_file(desk: Desk) -> None:
     assert "PutObject" in desk("policy show p --tenant team").out and desk.apply(text).out == ""
 
 
+@pytest.mark.parametrize(
+    "entry",
+    [
+        'policies.p = { tenant = "team", file = "deny.json" }',
+        'users.ann = {}\nkeys.loki = { user = "ann", secret-file = "secret", policy-file = "deny.json" }',
+        """[buckets.vault.policy.Statement]
+        Effect = "Deny"
+        Principal = "*"
+        Action = "s3:HeadBucket"
+        Resource = 'arn:aws:s3:::vault'""",
+    ],
+    ids=["policy", "key", "bucket"],
+)
+def test_a_deny_without_effect_stops_no_start_and_is_not_stored_anew(desk: Desk, entry: str) -> None:
+    """Goal: `serve --apply` starts with a file that an earlier version has applied."""
+    Path("deny.json").write_text(READING.replace("Allow", "Deny").replace("GetObject", "HeadBucket"))
+    ran = desk.apply(f"tenants.team = {{}}\n{entry}")
+    assert ran.code and not ran.out and "has no effect" in ran.err
+    assert wishes(Path("store.toml"), "") is not None
+
+
 def test_a_provider_follows_the_file_and_keeps_what_it_leaves_out(desk: Desk) -> None:
     """Nothing contacts the provider."""
     head = f'[providers.other]\nissuer = "https://{desk.mark}.invalid"\n'

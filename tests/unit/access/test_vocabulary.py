@@ -120,6 +120,11 @@ def test_slips_and_denials_that_cannot_be_obeyed_are_refused(text: str) -> None:
         check_policy(text)
 
 
+def test_a_deny_of_everything_binds_the_account_whatever_other_resources_it_has() -> None:
+    assert account_denials(policy("Deny", "*", ["arn:aws:s3:::box", "*"]), "ann")
+    assert not account_denials(policy("Deny", "*", ["arn:aws:s3:::box"]), "ann")
+
+
 def test_a_stored_deny_holds_without_a_condition_that_cannot_be_judged() -> None:
     stored = policy("Deny", "iam:*", Bool={"aws:MultiFactorAuthPresent": False})
     assert read(stored, "ann") == () and account_denials(stored, "ann")[0].statement.conditions == ()

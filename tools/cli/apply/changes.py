@@ -16,7 +16,7 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
 
-from peer.access.identity import warning_about
+from peer.access.identity import check_policy, warning_about
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.fresh import TRUSTED_S
 from peer.accounts.names import folded
@@ -138,6 +138,7 @@ class Comparison:
         tenant, text = self._tenant_name(wish.values["tenant"], before_users=True), wish.values["text"]
         found = self._rights.stored(POLICIES, tenant, wish.name)
         if found is None or json.loads(found.text.removeprefix("\ufeff")) != json.loads(text):
+            check_policy(text)
             said = _creation({"tenant": tenant}) if found is None else "changed"
             yield Change(said, partial(self._client.set_policy, wish.name, text, tenant=tenant))
 
@@ -290,6 +291,8 @@ class Comparison:
             if setting in values and _plain(present(setting)) != _plain(wanted := values[setting]):
                 if setting == NOTIFICATIONS.name:
                     self._check_targets(wanted)
+                elif setting == POLICY.name and wanted:
+                    policies.checked(wanted["policy"], name)
                 verb = "removed" if _plain(wanted) is None else "set"
                 yield Change(f"{setting} {verb}", partial(put, setting, wanted))
 
@@ -453,7 +456,7 @@ def _plain(document: Json | None) -> Any:
 
 def _is_public_by_short_form(bucket: str, document: Json | None) -> bool:
     """Whether the policy is public. One with several statements is refused, as its removal would also end the others."""
-    if document is None or not (policy := policies.checked(document["policy"], bucket)).is_public:
+    if document is None or not (policy := policies.checked(document["policy"], bucket, new=False)).is_public:
         return False
     if len(policy.statements) > 1:
         raise _refusal(

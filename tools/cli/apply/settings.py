@@ -149,7 +149,7 @@ class _NoCluster:
 def _check(setting: Setting[Any], value: Any, bucket: str) -> None:
     """Run the peers' own check up to where it needs a cluster."""
     if setting is POLICY:  # its check begins with the cluster's users
-        policies.checked(value.policy, bucket)
+        policies.checked(value.policy, bucket, new=False)
         return
     with suppress(_NeedsCluster, StopIteration):
         next(setting.check(value, cast(Change, _NoCluster())).__await__())

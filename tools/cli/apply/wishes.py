@@ -150,7 +150,7 @@ def _policy_text(table: Table, inline: str, file: str) -> str | None:
             f"{inline}: give the JSON of a policy, as a text or a table, not just {called(given)}{named}"
         )
     with document.located():
-        check_policy(document.text)
+        check_policy(document.text, new=False)
     return document.text
 
 
