@@ -86,6 +86,8 @@ def test_cp_uploads(atoll: Atoll, line: str, key: str, content: str) -> None:
         ("s3://box/k .", "k"),
         ("s3://box/k new.txt", "new.txt"),
         ("box/k docs", "docs/k"),
+        ("s3://box/k docs/new.txt", "docs/new.txt"),
+        ("-r s3://box out/", "out/k"),
         ("-r s3://box out", "out/k"),
     ],
 )
@@ -124,6 +126,7 @@ def test_cp_reads_a_secret_from_stdin_once(atoll: Atoll) -> None:
         ("rm -r box/*", 3, "does not expand"),
         ("ls box/*.txt", 0, "does not expand"),
         ("cp missing.txt s3://box/", 3, "missing.txt: No such file"),
+        ("cp s3://box/k typo/k", 3, "typo"),
         ("cp ./a.txt ./b.txt", 2, "are local"),
         ("cp a.txt box/k box/in/", 2, "are local: a.txt"),
         ("cp box/k ./a.txt --if-none-match *", 2, "cannot be used with a download"),

@@ -65,6 +65,8 @@ def local_names(names: Sequence[str], recursive: bool) -> list[bool]:
         if not name or name.startswith(SCHEMES) or not (os.path.lexists(name) or other.startswith(SCHEMES)):
             return False
         bucket, key = split_target(name)
+        if key and not os.path.isdir(bucket):
+            return False  # more likely a mistyped bucket than a folder to create
         return (needs_key and not key) or not may_be_bucket(bucket)
 
     sources = [is_local(name, names[-1], not recursive) for name in names[:-1]]
