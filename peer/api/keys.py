@@ -143,6 +143,7 @@ async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
 @route("GET /v1/keys/{key}", "view_account", Action.Authenticated)
 async def get_key(call: Call, access_key: Named) -> AccessKey:
     """One access key. Only operators find those of others."""
+    call.context.gate.need_undenied(call.principal, LIST_KEYS, call)
     return _entry(AccessKey, *await find_key(call, access_key))
 
 

@@ -245,6 +245,7 @@ def test_a_deny_of_making_keys_is_obeyed(home: Home) -> None:
             "assume": is_denied(home.client("sts", key).assume_role, **role),
             "make": home.api(key, "POST", "/v1/keys", {}).status == 403,
             "list": home.api(key, "GET", "/v1/keys").status == 403,
+            "show": home.api(key, "GET", f"/v1/keys/{key[0]}").status == 403,
             "revoke": home.api(key, "DELETE", f"/v1/keys/{key[0]}").status == 403,
         }
         return [what for what, is_refused in refused.items() if is_refused]
@@ -255,8 +256,14 @@ def test_a_deny_of_making_keys_is_obeyed(home: Home) -> None:
     assert denied(statement("Deny", "sts:*", NumericGreaterThan={"sts:DurationSeconds": 900})) == ["assume"]
     assert denied({"Effect": "Deny", "Action": "admin:CreateServiceAccount"}) == ["make"]
     assert denied(statement("Deny", "iam:CreateAccessKey")) == ["make"]
-    assert denied(statement("Deny", "iam:*")) == ["make", "list", "revoke"]
-    assert denied({"Effect": "Deny", "Action": "*", "Resource": "*"}) == ["assume", "make", "list", "revoke"]
+    assert denied(statement("Deny", "iam:*")) == ["make", "list", "show", "revoke"]
+    assert denied({"Effect": "Deny", "Action": "*", "Resource": "*"}) == [
+        "assume",
+        "make",
+        "list",
+        "show",
+        "revoke",
+    ]
 
 
 def test_a_deny_of_changing_the_password_is_obeyed(home: Home) -> None:
