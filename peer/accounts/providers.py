@@ -2,7 +2,7 @@
 
 PROVIDER-1  Whom no rule matches gets nothing. A rule names its tenant by id, so a later tenant of the same name gets nobody.
 PROVIDER-2  A person who has not signed in for the provider's `lapse_s` counts as disabled until the next sign-in. The
-    people of a provider that is gone keep its last `lapse_s` in their own records, so that its removal revives no key.
+    people have `lapse_s` in their own records, too, so that no key revives while their provider is gone or not yet restored.
 """
 
 from __future__ import annotations

@@ -153,8 +153,10 @@ async def set_provider(
         for rule in rules:
             await accounts.policies.checked(NO_USER if rule.tenant is None else rule.tenant, rule.policies)
         if old and (old.issuer != new.issuer or not new.label):
-            await People(accounts).leave(old)
+            await People(accounts).hand_lapse(old)
         await providers.put(new)
+        if new.lapse_s or (old and old.lapse_s):
+            await People(accounts).hand_lapse(new)
     return entry
 
 
@@ -171,7 +173,7 @@ async def delete_provider(call: Call, name: Named) -> None:
     providers = call.context.accounts.providers
     if old := next((one for one in await providers.all() if one.name == name), None):
         await _check_way_in(call, old, None)
-        await People(call.context.accounts).leave(old)
+        await People(call.context.accounts).hand_lapse(old)
     await providers.delete(name)
 
 

@@ -153,7 +153,10 @@ class Flow:
             wishes = tokens.texts_in(
                 [tokens.claim_in(claims, one) for one in (provider.name_claim, "email", "name")]
             )
-            before, user = user, await people.admit(provider.issuer, subject, wishes, rights)
+            before, user = (
+                user,
+                await people.admit(provider.issuer, subject, wishes, rights, provider.lapse_s),
+            )
             if user != before:
                 kind, about = "user.change" if before else "user.create", user.name
                 await self._accounts.audit.note(kind, f"{name}:{subject}", about, network=origin.network)

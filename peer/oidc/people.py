@@ -64,7 +64,9 @@ class People:
     async def _user(self, reference: Reference | None) -> User | None:
         return None if reference is None else await self._rows.get(reference.id)
 
-    async def admit(self, issuer: str, subject: str, wishes: Sequence[str], rights: Rights) -> User:
+    async def admit(
+        self, issuer: str, subject: str, wishes: Sequence[str], rights: Rights, lapse_s: int = 0
+    ) -> User:
         """The person's account, new if need be, with these rights. Raises Denied if an operator has disabled it."""
         if rights.tenant is not None and await self._tenants.get(rights.tenant) is None:
             raise Denied(
@@ -81,7 +83,7 @@ class People:
             fields = {"state": ACTIVE, UNMAPPED: False, "role": rights.role, "tenant": tenant}
             fields |= {OWN_TENANT: tenant} if rights.tenant is None else {}
             fields |= {} if now.tenant == tenant else {GROUPS: ()}  # they are those of the former tenant
-            return updated(now, fields | {POLICIES: rights.policies})
+            return updated(now, fields | {POLICIES: rights.policies, LAPSE: lapse_s})
 
         if judge(user) == user:
             return user
@@ -99,8 +101,8 @@ class People:
 
         await self._users.change(user.id, judge)
 
-    async def leave(self, provider: Provider) -> None:
-        """Hand its `lapse_s` to the people of a provider through which they will no longer sign in (PROVIDER-2)."""
+    async def hand_lapse(self, provider: Provider) -> None:
+        """Write the provider's `lapse_s` into the records of its people (PROVIDER-2)."""
         async for user in self._rows.each():
             if provider.signs_in(user) and (user.more or {}).get(LAPSE, 0) != provider.lapse_s:
                 with suppress(NotFound):

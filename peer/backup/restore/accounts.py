@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from peer.accounts import tenants, users
 from peer.accounts.names import MOST_CHARACTERS, Index, folded
-from peer.accounts.providers import Provider
+from peer.accounts.providers import LAPSE, LAPSE_LEVEL, Provider
 from peer.accounts.records import (
     ROOT_USER,
     AccessKey,
@@ -110,6 +110,8 @@ class AccountsRestore:
             need(
                 self._replica.epoch, IDENTITY_LEVEL
             )  # also if dry, so that a restore can ask before it begins
+        if isinstance(record, User | Provider) and LAPSE in (record.more or {}):
+            need(self._replica.epoch, LAPSE_LEVEL)
         table = kind.table(self._replica)
         before = await table.get(column)
         if dry:

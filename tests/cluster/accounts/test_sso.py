@@ -200,6 +200,23 @@ def test_the_lapse_is_set_by_option_or_file_and_stays_until_it_is_set_again(
     assert put(world, provider.settings(lapse_s=0))["changes"] == ["lapse_s"]
 
 
+def test_people_carry_the_lapse_so_that_a_restore_revives_no_key_before_their_provider(
+    world: ClusterWorld, provider: Provider, tmp_path: Path
+) -> None:
+    """Goal: PROVIDER-2, for people from before the setting and after it."""
+    for name, lapse_s in (("early", 0), ("late", 600)):
+        put(world, provider.settings(lapse_s=lapse_s))
+        provider.person(name, preferred_username=name)
+        enter(world, provider, name)
+    assert world.atoll("backup", "add", "usb", "--to", str(tmp_path), "--plain").returncode == 0
+    assert world.atoll("backup", "status", "--wait").returncode == 7  # partial: a plain one has no secrets
+    assert world.atoll("backup", "remove", "usb", "--yes").returncode == 0
+    put(world, provider.settings(lapse_s=0))
+    records = [file.read_text() for file in tmp_path.rglob("*") if file.is_file() and "/user-" in str(file)]
+    for name in ("early", "late"):
+        assert any(f'"{name}"' in one and "lapse_s" in one for one in records), records
+
+
 def test_no_claim_leads_into_another_account(world: ClusterWorld, provider: Provider) -> None:
     """Goal: OIDC-3."""
     local = {"name": "ann", "email": "ann@example.org", "password": "correct horse", "role": "operator"}

@@ -252,7 +252,7 @@ def test_all_that_comes_from_a_sign_in_lapses(then: str) -> None:
             await here.providers.put(updated(record, {providers.LAPSE: 0}))
             assert all(await after(5))
         else:
-            await People(here).leave(record)
+            await People(here).hand_lapse(record)
             await here.providers.delete("id")
             assert not any(await after(5))
 
