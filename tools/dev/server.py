@@ -21,7 +21,7 @@ import socket
 import tempfile
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
@@ -76,14 +76,13 @@ class DevServer:
     async def talk(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Serve one connection and close it. Its first line is either a peer's subscription to its faults (`obeys`) or
         one request. After a timeout, a line that is not JSON or an I/O error, it is closed without an answer."""
-        with suppress(OSError, ValueError, TimeoutError):
+        with closing(writer), suppress(OSError, ValueError, TimeoutError):
             async with asyncio.timeout(ASKED_S):
                 asked = json.loads(await reader.readline())
             if "obeys" in asked:
                 await self._lead(str(asked["obeys"]), reader, writer)
             else:
                 await self._answer(asked, reader, writer)
-        writer.close()
 
     async def _lead(self, name: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Register this connection as the one on which the peer `name` receives its faults, and send those that are

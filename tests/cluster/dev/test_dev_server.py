@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import socket
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
@@ -22,7 +23,7 @@ from tests.support.waiting import DEADLINE_S
 from tools.dev.cluster import DevCluster
 from tools.dev.command import dev
 from tools.dev.layout import dev_socket, live_pid, load, take_lock
-from tools.dev.server import serving
+from tools.dev.server import DevServer, serving
 
 
 def play(
@@ -134,6 +135,20 @@ def test_the_dev_ticket_opens_the_dev_route_without_a_session_and_no_other(tmp_p
             assert await status("/v1/cluster", **{"x-atoll-dev": ticket}) == 401
 
     play(tmp_path, story, DevCluster(layout_in(tmp_path, 1)))
+
+
+def test_a_connection_is_closed_if_its_handler_is_cancelled(tmp_path: Path) -> None:
+    async def main() -> None:
+        ours, theirs = socket.socketpair()
+        with theirs:
+            reader, writer = await asyncio.open_unix_connection(sock=ours)
+            talk = asyncio.create_task(DevServer(cluster_of(layout_in(tmp_path, 2), [])).talk(reader, writer))
+            await asyncio.sleep(0)
+            talk.cancel()
+            await asyncio.wait([talk])
+            assert writer.is_closing()
+
+    asyncio.run(main())
 
 
 def test_dev_requests_are_refused_without_a_running_atoll_dev(cluster: ClusterWorld, tmp_path: Path) -> None:
