@@ -35,9 +35,10 @@ def spare_bytes(reports: Mapping[str, Report]) -> dict[str, int]:
 
 
 def free_bytes(epoch: Epoch, reports: Mapping[str, Report]) -> dict[str, int]:
-    """`spare_bytes` within each member's capacity; 0 for one that refuses chunks."""
-    spare, found = spare_bytes(reports), {}
-    for one in epoch.everybody:
+    """`spare_bytes` within each member's capacity; 0 for one that refuses chunks. Former members get no part: a replaced
+    disk's last report may name the file system of its successor."""
+    spare, found = spare_bytes({one.id: reports.get(one.id, {}) for one in epoch.members}), {}
+    for one in epoch.members:
         if one.id in spare:
             within = 0 if reports[one.id].get("full") else one.weight - reports[one.id].get("used_bytes", 0)
             found[one.id] = coarse(max(0, min(spare[one.id], within)))

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
+from ring.changes import joint_of, replaced
 from tests.support.status_machines import Machines
 from tools.cli.cluster import text
 from tui import facts
@@ -53,6 +55,17 @@ def test_a_disk_that_other_files_fill_is_full_however_large_it_is() -> None:
     assert [node["standing"]["space"] for node in told["nodes"]] == ["fine", "act", "fine"]
     assert [node["free_bytes"] for node in told["nodes"]] == [70 * GIB, 0, 70 * GIB]
     assert told["room"]["bytes"] == 0 and told["coding"]["used_bytes"] <= told["coding"]["usable_bytes"]
+
+
+def test_a_new_disk_does_not_share_its_room_with_the_one_that_it_replaces() -> None:
+    """Goal: both report the same file system, because the new disk has got the old one's device number."""
+    world = Filled(1, 1, 1)
+    before, old = world.told()["room"], world.member("m2-1")
+    new = replace(old, id="f" * len(old.id))
+    world.epoch = joint_of(world.epoch, replaced(world.epoch, old.id, new))
+    told = world.told()
+    assert [node["free_bytes"] for node in told["nodes"]] == [70 * GIB] * 3
+    assert told["room"] == before
 
 
 def test_peers_that_do_not_tell_their_free_space_give_no_figure() -> None:
