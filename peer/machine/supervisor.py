@@ -123,6 +123,8 @@ class Machine:
         self._entry, self._applying = Task(), Task()
         self._serving: set[Child] = set()
         self._entering: list[Path] = []
+        self._unlisted: list[Path] = []
+        """Paths that were in use when a reload took them off the list."""
         self._applied = apply is None
         self._notice = Notice(("starting", *self._unapplied()), ())
         self._board.post(self._notice)
@@ -145,8 +147,8 @@ class Machine:
             self._outage.follow(self._options(), self._untold(), serving=bool(self._ready()))
             if self._hung_up:
                 self._reload()
-            elif self._due:
-                self._look_again(self._plan.machine)
+            elif (paths := self._wanted()) != self._plan.machine.paths or self._due:
+                self._look_again(replace(self._plan.machine, paths=paths))
 
     @property
     def _plan(self) -> Plan:
@@ -191,6 +193,12 @@ class Machine:
         self._survey.renew(config, self._running(), [*self._entering, *starting])
         self._carry_out()
 
+    def _wanted(self) -> tuple[Path, ...]:
+        """The paths of the plan, without the unlisted ones whose peers have left the ring."""
+        return tuple(
+            one.path for one in self._plan.disks if one.state != "left" or one.path not in self._unlisted
+        )
+
     def _running(self) -> list[Path]:
         return [path for path, peer in self._peers.items() if peer.child is not None]
 
@@ -215,6 +223,7 @@ class Machine:
             log.error("%s; the list of directories stays as it was", error)
             self._due = True
             return
+        self._unlisted = kept
         for path in kept:
             log.warning("%s is served until the next start; `atoll node remove` moves its data away", path)
 

@@ -135,6 +135,24 @@ def test_disks_that_are_added_to_the_file_join_at_sighup_in_one_change(world: Ma
     )
 
 
+def test_a_path_that_was_taken_out_of_the_file_is_dropped_once_its_peer_has_left(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, disks=4, start=False) as world:
+        machine = world.machines[0]
+        list_disks(machine)
+        machine.listed = True
+        machine.environment["ATOLL_CONFIG"] = str(machine.place / "atoll.toml")
+        machine.start()
+        world.wait_healthy()
+        path = str(machine.disks.pop())
+        list_disks(machine)
+        machine.signal(signal.SIGHUP)
+        wait_until(lambda: f"{path} is served until" in machine.log, "the file is read")
+        assert path in json.dumps(machine.json_of("/v1/cluster"))
+        assert world.atoll("node", "remove", "m1-disk4", "--confirm", "m1-disk4").returncode == 0
+        world.wait_healthy()
+        wait_until(lambda: path not in json.dumps(machine.json_of("/v1/cluster") or path), "it is dropped")
+
+
 def break_disk(machine: Machine, disk: int) -> None:
     """Let the peer's next commit fail, and write until it has ended."""
     pid = machine.peer_pid(disk)
