@@ -191,6 +191,8 @@ class Report(TypedDict, total=False):
     """The same for peers whose chunks lie on one file system; empty if that is not known."""
     full: str
     """What its full disk refuses."""
+    takes_rows: bool
+    """Whether it stores metadata and small objects. It may do so while it refuses chunks."""
     codec: str
     """What computes its fragments; "" until it has needed one."""
     disks: list[DiskReport]

@@ -64,6 +64,7 @@ def about(sources: Sources) -> Report:
         "disk_bytes": sources.directory.total_bytes,
         "file_system": file_system(sources.directory.segments_path),
         "full": full_disk(sources.files.full, rows.roomy),
+        "takes_rows": rows.roomy and not rows.read_only,
         "codec": erasure.loaded(),
         "disks": [cast(DiskReport, disk._asdict()) for disk in disks],
     }

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Sequence
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final, Literal, cast
 
 from peer.base.remedies import REMEDIES, remedy
 from peer.base.words import counted, names, with_verb
@@ -41,13 +41,21 @@ OF_DISKS: Final = tuple(standing.DISK_CODES.values())
 NO_WRITES: Final = frozenset({"full", "read-only"})
 """Gossip flags of peers that take no new data."""
 
+Refused = Literal["none", "chunks", "partitions", "all"]
+"""Which writes full or read-only disks make fail: "chunks" spares small objects, "partitions" hits only some keys."""
+
 
 def judged(
-    facts: ClusterFacts, *, paused: bool = False, hanging: Collection[str] = (), limit: str = ""
+    facts: ClusterFacts,
+    *,
+    paused: bool = False,
+    hanging: Collection[str] = (),
+    limit: str = "",
+    refused: Refused | None = None,
 ) -> Cluster:
     """The overview with every judgement. Those that it has already are kept, so only an older peer's gaps are filled.
     `paused`: whether an operator has paused a worker. `hanging`: the peers whose disk does not answer at all.
-    `limit`: that of `spread.for_good`."""
+    `limit`: that of `spread.for_good`. Without `refused`, the worst case is assumed."""
     warnings = facts.get("warnings", [])
     if not _unknown(facts) and "no_failures_tolerated" not in _codes(warnings):
         warnings = warnings + intolerant(facts["verdict"], facts.get("tolerates"))
@@ -58,18 +66,21 @@ def judged(
     }
     sent = cast("Summary", facts.get("summary", {}))
     hangs = [one for one in warnings if one["code"] == "disk_slow" and one.get("node") in hanging]
-    made = answers_of(cluster, hangs)
+    made = answers_of(cluster, hangs, refused)
     if limit:
         made["told"] += f" {limit.capitalize()}."
     made["advice"] = _advice(cluster, sent.get("remedies", made["remedies"]), paused, hangs)
     return cast("Cluster", {**cluster, "summary": made | sent})
 
 
-def answers_of(cluster: ClusterFacts, hangs: Sequence[Reason] = ()) -> Summary:
+def answers_of(
+    cluster: ClusterFacts, hangs: Sequence[Reason] = (), refused: Refused | None = None
+) -> Summary:
     """`hangs`: the warnings about disks that do not answer. No copy is made on them."""
     try:
-        answers = [_work(cluster), _lost(cluster), _may_fail(cluster), _whole(cluster, hangs)]
-        (title, look), told = _title(cluster, answers[0]["look"], hangs), _subtitle(cluster, hangs)
+        refused = (refused or _worst_refused(cluster)) if _stuck(cluster) else "none"
+        answers = [_work(cluster, refused), _lost(cluster), _may_fail(cluster), _whole(cluster, hangs)]
+        (title, look), told = _title(cluster, answers[0]["look"], hangs, refused), _subtitle(cluster, hangs)
         if "coding" in cluster and not cluster["partitions"]["unavailable"]:
             told = f"{told} {cluster['coding']['message']}"
     except KeyError:  # a client was sent too little to answer the questions
@@ -268,12 +279,12 @@ def _spare(cluster: ClusterFacts) -> int:
     return int((min(cluster["replicas"], len(owners)) - 1) // 2 - len(failed))
 
 
-def _title(cluster: ClusterFacts, work: Look, hangs: Sequence[Reason]) -> tuple[str, Look]:
+def _title(cluster: ClusterFacts, work: Look, hangs: Sequence[Reason], refused: Refused) -> tuple[str, Look]:
     """The title, and how serious the state is (FINE, MIND or ACT). `work`: how serious the answer to "Can people work?"
     is."""
     down, codes = len(_down(cluster)), _codes(cluster["reasons"])
     if work == ACT:
-        return _outage(cluster), ACT
+        return _outage(cluster, refused), ACT
     if "objects_damaged" in codes:
         return "Some data is lost", ACT
     if down:
@@ -300,10 +311,12 @@ def _title(cluster: ClusterFacts, work: Look, hangs: Sequence[Reason]) -> tuple[
     return ("Working, with a warning", MIND) if warned else ("All is well", FINE)
 
 
-def _outage(cluster: ClusterFacts) -> str:
+def _outage(cluster: ClusterFacts, refused: Refused) -> str:
     if cluster["partitions"]["unavailable"]:
         return "Storage is offline" if _offline(cluster) else "Storage is partly offline"
-    return "Storage is read-only" if _read_only(cluster) else "Requests are failing"
+    if refused == "none":
+        return "Requests are failing"
+    return "Storage is read-only" if refused == "all" else "Some writes fail"
 
 
 def _offline(cluster: ClusterFacts) -> bool:
@@ -312,9 +325,9 @@ def _offline(cluster: ClusterFacts) -> bool:
     return partitions["unavailable"] == partitions["total"] and "no_quorum" in _codes(cluster["reasons"])
 
 
-def _read_only(cluster: ClusterFacts) -> bool:
+def _worst_refused(cluster: ClusterFacts) -> Refused:
     spare = cluster["machines"]["tolerates_writing"] if "machines" in cluster else _spare(cluster)
-    return bool(_stuck(cluster)) and spare < 0
+    return "all" if spare < 0 else "none"
 
 
 def _being_done(cluster: ClusterFacts) -> str:
@@ -364,7 +377,7 @@ def _answer(question: str, answer: str, because: str, look: Look) -> Answer:
     return {"question": question, "answer": answer, "because": because, "look": look}
 
 
-def _work(cluster: ClusterFacts) -> Answer:
+def _work(cluster: ClusterFacts, refused: Refused) -> Answer:
     """The answer to "Can people work?", from the partitions without a majority, the peers that take no writes, and the
     requests that fail."""
     question, total, out = (
@@ -375,8 +388,13 @@ def _work(cluster: ClusterFacts) -> Answer:
     if out:
         answer = "No" if _offline(cluster) else "Partly"
         return _answer(question, answer, f"{out:,} of {total:,} partitions do not answer", ACT)
-    if _stuck(cluster) and _read_only(cluster):
+    if refused == "all":
         return _answer(question, "Read only", _no_writes(cluster), ACT)
+    if refused == "partitions":
+        return _answer(question, "Partly", f"some keys cannot be written: {_no_writes(cluster)}", ACT)
+    if refused == "chunks":
+        which = with_verb(_stuck(cluster), "takes", "take")
+        return _answer(question, "Partly", f"all but small objects may be refused: {which} no chunks", ACT)
     if failing := _failing(cluster):
         at = names([reason["node"] for reason in failing])
         return _answer(question, "Partly", f"requests keep failing because of {at}", ACT)

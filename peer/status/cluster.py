@@ -295,7 +295,25 @@ class ClusterView:
         if not (coded or snapshot.mirrored):
             noun = "disk" if snapshot.by_machine else "peer"
             limit = for_good(epoch, snapshot.non_voting, health["tolerates"], noun)
-        return answers.judged(facts, paused=snapshot.paused, hanging=hanging(snapshot.reports), limit=limit)
+        hangs, refused = hanging(snapshot.reports), self._refused(snapshot)
+        return answers.judged(facts, paused=snapshot.paused, hanging=hangs, limit=limit, refused=refused)
+
+    def _refused(self, snapshot: Snapshot) -> answers.Refused:
+        """A row needs a majority of its owners. For a chunk, fallbacks may stand in for them."""
+        if not (stuck := snapshot.full | snapshot.read_only):
+            return "none"
+        rowless = [one for one in stuck if not snapshot.info(one).get("takes_rows")]
+        counts, _ = self._partitions.count(snapshot, rowless)
+        if counts["unavailable"]:
+            return "all" if counts["unavailable"] == counts["total"] else "partitions"
+        table, unable = snapshot.epoch.table, stuck | snapshot.non_voting
+        for partition in range(table.partitions):
+            able = set(table.owners(partition)) - unable
+            if 2 * len(able) <= table.width:
+                able |= set(self._replica.fallbacks(partition)) - unable
+            if 2 * len(able) <= table.width:
+                return "chunks"
+        return "none"
 
     def notes(self) -> list[records.Reason]:
         """What operators should know, although it is no fault. It names buckets of all tenants."""

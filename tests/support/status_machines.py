@@ -14,6 +14,7 @@ from peer.replication.agreement.epochs import tag_of
 from peer.replication.agreement.levels import READS
 from peer.replication.messages import OK
 from peer.replication.quorum import Owners
+from peer.replication.replica import Replica
 from peer.status.cluster import ClusterView
 from ring.code import CODES_LEVEL, LEAST_BYTES, Code
 from ring.epoch import Epoch
@@ -47,7 +48,7 @@ def ring_of(counts: tuple[int, ...], replicas: int, code: str = "") -> Epoch:
 
 class Machines:
     """Members are named in `dead`, `behind`, `full` and `silent`. Without `served` they tell of no disks.
-    `healing` has, by name, what else they report."""
+    Those in `takes_rows` have room for metadata although they are `full`. `healing` has, by name, what else they report."""
 
     def __init__(self, *counts: int, replicas: int = 0, served: bool = True, code: str = "") -> None:
         self.epoch = ring_of(counts, replicas or min(3, sum(counts)), code)
@@ -57,6 +58,7 @@ class Machines:
         self.dead: set[str] = set()
         self.behind: set[str] = set()
         self.full: set[str] = set()
+        self.takes_rows: set[str] = set()
         self.silent: set[str] = set()
         self.outlook = ""
         self.disks: dict[str, dict[str, dict[str, str]]] = {}
@@ -103,6 +105,7 @@ class Machines:
             "replication": {"epoch_tag": tag_of(self.epoch)},
             "codec": self.codec,
             "used_bytes": self.used_bytes,
+            "takes_rows": one.name in self.takes_rows or one.name not in self.full,
             "disks": list(self.disks.get(one.zone, {}).values()),
         }
 
@@ -111,6 +114,10 @@ class Machines:
     def owners_of(self, partition: int) -> Owners:
         tables = (self.epoch.previous, self.epoch.table)
         return Owners(*(table.owners(partition) for table in tables if table is not None))
+
+    def fallbacks(self, partition: int) -> tuple[str, ...]:
+        replica: Any = SimpleNamespace(epoch=self.epoch, _fallbacks={}, _circle=None)
+        return Replica.fallbacks(replica, partition)
 
     def serve(self, *_: object, **__: object) -> None:
         pass

@@ -332,7 +332,35 @@ def test_full_disks_of_one_machine_do_not_stop_writes() -> None:
         "No, writes would fail",
     ]
     world.full = {"m2-1", "m3-1"}
-    assert world.told()["summary"]["answers"][0]["answer"] == "Read only"
+    assert world.told()["summary"]["answers"][0]["answer"] == "Partly"
+
+
+@pytest.mark.parametrize(
+    ("disks", "full", "takes_rows", "title", "answer"),
+    [
+        (1, {"m2-1"}, False, "Storage is read-only", "Read only"),
+        (1, {"m2-1"}, True, "Some writes fail", "Partly"),
+        (2, {"m2-1", "m2-2"}, False, "Storage is read-only", "Read only"),
+        (2, {"m2-1"}, False, "Some writes fail", "Partly"),
+        (2, {"m2-1"}, True, "Working, with one machine down", "Yes"),  # fallbacks take its chunks
+    ],
+)
+def test_with_a_machine_down_and_a_full_disk_status_says_which_writes_fail(
+    disks: int, full: set[str], takes_rows: bool, title: str, answer: str
+) -> None:
+    world = Machines(disks, disks, disks)
+    world.kill("m3")
+    world.full, world.takes_rows = full, full if takes_rows else set()
+    summary = world.told()["summary"]
+    assert (summary["title"], summary["answers"][0]["answer"]) == (title, answer)
+
+
+def test_a_full_disk_has_its_line_of_what_to_do_while_a_machine_is_down() -> None:
+    world = Machines(2, 2, 2)
+    world.kill("m3")
+    world.full = {"m2-1"}
+    first, second = (line for line in text.summary(world.told()) if line.startswith("To do"))
+    assert first.startswith("To do: Start m3") and second.startswith("To do: Free space on m2-1")
 
 
 def test_copies_that_did_not_fit_are_a_warning_with_one_remedy() -> None:

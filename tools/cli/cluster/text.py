@@ -141,7 +141,7 @@ def upgrade(state: Mapping[str, object]) -> str:
 
 def summary(cluster: Cluster) -> Iterator[str]:
     """The lines that `atoll status` prints above its table: a title, four questions with their answers, what to do
-    first and about each disk or machine, and the verdict with its reasons, warnings and notes."""
+    first and about each reason, disk or machine, and the verdict with its reasons, warnings and notes."""
     short = cluster["summary"]
     if short["title"]:
         yield f"{short['title']}. {short['told']}"
@@ -150,7 +150,10 @@ def summary(cluster: Cluster) -> Iterator[str]:
         columns = [max(map(len, texts)) for texts in zip(*rows, strict=True)]
         yield from ("  ".join(map(str.ljust, cells, columns)).rstrip() for cells in rows)
         yield ""
-    later = {one["remedy"] for one in short["remedies"][1:] if "machine" not in one}
+    faults = {one["code"] for one in cluster["reasons"]}
+    later = {
+        one["remedy"] for one in short["remedies"][1:] if "machine" not in one and one["code"] not in faults
+    }
     later -= {one["remedy"] for one in short["remedies"][:1]}
     yield from (f"To do: {line}" for line in short["advice"] if line not in later)
     yield from filter(None, [space(cluster), scrubbed(cluster)])
