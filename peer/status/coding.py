@@ -89,10 +89,11 @@ class Coded:
                 f" fewer than {self.seatmap.k} of their {self.seatmap.width} fragments are on peers that answer"
             )
             found.append({"code": "fragments_unreadable", "message": message})
-        if vacant := self._vacant():
+        if self._vacant():
+            width, holders = self.seatmap.width, len(self.seatmap.spread.owners)
             message = (
-                f"the code {self._code} needs {self.seatmap.width} peers, but only {len(self.seatmap.spread.owners)}"
-                f" hold fragments: {counted(vacant, 'more is', 'more are')} needed"
+                f"the code {self._code} needs {width} peers, but only {holders}"
+                f" hold fragments: {counted(width - holders, 'more is', 'more are')} needed"
             )
             found.append({"code": "seats_vacant", "message": message})
         if moving := self.moving():

@@ -221,6 +221,7 @@ def test_more_than_m_seats_on_a_machine_are_a_warning() -> None:
 def test_a_vacant_seat_is_a_reason() -> None:
     told = Machines(2, 2, 1, code="4+2").told()
     assert (codes(told), told["coding"]["vacant"]) == (["seats_vacant"], 256)
+    assert told["reasons"][0]["message"].endswith("only 5 hold fragments: 1 more is needed")
     assert told["redundancy"]["message"] == "Large objects have 5 of 6 fragments: more peers are needed."
 
 

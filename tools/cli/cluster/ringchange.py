@@ -209,7 +209,8 @@ def _sentence(answer: Answer) -> str:
     """What a change of the ring would move, in a sentence."""
     copies, size = answer.get("copies", 0), size_text(answer.get("bytes"))
     if not (answer.get("bytes") if _has_code(answer) else copies):
-        return f"{answer.get('change')}: nothing has to move"
+        what = "only metadata and small objects move" if copies else "nothing has to move"
+        return f"{answer.get('change')}: {what}"
     if _has_code(answer):
         return f"{answer.get('change')}: about {size} to write, in {answer.get('partitions')} partitions"
     return (

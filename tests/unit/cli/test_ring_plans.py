@@ -1,0 +1,11 @@
+"""What a planned change of the ring says that it moves."""
+
+import pytest
+
+from tools.cli.cluster.ringchange import _sentence
+
+
+@pytest.mark.parametrize(("copies", "moves"), [(0, False), (6627, True)])
+def test_a_change_that_writes_no_fragment_still_tells_of_the_metadata(copies, moves):
+    plan = {"change": "remove", "copies": copies, "bytes": 0, "outlook": {"after": {}}}
+    assert ("metadata" in _sentence(plan)) is moves
