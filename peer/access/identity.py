@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
@@ -246,9 +246,17 @@ def read(text: str, name: str, lacks: list[str] | None = None) -> tuple[Numbered
         allowed = (
             _values(one, "Action") if lacks is not None and one["Effect"] == ALLOW and "Action" in one else []
         )
-        if idle := _some_of(list(filter(_is_idle, allowed))):
-            notes.append(f"statement {number} allows nothing by {idle}: no request here takes such an action")
+        notes += (f"statement {number} {note}" for note in _idle(allowed))
     return tuple(found)
+
+
+def _idle(allowed: Iterable[str]) -> Iterator[str]:
+    """Why an Allow of some of these actions changes nothing."""
+    idle = list(filter(_is_idle, allowed))
+    if unknown := _some_of([one for one in idle if not _stands_for(one, _DENIABLE)]):
+        yield f"allows nothing by {unknown}: no request here takes such an action"
+    if free := _some_of([one for one in idle if _stands_for(one, _DENIABLE)]):
+        yield f"adds no right by {free}: of these Atoll has only actions on one's own credentials, which need no Allow"
 
 
 def account_denials(text: str, name: str, *, strict: bool = False) -> tuple[Numbered, ...]:

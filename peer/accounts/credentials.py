@@ -291,15 +291,15 @@ class Credentials:
     async def _user(self, id: bytes) -> tuple[User | None, Tenant | None]:
         """Return a user and its tenant; (None, None) if one of them is gone or not ACTIVE, or the sign-in has lapsed."""
         user = await self._users.fresh.get(id)
-        if user is not None and await self._has_lapsed(user):
+        if user is not None and await self.has_lapsed(user):
             self._users.fresh.forget(id)  # the person may just have signed in at another peer
             user = await self._users.fresh.get(id)
-        if user is None or user.state != ACTIVE or await self._has_lapsed(user):
+        if user is None or user.state != ACTIVE or await self.has_lapsed(user):
             return None, None
         tenant = await self._tenants.fresh.get(user.tenant)
         return (None, None) if tenant is None or tenant.state != ACTIVE else (user, tenant)
 
-    async def _has_lapsed(self, user: User) -> bool:
+    async def has_lapsed(self, user: User) -> bool:
         return user.sso and self._is_over(await self._providers.lapses_us(user, []))
 
 

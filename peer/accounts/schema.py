@@ -95,6 +95,8 @@ class User(Struct):
     """Missing if there are none, like the next two. With any of the three, the user may only do what a policy allows."""
     groups: list[str] | UnsetType = UNSET
     confined: bool | UnsetType = UNSET
+    lapsed: bool | UnsetType = UNSET
+    """Only if true: the last sign-in is older than the provider's lapse, so no session or key works until the next."""
     warning: str | UnsetType = UNSET
     """Only after a change: that no policy limits the user any more, or that a provider's rules will undo it."""
 
@@ -189,6 +191,8 @@ class AccessKey(Struct, kw_only=True):
     """The text of a policy of its own."""
     made_by: str | UnsetType = UNSET
     """The key with policies that made it. It has the present limits of that key as well, and ends with it."""
+    lapsed: bool | UnsetType = UNSET
+    """Only in lists, and only if true: the key does not work until its user signs in again."""
 
 
 class IssuedKey(AccessKey):

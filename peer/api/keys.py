@@ -50,14 +50,14 @@ async def list_keys(
     if not all_:
         owner = await _owner(call, user or "")
         keys = [key for key in await accounts.keys.of(owner.id) if is_within(key, call.principal)]
-        return AccessKeys([_entry(AccessKey, key, owner.name) for key in keys], None)
+        return AccessKeys([await _listed(call, key, owner) for key in keys], None)
     if user is not None:
         raise Invalid("give all or user, not both", code="InvalidArgument")
     call.context.gate.check(call.principal, Action.Operate)
     page = await accounts.keys.page(start_of(after), limit)
     users = await in_batches(accounts.users.fresh.get, sorted({key.user for key in page.records}))
-    names = {one.id: one.name for one in users if one is not None}
-    found = [_entry(AccessKey, key, names[key.user]) for key in page.records if key.user in names]
+    owners = {one.id: one for one in users if one is not None}
+    found = [await _listed(call, key, owners[key.user]) for key in page.records if key.user in owners]
     return AccessKeys(found, next_of(page.next))
 
 
@@ -192,6 +192,11 @@ def _grants(asked: list[Grant] | None) -> list[records.Grant] | None:
     if asked is None:
         return None
     return [records.Grant(one.bucket or "", one.prefix, one.read, one.write) for one in asked]
+
+
+async def _listed(call: Call, key: records.AccessKey, owner: records.User) -> AccessKey:
+    lapsed = await call.context.accounts.credentials.has_lapsed(owner)
+    return _entry(AccessKey, key, owner.name, lapsed=lapsed or UNSET)
 
 
 def _entry(kind: type[K], key: records.AccessKey, user: str, **own: Any) -> K:

@@ -270,12 +270,15 @@ async def _entries(call: Call, users: Sequence[records.User]) -> list[User]:
     ids = sorted({user.tenant for user in users})
     tenants = await in_batches(call.context.accounts.tenants.fresh.get, ids)
     names = {one.id: one.name for one in tenants if one is not None}
-    return [_entry(user, names.get(user.tenant, "")) for user in users]
+    has_lapsed = call.context.accounts.credentials.has_lapsed
+    return [_entry(user, names.get(user.tenant, ""), await has_lapsed(user)) for user in users]
 
 
-def _entry(user: records.User, tenant: str) -> User:
+def _entry(user: records.User, tenant: str, lapsed: bool) -> User:
     signed_in = iso_time(at_us) if (at_us := signed_in_us(user)) else None
-    return shown(User, user, tenant=tenant, password=bool(user.password), signed_in=signed_in)
+    return shown(
+        User, user, tenant=tenant, password=bool(user.password), signed_in=signed_in, lapsed=lapsed or UNSET
+    )
 
 
 async def _with_use(call: Call, users: Sequence[records.User]) -> list[User]:

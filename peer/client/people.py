@@ -64,8 +64,10 @@ class UserInfo(Record):
     """Only from `change_user`: that no policy limits the user any more, or that a provider's rules will undo it."""
     sso: bool = False
     """Whether the user signs in through a provider."""
+    lapsed: bool = False
+    """Whether the last sign-in is older than the provider's lapse, so that no session or key works until the next."""
 
-    _IF_SET = ("policies", "groups", "confined", "sso", "warning")
+    _IF_SET = ("policies", "groups", "confined", "sso", "warning", "lapsed")
 
     @staticmethod
     def _implied(entry: Mapping[str, Any]) -> dict[str, Any]:
@@ -118,8 +120,10 @@ class KeyInfo(Record):
     """The key with policies that made it. It has the present limits of that key as well, and ends with it."""
     warning: str = ""
     """Only from `create_access_key`: that some actions in its policy have no effect."""
+    lapsed: bool = False
+    """Only from `access_keys`: whether the key does not work until its user signs in again."""
 
-    _IF_SET = ("policies", "policy", "made_by", "secret_key")
+    _IF_SET = ("policies", "policy", "made_by", "secret_key", "lapsed")
     _READ_ONLY = ("warning",)
 
     @staticmethod

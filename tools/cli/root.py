@@ -7,7 +7,9 @@ import copy
 import inspect
 import os
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import redirect_stdout
+from functools import wraps
 from importlib import import_module
 from itertools import takewhile
 from pathlib import Path
@@ -20,7 +22,7 @@ from peer.errors import AtollError
 from tools.clikit import common_options as shared
 from tools.clikit.config_file import check_tables, defaults_for, has_strangers, option_keys, read_config
 from tools.clikit.exits import INTERRUPTED, OTHER, USAGE, code_of, remedy, sentence
-from tools.clikit.output import clean_lines
+from tools.clikit.output import JSON_FORMS, clean_lines, emit_done
 
 # name -> module:attribute. The docstring of `cli` describes them.
 COMMANDS: dict[str, str] = {
@@ -81,6 +83,10 @@ COMMANDS: dict[str, str] = {
     "completion": "tools.cli.misc:completion",
     "version": "tools.cli.misc:version",
 }
+_OWN_JSON = ("bucket policy", "bucket cors", "bucket setting")
+"""They show JSON with or without `-o`."""
+_NO_JSON = ("cat", "completion", "serve", "top", "demo", "dev", "dev link")
+"""Their output is data or a display. Released versions accept `-o json` with them, so it is not refused."""
 
 
 class LazyGroup(click.Group):
@@ -149,9 +155,11 @@ def _refuse_unknown(group: click.Group, context: click.Context, path: list[str],
 
 def _with_spare_flags(command: click.Command) -> click.Command:
     """A copy of the command that takes -o, --yes and --no-input, as do its subcommands. Scripts give them to every
-    command. Where they have no effect, the help leaves them out."""
+    command. The help leaves out those that the command does not declare."""
     command = copy.copy(command)
     taken = {flag for param in command.params for flag in param.opts}
+    if "--output" not in taken and command.callback:
+        command.callback = _with_json(command.callback)
     spare = shared.lists(shared.confirms(click.Command(None))).params
     for option in spare:
         assert isinstance(option, click.Option)
@@ -160,6 +168,27 @@ def _with_spare_flags(command: click.Command) -> click.Command:
     if isinstance(command, click.Group):
         command.commands = {name: _with_spare_flags(child) for name, child in command.commands.items()}
     return command
+
+
+def _with_json(callback: Callable[..., Any]) -> Callable[..., Any]:
+    """Make a command without records obey `-o json`: its text goes to stderr, and `emit_done` follows."""
+
+    @wraps(callback)
+    def call(**arguments: Any) -> Any:
+        name, settings = shared.command_name(), shared.current()
+        passes_on = click.get_current_context().invoked_subcommand is not None
+        if passes_on or settings.output not in JSON_FORMS or name in _OWN_JSON:
+            return callback(**arguments)
+        if name in _NO_JSON or name.split()[0] == "sim":
+            if "output" in settings.flagged:
+                click.echo(f"warning: `atoll {name}` has no JSON form, so -o is ignored", err=True)
+            return callback(**arguments)
+        with redirect_stdout(sys.stderr):
+            code = callback(**arguments)
+        emit_done(code or 0)
+        return code
+
+    return call
 
 
 def load(name: str, target: str) -> click.Command:

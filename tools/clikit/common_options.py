@@ -103,6 +103,11 @@ def current() -> Settings:
     return of(click.get_current_context())
 
 
+def command_name() -> str:
+    """The name of the running command, as in "user delete"."""
+    return click.get_current_context().command_path.partition(" ")[2]
+
+
 def remember(context: click.Context, param: click.Parameter, value: Any) -> Any:
     """Click callback: store the value of a shared option. A flag after the command's name overrides one before it. The
     environment and the config file never override a flag, and None is not stored."""

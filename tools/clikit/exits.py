@@ -85,7 +85,10 @@ def remedy(error: BaseException) -> str | None:
             "  atoll profile add NAME --endpoint http://HOST:7401 --credentials-file DIR/root.json"
         )
     if error.code == "SessionEnded":
-        return "sign in again with `atoll login NAME`, or use the profile's keys with `atoll logout`"
+        return (
+            "sign in again with `atoll login NAME`, or for single sign-on with `atoll login --sso`;"
+            " or use the profile's keys with `atoll logout`"
+        )
     if isinstance(error, Denied) and error.status == 401:
         return (
             "give the keys of this cluster: --profile NAME, or --credentials-file DIR/root.json, or "

@@ -9,10 +9,11 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
-from peer.base.words import counted
-from tools.clikit.common_options import current
+from peer.base.words import counted, is_one_line
+from tools.clikit.common_options import command_name, current
 
 Row = Mapping[str, Any]
+JSON_FORMS = ("json", "jsonl")
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +56,12 @@ class Records:
         self._write = out or write
         self._last: str | None = None  # of an array: held back, as the comma depends on the next one
 
+    def __enter__(self) -> Records:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.end()
+
     def add(self, row: Row, name: str, line: str = "") -> None:
         """Print one record in the form that `-o` asks for. `name` is its line for `-o name`. `line`, if any, is
         for a table. For json, the record appears only with the next `add` or with `end`."""
@@ -86,6 +93,12 @@ def emit_one(row: Row, name: str, lines: Sequence[tuple[str, str]]) -> None:
         write(shown(name))
     else:
         write(json_text(row, indent=2 if form == "json" else None))
+
+
+def emit_done(exit_code: int = 0) -> None:
+    """Print the JSON of a command that has no records, if `-o` asks for JSON."""
+    if current().output in JSON_FORMS:
+        emit_one({"command": command_name(), "exit_code": exit_code}, "", [])
 
 
 def print_table(columns: Sequence[Column], cells: Sequence[Sequence[str]]) -> None:
@@ -128,9 +141,13 @@ def write(text: str, end: str = "\n") -> None:
     sys.stdout.buffer.write((text + end).encode("utf-8", "surrogateescape"))
 
 
+class Prose(str):
+    """A title or label. Unlike in a key, its no-break spaces and composed emoji are shown as they are."""
+
+
 def clean(text: str) -> str:
     """Make control characters visible, so that a key cannot send commands to the terminal."""
-    if text.isprintable():
+    if text.isprintable() or (isinstance(text, Prose) and is_one_line(text)):
         return text
     return "".join(c if c.isprintable() else _escaped(c) for c in text)
 

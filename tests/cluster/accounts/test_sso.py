@@ -18,6 +18,7 @@ from peer.oidc.remote import Down, Remote
 from tests.support.certificates import new_authority
 from tests.support.cluster_world import Answer, ClusterWorld
 from tests.support.provider import CLIENT, SECRET, Browser, Provider, mock_provider
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")
@@ -198,6 +199,30 @@ def test_the_lapse_is_set_by_option_or_file_and_stays_until_it_is_set_again(
     assert world.atoll("apply", str(tmp_path / "file")).returncode == 0
     assert put(world, provider.settings())["lapse_s"] == 12 * 3600
     assert put(world, provider.settings(lapse_s=0))["changes"] == ["lapse_s"]
+
+
+@pytest.mark.slow
+def test_commands_tell_whose_sign_in_has_lapsed(world: ClusterWorld, provider: Provider) -> None:
+    put(world, provider.settings(lapse_s=60))
+    provider.person("lea", preferred_username="lea")
+    token, _ = enter(world, provider, "lea")
+    assert world.atoll("key", "create", "--user", "lea").returncode == 0
+    wait_until(lambda: send(world, "GET", "/v1/auth/me", token=token).status == 401, "the lapse", 120)
+
+    def told() -> list[bool]:
+        lines = (
+            "user show lea",
+            "user list --search lea",
+            "key list --user lea",
+            "key list --all",
+            "user enable lea",
+        )
+        return ["lapsed" in ran.stdout + ran.stderr for ran in (world.atoll(*one.split()) for one in lines)]
+
+    assert told() == [True] * 5
+    assert json.loads(world.atoll("user", "show", "lea", "-o", "json").stdout)["lapsed"] is True
+    put(world, provider.settings(lapse_s=0))
+    assert told() == [False] * 5
 
 
 def test_people_carry_the_lapse_so_that_a_restore_revives_no_key_before_their_provider(

@@ -417,3 +417,23 @@ def test_a_cluster_of_0_8_0_takes_given_keys_after_its_upgrade(
         wait_until(lambda: world.json_of("/v1/cluster/ring")["format_level"] == READS, "it is upgraded")
         assert desk.apply(SMALL).code == 0
         assert boto(world, key=(desk("key"), SECRET)).list_buckets()["Buckets"][0]["Name"] == desk("one")
+
+
+def test_apply_and_bucket_settings_print_json(cluster: ClusterWorld, tmp_path: Path) -> None:
+    def printed(*words: str) -> Any:
+        return json.loads(cluster.atoll(*words, "-o", "json").stdout)
+
+    (file := tmp_path / "file").write_text("[buckets.as-json]")
+    for more, made in ((["--dry-run"], False), ([], True)):
+        (row,) = printed("apply", str(file), *more)
+        assert (row["kind"], row["name"], row["made"]) == ("bucket", "as-json", made)
+    assert printed("apply", str(file)) == []
+    assert printed("bucket", "policy", "as-json", "--public", "a/")["exit_code"] == 0
+    assert "Statement" in printed("bucket", "policy", "as-json")
+
+
+def test_a_title_is_shown_as_it_was_typed_and_with_the_tenant(cluster: ClusterWorld) -> None:
+    assert cluster.atoll("mb", "titled").returncode == 0
+    for words in (["bucket", "set", "titled", "--title", "Fotos\u00a02026"], ["stat", "titled"]):
+        shown = cluster.atoll(*words).stdout
+        assert "Fotos\u00a02026" in shown and re.search(r"^tenant +\w", shown, re.MULTILINE)

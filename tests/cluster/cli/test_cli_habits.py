@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 from collections.abc import Iterator
@@ -12,13 +13,14 @@ import pytest
 
 from peer.accounts.keys import check_key
 from peer.bucketsettings.table import checked_title
-from peer.errors import Invalid
+from peer.errors import Denied, Invalid
 from tests.support.cli_runner import Atoll
 from tests.support.documents import every_option, parse
 from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
 from tests.support.option_world import commands
 from tools.cli import root
 from tools.clikit import habits
+from tools.clikit.exits import remedy
 
 
 @pytest.fixture
@@ -87,12 +89,48 @@ def test_cp_uploads(atoll: Atoll, line: str, key: str, content: str) -> None:
         ("s3://box/k new.txt", "new.txt"),
         ("box/k docs", "docs/k"),
         ("s3://box/k docs/new.txt", "docs/new.txt"),
+        ("s3://box/k typo/", "typo/k"),
         ("-r s3://box out/", "out/k"),
         ("-r s3://box out", "out/k"),
     ],
 )
 def test_cp_downloads(atoll: Atoll, line: str, file: str) -> None:
-    assert atoll("cp", *line.split()).code == 0 and Path(file).read_text() == "k"
+    ran = atoll("cp", *line.split())
+    assert ran.code == 0 and Path(file).read_text() == "k"
+    where = f"folder {Path('out').absolute()}" if "-r" in line else f"file {Path(file).absolute()}"
+    assert f"to the local {where}" in ran.err
+
+
+@pytest.mark.parametrize("form", ["json", "jsonl"])
+@pytest.mark.parametrize(
+    ("line", "fields"),
+    [
+        ("mb new", {"bucket": "new", "new": True}),
+        ("get box/k", {"bucket": "box", "key": "k"}),
+        ("cp s3://box/k .", {"key": "k"}),
+        ("cp -r s3://box out", {"key": "k"}),
+        ("rm box/k", {"command": "rm", "exit_code": 0}),
+        ("rm box/k box/none", {"exit_code": 7}),
+        ("profile use dev", {"command": "profile use"}),
+    ],
+)
+def test_commands_that_change_something_print_json(
+    atoll: Atoll, line: str, fields: dict[str, object], form: str
+) -> None:
+    found = json.loads(atoll(*line.split(), "-o", form).out)
+    assert fields.items() <= (found[0] if isinstance(found, list) else found).items()
+
+
+def test_json_is_never_added_to_an_object(atoll: Atoll, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert "no JSON" in atoll("cat", "box/k", "-o", "json").err
+    monkeypatch.setenv("ATOLL_OUTPUT", "json")
+    for line in ("cat box/k", "get box/k -", "cp s3://box/k -"):
+        ran = atoll(*line.split())
+        assert (ran.out, ran.err) == ("k", "")
+
+
+def test_an_ended_session_names_both_ways_to_sign_in() -> None:
+    assert "atoll login --sso" in str(remedy(Denied("ended", code="SessionEnded", status=401)))
 
 
 def test_cp_prefers_a_bucket_to_a_local_name(atoll: Atoll) -> None:

@@ -245,3 +245,11 @@ def test_into_may_repeat_the_prefix_of_the_source(cluster: ClusterWorld, atoll: 
     for into in ("s3://one-year/", "one-year/2026"):
         (planned,) = taken(atoll, store, "years/2026/", into, "--dry-run").lines[1:]
         assert planned.split()[:2] == ["years", "1"] and "one-year" in planned
+
+
+def test_json_has_a_record_for_each_bucket(atoll: Atoll, store: Any) -> None:
+    store.create_bucket(Bucket="told")
+    store.put_object(Bucket="told", Key="a", Body=b"a")
+    for copied in (1, 0):
+        rows = json.loads(taken(atoll, store, "told", "-o", "json").out)
+        assert rows == [{"bucket": "told", "into": "told", "copied": copied, "unchanged": 1 - copied}]

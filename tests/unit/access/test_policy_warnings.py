@@ -89,3 +89,9 @@ def test_everything_on_the_objects_alone_lists_nothing() -> None:
         warning("Allow * box/*") == "statement 1 allows no listing: add a resource such as arn:aws:s3:::box"
     )
     assert not warning("Allow * box/*", "Allow ListBucket box") and not warning("Allow GetObject box/*")
+
+
+@pytest.mark.parametrize("action", ["admin:*", "iam:*", "sts:Assume*"])
+def test_a_pattern_with_actions_that_need_no_allow_is_not_called_unknown(action: str) -> None:
+    said = warning_about(json.dumps({"Statement": {"Effect": "Allow", "Action": action, "Resource": "*"}}))
+    assert f"adds no right by {action}" in said and "no request" not in said

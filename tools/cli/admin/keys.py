@@ -18,7 +18,7 @@ from tools.cli.admin.root_key import key_root
 from tools.clikit.candidates import access_keys, objects, users
 from tools.clikit.common_options import LIFETIME, connects, current, lists
 from tools.clikit.exits import DENIED
-from tools.clikit.output import Column, Row, clean, emit, emit_one, time_text, write
+from tools.clikit.output import Column, Prose, Row, clean, emit, emit_one, time_text, write
 from tools.clikit.rules import Case, excludes, needs
 from tools.clikit.session import connect, note, read_secret, split_target
 
@@ -157,7 +157,7 @@ def list_keys(user: str | None, everybody: bool) -> None:
         Column("USER", lambda row: row["user"]),
         Column("EXPIRES", _expires),
         Column("ALLOWS", lambda row: _allowed(KeyInfo.from_json(row))),
-        Column("LABEL", lambda row: row["label"]),
+        Column("LABEL", lambda row: Prose(row["label"])),
     ]
     emit((one.to_json() for one in found), columns, lambda row: str(row["access_key"]))
 
@@ -243,10 +243,12 @@ def grants_of(read_only: bool, read: Sequence[str], write: Sequence[str]) -> lis
 
 def _expires(row: Row) -> str:
     """When an access key expires, in words."""
-    if not row["expires"]:
-        return "never"
-    moment = parse_time(row["expires"])
-    return time_text(moment) if moment > datetime.now(UTC) else "expired"
+    moment = parse_time(row["expires"]) if row["expires"] else None
+    if moment and moment <= datetime.now(UTC):
+        return "expired"
+    if row.get("lapsed"):
+        return "lapsed until its user signs in"
+    return time_text(moment) if moment else "never"
 
 
 def _allowed(info: KeyInfo) -> str:

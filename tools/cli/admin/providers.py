@@ -15,7 +15,7 @@ from peer.base.words import seconds_text
 from peer.errors import Invalid
 from tools.clikit.candidates import providers
 from tools.clikit.common_options import DAY_S, Seconds, confirms, connects, lists
-from tools.clikit.output import Column, clean, emit, emit_one
+from tools.clikit.output import Column, Prose, clean, emit, emit_one
 from tools.clikit.session import confirm, connect, note, read_secret
 
 SHOWN_ONLY = ("name", "has_secret", "redirect_urls")
@@ -132,7 +132,7 @@ def set_provider(name: str, secret_file: str | None, provider_ca_file: str | Non
         ("client id", made["client_id"] or "none"),
         ("secret", "is set" if made["has_secret"] else "none"),
     ]
-    lines += [("label", made["label"] or "none: no button on the sign-in page")]
+    lines += [("label", Prose(made["label"]) or "none: no button on the sign-in page")]
     if lapse_s := made.get("lapse_s"):
         lines += [("lapse", f"{seconds_text(lapse_s)} after a person's last sign-in")]
     elif made["label"]:
@@ -160,7 +160,7 @@ def list_providers() -> None:
     columns = [
         Column("NAME", lambda row: row["name"]),
         Column("ISSUER", lambda row: row["issuer"]),
-        Column("LABEL", lambda row: row["label"] or "-"),
+        Column("LABEL", lambda row: Prose(row["label"]) or "-"),
         Column("AUDIENCES", lambda row: " ".join(row["audiences"]) or "-"),
         Column("RULES", lambda row: "; ".join(map(rule_text, row["rules"])) or "-"),
     ]

@@ -20,6 +20,7 @@ from tools.clikit.rules import COMMAND, Case, excludes, needs
 from tools.clikit.session import confirm, connect, note, read_secret
 
 ROLE = click.Choice(["user", "viewer", "operator"])
+_LAPSED = "lapsed: no key or link works until the next sign-in"
 
 
 @click.group()
@@ -81,7 +82,7 @@ def list_users(tenant: str | None, search: str | None) -> None:
     columns = [
         Column("NAME", lambda row: row["name"]),
         Column("ROLE", lambda row: row["role"]),
-        Column("STATE", lambda row: row["state"]),
+        Column("STATE", lambda row: _state(UserInfo.from_json(row))),
         Column("TENANT", lambda row: row["tenant"]),
         Column("EMAIL", lambda row: row["email"]),
         Column("CREATED", lambda row: time_text(parse_time(row["created"]))),
@@ -222,8 +223,8 @@ def _set_state(names: Sequence[str], state: str) -> None:
     """Set each user to `state`: "active" or "disabled". The first error stops the rest."""
     with connect() as client:
         for name in names:
-            client.change_user(name, state=state)
-            note(clean(f"user {name} is {state}"))
+            changed = client.change_user(name, state=state)
+            note(clean(f"user {name} is {_state(changed, _LAPSED)}"))
 
 
 def _password(file: str | None, prompt: str) -> str:
@@ -244,7 +245,7 @@ def _show(info: UserInfo) -> None:
     lines = [
         ("user", info.name),
         ("role", info.role),
-        ("state", info.state),
+        ("state", _state(info, _LAPSED)),
         ("tenant", info.tenant),
         ("e-mail", info.email or "none"),
         ("phone", info.phone or "none"),
@@ -255,6 +256,10 @@ def _show(info: UserInfo) -> None:
         ("signed in", "never" if info.signed_in is None else time_text(info.signed_in)),
     ]
     emit_one(info.to_json(), info.name, lines)
+
+
+def _state(info: UserInfo, lapsed: str = "lapsed") -> str:
+    return lapsed if info.lapsed and info.state == "active" else info.state
 
 
 def _policies(info: UserInfo) -> str:

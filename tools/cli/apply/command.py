@@ -17,8 +17,8 @@ from peer.client.sync import Client
 from peer.errors import AtollError, Denied
 from tools.cli.apply.changes import Change, Comparison
 from tools.cli.apply.wishes import ONE, Wish, Wishes, read_wishes
-from tools.clikit.common_options import connects
-from tools.clikit.output import clean, count_text, write
+from tools.clikit.common_options import connects, lists
+from tools.clikit.output import Records, clean, count_text
 from tools.clikit.session import connect, note
 
 __all__ = ["Wishes", "apply", "apply_at_start", "wishes"]
@@ -28,6 +28,7 @@ log = logging.getLogger("atoll.apply")
 @click.command()
 @click.argument("file", type=click.Path(path_type=Path))
 @click.option("--dry-run", is_flag=True, help="Show the differences, and change nothing.")
+@lists
 @connects
 def apply(file: Path, dry_run: bool) -> None:
     """Create and update buckets, users, access keys, tenants, policies, groups and providers from a TOML file.
@@ -46,7 +47,7 @@ def apply(file: Path, dry_run: bool) -> None:
       secret-file = "/run/secrets/loki"
     """
     wanted = read_wishes(file)
-    count = 0
+    count, records = 0, Records()
 
     def tell(wish: Wish, change: Change) -> None:
         nonlocal count
@@ -54,9 +55,10 @@ def apply(file: Path, dry_run: bool) -> None:
             note(clean(f"warning: {_line(wish, change)}"))
         else:
             count += 1
-            write(clean(_line(wish, change)))
+            row = {"kind": ONE[wish.kind], "name": wish.name, "change": change.text, "made": not dry_run}
+            records.add(row, wish.name, clean(_line(wish, change)))
 
-    with connect() as client:
+    with records, connect() as client:
         comparison = Comparison(wanted, client)
         for wish, changes in comparison.plans(wanted.entries):
             if not dry_run and any(change.make for change in changes):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import replace
 
 import click
 from click.core import ParameterSource
@@ -15,7 +17,17 @@ from tools.cli.env_command import s3_access, s3_addresses
 from tools.clikit.candidates import buckets, targets, tenants
 from tools.clikit.common_options import connects, current, lists
 from tools.clikit.limits import LIMITS, limits, limits_text
-from tools.clikit.output import Column, count_text, emit, emit_one, json_text, size_text, write
+from tools.clikit.output import (
+    Column,
+    Prose,
+    count_text,
+    emit,
+    emit_done,
+    emit_one,
+    json_text,
+    size_text,
+    write,
+)
 from tools.clikit.rules import COMMAND, excludes, needs
 from tools.clikit.session import BucketName, client_of, connect, note, resolve
 
@@ -158,6 +170,7 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
             address = s3_addresses(client.members(), profile.endpoints)[0]
     document = public_policy(name, public) if source is None else _read(source, '{"Statement": [...]}')
     _change(profile, name, "policy", None if remove else {"policy": json.dumps(document)})
+    emit_done()
     if public is not None:
         what = f"objects of {name} whose keys begin with {public}" if public else f"all objects of {name}"
         if "*" in public or "?" in public:
@@ -186,6 +199,7 @@ def cors(name: str, source: str | None, remove: bool) -> None:
     if rules is not None and "rules" not in rules:
         rules = _converted(cors_from_aws, rules, f"CORS rules of {name}")
     _change(profile, name, "cors", rules)
+    emit_done()
     note(f"the CORS rules of {name} were {'removed' if remove else 'set'}")
 
 
@@ -216,6 +230,7 @@ def setting(name: str, called: str, source: str | None, remove: bool) -> None:
                 write(json_text(client.bucket_setting(name, called), indent=2))
                 return
             client.set_bucket_setting(name, called, value)
+        emit_done()
     except Invalid as error:
         if error.code == "NoSuchPath":
             raise NotFound(f"this peer knows no setting {called!r}; {advice}, or upgrade it") from None
@@ -417,10 +432,13 @@ def set_(
             info = client.encrypt_bucket(name)
         if limited:
             info = client.change_bucket(name, tenant=tenant, max_bytes=max_bytes, max_objects=max_objects)
+        else:
+            with suppress(AtollError):  # only operators are told the tenant
+                info = replace(info, tenant=client.bucket(name).tenant)
     lines = [
         ("bucket", info.name),
-        *([("title", info.title)] if info.title else []),
-        ("tenant", info.tenant),
+        *([("title", Prose(info.title))] if info.title else []),
+        *([("tenant", info.tenant)] if info.tenant else []),
         ("limits", limits_text(info.max_bytes, info.max_objects)),
         ("encrypted", "yes" if info.encrypted else "no"),
     ]

@@ -19,7 +19,7 @@ from tools.clikit.common_options import connects, current, lists
 from tools.clikit.exits import PARTLY
 from tools.clikit.habits import NO_WILDCARDS
 from tools.clikit.limits import limits_text
-from tools.clikit.output import Column, clean, emit, shown, size_text, time_text, write
+from tools.clikit.output import Column, Prose, clean, emit, emit_one, shown, size_text, time_text, write
 from tools.clikit.rules import Case, needs
 from tools.clikit.session import BucketName, connect, note, split_target
 
@@ -33,11 +33,14 @@ _A_BUCKET = Case("a bucket", lambda given: given["target"])
     type=click.IntRange(1, 1024),
     help="Divide the bucket's index into this many shards; cannot be changed later.  [64]",
 )
+@lists
 @connects
 def mb(bucket: str, shards: int | None) -> None:
     """Create a bucket. It is no error if you have that bucket already."""
     with connect() as client:
         new = client.create_bucket(bucket, shards=shards)
+    if current().output != "table":
+        emit_one({"bucket": bucket, "new": new}, bucket, [])
     note(f"bucket {bucket} made" if new else f"bucket {bucket} is yours already; nothing was changed")
 
 
@@ -151,7 +154,7 @@ def describe_bucket(client: Client, name: str) -> tuple[dict[str, Any], list[tup
     info = client.bucket(name)
     lines = [("bucket", info.name), ("created", time_text(info.created)), ("shards", str(info.shards))]
     if info.title:
-        lines.insert(1, ("title", info.title))
+        lines.insert(1, ("title", Prose(info.title)))
     if info.tenant:
         lines.append(("tenant", info.tenant))
     if info.max_bytes or info.max_objects:

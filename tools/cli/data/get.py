@@ -25,9 +25,10 @@ from tools.cli.data.earlier import Earlier, at_time
 from tools.cli.data.measure import COUNT_S, measure
 from tools.cli.data.places import below
 from tools.clikit.candidates import objects
-from tools.clikit.common_options import connects
+from tools.clikit.common_options import connects, lists
 from tools.clikit.exits import PARTLY
 from tools.clikit.localtree import LocalTree, Shadows, Unmappable, parts_of
+from tools.clikit.output import Records
 from tools.clikit.parallel import Tally, run_parallel, terminable
 from tools.clikit.progress import Transfers, has_terminal
 from tools.clikit.rules import excludes
@@ -56,6 +57,7 @@ class Fetch:
 @click.option("--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Files in parallel.")
 @of_version("This version of a single object")
 @at_time
+@lists
 @connects
 def get(
     source: str, target: str | None, recursive: bool, jobs: int, version: str | None, at: datetime | None
@@ -110,8 +112,17 @@ def _single(source: str, target: str | None, version: str | None, at: datetime |
             download = client.get(*name, prefer_owner=True, version=wanted)
             with _explain_broken_pipe(source), stream, download:
                 _receive(download, stream, key, transfers)
-    transfers.summary()
+    if stream is not None:  # which may be stdout, so no record is printed
+        transfers.summary()
+        return 0
+    with Records() as records:
+        _record(records, bucket, key, path)
+    transfers.summary(more=f" to the local file {path.absolute()}")
     return 0
+
+
+def _record(records: Records, bucket: str, key: str, path: Path) -> None:
+    records.add({"bucket": bucket, "key": key, "path": str(path.absolute())}, str(path))
 
 
 @contextmanager
@@ -170,14 +181,17 @@ def _tree(source: str, target: str | None, jobs: int, at: datetime | None) -> in
             """Fetch one object into the tree, or create its folder. Runs in a worker thread."""
             fetch(client, bucket, job, tree, transfers)
 
-        with closing(run_parallel(fetches, work, workers=jobs, stop=client.close)) as outcomes:
+        outcomes = run_parallel(fetches, work, workers=jobs, stop=client.close)
+        with closing(outcomes), Records(transfers.write) as records:
             for outcome in outcomes:
+                if outcome.error is None:
+                    _record(records, bucket, outcome.job.key, Path(target, *outcome.job.parts))
                 if isinstance(outcome.error, Unmappable):
                     refuse(outcome.job.key, outcome.error)
                 elif not tally.count(outcome.job.key, outcome.error):
                     break
     missing = earlier.missing if earlier else 0
-    transfers.summary(tally.failed + missing)
+    transfers.summary(tally.failed + missing, f" to the local folder {Path(target).absolute()}")
     return PARTLY if unmapped or missing else tally.exit_code()
 
 

@@ -13,9 +13,9 @@ import click
 from peer.client.peers import normal_url
 from peer.errors import AtollError, NotFound, Unavailable
 from tools.cli.env_command import s3_access
-from tools.clikit.common_options import connects, current
+from tools.clikit.common_options import connects, current, lists
 from tools.clikit.exits import DONE, PARTLY
-from tools.clikit.output import Column, clean, count_text, emit, size_text
+from tools.clikit.output import Column, Records, clean, count_text, emit, size_text
 from tools.clikit.parallel import Tally, terminable
 from tools.clikit.progress import Transfers
 from tools.clikit.rules import COMMAND, Case, excludes, needs, overrides
@@ -68,6 +68,7 @@ BUCKET = Case("BUCKET", lambda given: given["source"] is not None)
 @click.option("--dry-run", is_flag=True, help="Only show what would be copied, and what would not.")
 @click.option("--follow", is_flag=True, help="Keep copying changes until Ctrl-C.")
 @click.option("--jobs", type=click.IntRange(1, 64), default=8, show_default=True, help="Objects in parallel.")
+@lists
 @connects
 def import_(
     source: str | None, into: str | None, url: str | None, keys: Path | None, from_ca: str | None, versions: bool | None,
@@ -135,16 +136,17 @@ def _buckets(
             rows = [_row(one, work.look(bucket, one)) for bucket, one in zip(wanted, planned, strict=True)]
             emit(rows, COLUMNS, lambda row: str(row["bucket"]))
             return PARTLY if any(row["problem"] or row["differs"] for row in rows) else DONE
-        code = work.run(wanted, planned)
-        silent = False
-        while follow:
-            time.sleep(EVERY_S)
-            try:
-                code, silent = work.run(named or _all(there)), False
-            except Unavailable as error:  # a store is down: the next pass copies what this one missed
-                if not silent:
-                    note(clean(f"waiting until the store answers again: {error}"))
-                silent = True
+        with Records(click.echo) as records:  # echo flushes, for --follow
+            code = work.run(wanted, planned, records)
+            silent = False
+            while follow:
+                time.sleep(EVERY_S)
+                try:
+                    code, silent = work.run(named or _all(there), None, records), False
+                except Unavailable as error:  # a store is down: the next pass copies what this one missed
+                    if not silent:
+                        note(clean(f"waiting until the store answers again: {error}"))
+                    silent = True
     return code
 
 
@@ -220,7 +222,9 @@ class Import:
             report.left(str(error))
         return report.differs
 
-    def run(self, wanted: Wanted, planned: Sequence[Planned] | None = None) -> int:
+    def run(
+        self, wanted: Wanted, planned: Sequence[Planned] | None = None, records: Records | None = None
+    ) -> int:
         """Run one pass over all buckets and return the exit code. The pass ends early if it gives up (`Tally.count`).
         `planned`: the plan in the first pass, None in later ones, which print a summary only if they changed something
         or found a new problem. A bucket that fails with another error than Unavailable is skipped in later passes.
@@ -254,9 +258,12 @@ class Import:
                     if not tally.count(name, error):
                         break
                     continue
-                if len(wanted) > 1 and transfers.done > done:
-                    there = f", {transfers.same - same:,} there already" if transfers.same > same else ""
-                    transfers.say(f"{name}: {count_text(transfers.done - done, 'object')}{there}")
+                copied, same = transfers.done - done, transfers.same - same
+                if records and (copied or planned is not None):
+                    records.add({"bucket": name, "into": into, "copied": copied, "unchanged": same}, name)
+                if len(wanted) > 1 and copied:
+                    there = f", {same:,} there already" if same else ""
+                    transfers.say(f"{name}: {count_text(copied, 'object')}{there}")
                 if not going_on:
                     break
             same_text = f", {count_text(transfers.same, 'object')} there already" if transfers.same else ""
