@@ -28,7 +28,7 @@ export function actsOf(here, entries, { open, details }) {
     { name: "Download", icon: "download", first: true, run: run(() => download(here.bucket, entries)) },
     alone && { name: "Share", icon: "link", first: true, run: run(() => share(here.bucket, one)) },
     alone && { name: "Rename", icon: "edit", key: "F2", run: run(() => rename(here, one)) },
-    { name: "Move to…", icon: "out", run: run(() => bring(here, entries, "move")) },
+    { name: "Move to…", icon: "move", run: run(() => bring(here, entries, "move")) },
     { name: "Copy to…", icon: "copy", run: run(() => bring(here, entries, "copy")) },
     ...(alone && one.folder ? backItems(here.bucket, one.key) : []),
     alone && details !== undefined && { name: "Details", icon: "text", run: () => details(one) },

@@ -50,7 +50,7 @@ function workOn(here, selection, reveal) {
   };
   const open = (/** @type {Entry} */ entry) => {
     if (entry.folder) go(here.bucket, ...entry.key.split("/"));
-    else viewer(here.bucket, () => selection.entries.value, entry, seen);
+    else viewer(here.bucket, () => selection.entries.value, entry, { seen, acts });
   };
   const about = (/** @type {Entry} */ one) =>
     details(here, one, {

@@ -204,8 +204,9 @@ function swipes(turn) {
 }
 
 /** Opens the viewer: one file, large. Arrow keys and buttons go to the other files, and Back closes it.
- * @param {string} bucket @param {Entry[] | (() => Entry[])} entries @param {Entry} first @param {(last: Entry) => void} [seen] Called at the end. */
-export function viewer(bucket, entries, first, seen) {
+ * @param {string} bucket @param {Entry[] | (() => Entry[])} entries @param {Entry} first
+ * @param {{seen?: (last: Entry) => void, acts?: (entries: Entry[]) => import("./acts.js").Act[]}} [list] `seen` is called at the end. */
+export function viewer(bucket, entries, first, { seen } = {}) {
   const now = signal(first);
   const entry = () => now.value;
   const [files, end] = scope(() =>
@@ -275,7 +276,7 @@ export function viewer(bucket, entries, first, seen) {
         ),
         button("download", "Download", () => void download(bucket, [entry()])),
         button("link", "Share", () => void share(bucket, entry()).catch(fail)),
-        button("out", "Open in a new tab", () => void open().catch(fail)),
+        button("new_tab", "Open in a new tab", () => void open().catch(fail)),
         h("button", { class: "bare only-icon", "aria-label": "Close", onclick: () => box.close() }, icon("close")),
       ),
       place,
