@@ -1,7 +1,8 @@
 /** Tells whether a share link still works, what it opens, and from where it can be opened. */
 
-/** A link as the API describes it. That of another `user` has no `url`.
- * @typedef {{id: string, url: string, user?: string, files_gone?: boolean, bucket: string, key?: string, prefix?: string, version?: string | null, expires: string | null, password: boolean, downloads: number | null, used: number | null}} Link */
+/** @typedef {{user?: string, group?: string}} Recipient */
+/** A link as the API describes it, or with `to` a share with people. That of another `user` has no `url`.
+ * @typedef {{id: string, url: string, user?: string, to?: Recipient, edit?: boolean, files_gone?: boolean, bucket: string, key?: string, prefix?: string, version?: string | null, expires: string | null, password: boolean, downloads: number | null, used: number | null}} Link */
 
 const PRIVATE = /^(10\.|192\.168\.|169\.254\.|172\.(1[6-9]|2\d|3[01])\.|\[f[cde])/;
 
@@ -34,3 +35,15 @@ export const targetOf = (link) => link.key ?? link.prefix ?? "";
 /** Whether a link shows what has this key now, or all that is below it. @param {Link} link @param {string} key */
 export const opens = (link, key) =>
   link.prefix === undefined ? link.key === key && !link.version : key.startsWith(link.prefix);
+
+/** "bob", or "the group family". @param {Recipient} to */
+export const recipient = ({ user, group = "" }) => user ?? `the group ${group.slice(group.indexOf("/") + 1)}`;
+
+/** The subject of a sentence on who sees something. @param {Link} link @param {string} name Of what is shared, in quotes. */
+export const audience = ({ to }, name) =>
+  to ? `${recipient(to).replace(/^the /, "The ")}, with whom ${name} is shared,` : `Whoever has the link to ${name}`;
+
+/** The subject of a sentence on the end of a link or share.
+ * @param {{user?: string | null, to?: Recipient | null}} link @param {string} name Of what is shared, in quotes. */
+export const called = ({ user, to }, name) =>
+  to ? `Sharing ${name} with ${recipient(to)}` : `${user ? `The link of ${user}` : "Your link"} to ${name}`;
