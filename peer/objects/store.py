@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -136,7 +136,7 @@ class Objects:
         self, bucket: str, key: bytes, body: Body, *, size: int | None, content_type: str,
         metadata: dict[str, str] | None = None, conditions: Conditions | None = None, operation: bytes = b"",
         tags: dict[str, str] | None = None, seal: Seal | None = None, acl: str = "", lock: Lock = UNLOCKED,
-        how: str = PUT, hash_chunk: HashChunk | None = None,
+        how: str = PUT, hash_chunk: HashChunk | None = None, keys: Callable[[], Awaitable[Sequence[bytes]]] | None = None,
     ) -> Head:  # fmt: skip
         """Store an object, and return its head. It is durable on a majority when this returns. `size`: the body's
         length, None if it is unknown.
@@ -145,7 +145,8 @@ class Objects:
         id of this put. It is not done again, through any peer, while it is among the key's last 16 changes.
         `hash_chunk` is called with the plain bytes of each chunk; never for an inline object. `seal` is called when the
         body has ended; it returns an ETag and checksums, or refuses the object. `acl`: who else may read it. `how`:
-        what its event calls the creation, such as "Put" or "Post".
+        what its event calls the creation, such as "Put" or "Post". `keys` is called once the bytes are stored, and may
+        refuse the object: in place of `key`, it gets the first of these at which `conditions` hold.
 
         Raises Invalid (a malformed key, a body that is too large or not of the length `size`, or a `lock` in a bucket
         without locks), Denied (QuotaExceeded), Conflict, NotFound, Unavailable, UnknownOutcome, Full, and 501 at format
@@ -181,7 +182,10 @@ class Objects:
                     more=self._more(acl, lock, sealed, user),
                 )  # fmt: skip
                 change = HeadChange(self._writes.allowed(head), stored.inline, conditions, operation, how=how)
-                done = await self._writes.commit(bucket, key, change, attempts, known)
+                if keys is None:
+                    done = await self._writes.commit(bucket, key, change, attempts, known)
+                else:
+                    done = await self._writes.commit_first(known, key, await keys(), change, attempts)
                 accepted = done.head if done.accepted else None
                 return done.head or head
             finally:

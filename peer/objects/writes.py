@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
-from peer.errors import AtollError
+from peer.errors import AtollError, Conflict
 from peer.objects import callers
 from peer.objects.allowance import UNLIMITED, Allowance, Quotas
 from peer.objects.buckets import Buckets
@@ -155,6 +155,34 @@ class Writes:
         if known.versioning != NEVER and accepted is not None:
             self._tidy(known, key, accepted)
         return done
+
+    async def commit_first(
+        self, known: Bucket, stored_for: bytes, keys: Sequence[bytes], change: HeadChange, attempts: contextlib.ExitStack
+    ) -> Done:  # fmt: skip
+        """Commit a head at the first of `keys` that raises no Conflict. Its bytes were stored for the key `stored_for`."""
+        for key in keys[:-1]:
+            with contextlib.suppress(Conflict):
+                return await self._commit_at(known, stored_for, key, change, attempts)
+        return await self._commit_at(known, stored_for, keys[-1], change, attempts)
+
+    async def _commit_at(
+        self, known: Bucket, stored_for: bytes, key: bytes, change: HeadChange, attempts: contextlib.ExitStack
+    ) -> Done:  # fmt: skip
+        assert change.head is not None
+        if key == stored_for or change.head.kind == INLINE:
+            return await self.commit(known.name, key, change, attempts, known)
+        # References point back at one key, so another key needs its own.
+        self.replica.attempts.need_open(change.head.attempt)
+        head = change.head._replace(attempt=attempts.enter_context(self.replica.attempts.one()))
+        back, accepted = known.objects(self.power).row_key(key), None
+        try:
+            await self.refer(head, head.attempt, back)
+            done = await self.commit(known.name, key, replace(change, head=head), attempts, known)
+            accepted = done.head if done.accepted else None
+            return done
+        finally:
+            if accepted is None or accepted.attempt != head.attempt:
+                self.abandon(head.attempt, back, named_in(head))
 
     async def _rekeyed(
         self, change: HeadChange, head: Head, referred: Bucket, known: Bucket, back: bytes, attempts: contextlib.ExitStack
