@@ -29,6 +29,7 @@ from peer.accounts.tables import in_batches
 from peer.base.times import SECOND_US
 from peer.errors import Denied, NotFound, Unavailable
 from peer.objects import listing
+from peer.objects.callers import Caller
 from peer.objects.heads import Bucket, Head
 from peer.objects.names import MAX_KEY_BYTES
 from peer.replication.replica import Replica
@@ -218,6 +219,21 @@ async def all_settled(scene: Scene, links: Sequence[Link]) -> list[Follower]:
     followers = [await Follower.of(scene, link) for link in links]
     await each(Follower.settle, [one for one in followers if one.link.moving is not None])
     return followers
+
+
+async def received(scene: Scene, caller: Caller, bucket: Bucket | None = None) -> list[Follower]:
+    """The shares with a user that have not ended, where their files are now; with `bucket`, those into it. Whether a
+    share's maker still has the bucket is left to `Follower.opens`."""
+    shares = scene.accounts.shares
+    found = await (shares.to(caller) if bucket is None else shares.into(caller, bucket))
+    now_us = scene.replica.env.wall_us()
+
+    async def lasting(one: Follower) -> Follower | None:
+        await one.settle()
+        has_ended = one.link.lost_files or one.link.has_expired(now_us)
+        return None if has_ended or (bucket is not None and one.link.bucket_id != bucket.id) else one
+
+    return await each(lasting, [await Follower.of(scene, share) for share in found])
 
 
 async def each(work: Callable[[Follower], Awaitable[T | None]], followers: Sequence[Follower]) -> list[T]:

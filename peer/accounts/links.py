@@ -31,7 +31,17 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from peer.accounts.fresh import Fresh
-from peer.accounts.records import ROOT_USER, UNNARROWED, Download, Link, Moving, Narrowing, Reference, updated
+from peer.accounts.records import (
+    EDIT,
+    ROOT_USER,
+    UNNARROWED,
+    Download,
+    Link,
+    Moving,
+    Narrowing,
+    Reference,
+    updated,
+)
 from peer.accounts.sealing import Sealer, url_text
 from peer.accounts.signin.passwords import Hasher, check_password
 from peer.accounts.signin.throttles import Throttles
@@ -48,7 +58,7 @@ from peer.replication.env import Env
 SECRET_BYTES: Final = 16
 ID_CHARACTERS: Final = 26
 MOST: Final = 1000
-"""Links of one user, including those that ended within KEPT_S."""
+"""Links and shares of one user, including those that ended within KEPT_S."""
 DOWNLOADS_MOST: Final = 1_000_000
 CONTINUED_S: Final = 3600
 RECENT_MOST: Final = 100
@@ -94,6 +104,7 @@ class Links:
         self._throttles = throttles
         self._table = tables.links
         self._index = tables.makers
+        self._recipients = tables.recipients
         self._mark = b""  # the last one that was found (GUEST-7)
         self._sealer = sealer
         self._hasher = hasher
@@ -117,27 +128,34 @@ class Links:
     ) -> Link:  # fmt: skip
         """Create a link. `until_us`: when it ends, 0: never; `most`: the most downloads, 0: no limit. Raises Invalid,
         Conflict (TooManyLinks), Unavailable."""
-        self._check_end(until_us)
+        self.check_end(until_us)
         if not 0 <= most <= DOWNLOADS_MOST:
             raise Invalid(f"a link can be limited to 1 to {DOWNLOADS_MOST} downloads", code="InvalidArgument")
         hashed = await self._hasher.hash(check_password(password)) if password else ""
-        if len(await self.of(user)) >= MOST:
-            raise Conflict(f"a user has at most {MOST} links; revoke one", code="TooManyLinks", status=409)
         secret = user + secrets.token_bytes(SECRET_BYTES)
         row = row_of(secret)
         link = Link(
             user, row[ID_BYTES:], self._sealer.seal(secret, row), target.bucket.name, target.bucket.id, target.key,
             target.is_prefix, target.version, self._env.wall_us(), until_us, hashed, most,
         )  # fmt: skip
-        link = updated(link, narrowing.fields)
+        return await self.add(updated(link, narrowing.fields))
+
+    async def add(self, link: Link) -> Link:
+        """Store a new link or share."""
+        if len(await self.of(link.user)) >= MOST:
+            raise Conflict(
+                f"a user has at most {MOST} links and shares; revoke one", code="TooManyLinks", status=409
+            )
         async with self.entering(link):
-            await self._table.change(row, lambda _: link)
+            await self._table.change(link.user + link.id, lambda _: link)
         return link
 
-    async def change(self, user: bytes, named: str, *, until_us: int | None, password: str | None) -> Link:
-        """Give a link of `user` another end (0: never) or password ("": none); None leaves it. Whoever has entered the
-        former password must enter the new one."""
-        self._check_end(until_us or 0)
+    async def change(
+        self, user: bytes, named: str, *, until_us: int | None, password: str | None = None, edit: bool | None = None
+    ) -> Link:  # fmt: skip
+        """Give a link of `user` another end (0: never) or password ("": none), or a share another `edit`; None leaves it.
+        Whoever has entered the former password must enter the new one."""
+        self.check_end(until_us or 0)
         row = user + (await self.find(user, named)).id
         hashed = password and await self._hasher.hash(check_password(password))
 
@@ -149,14 +167,14 @@ class Links:
                     "this link has ended, because its files were deleted or moved; create a new one",
                     code="LinkEnded", status=409,
                 )  # fmt: skip
-            return now._replace(
+            return updated(now, {} if edit is None else {EDIT: edit})._replace(
                 until_us=now.until_us if until_us is None else until_us,
                 password=now.password if hashed is None else hashed,
             )
 
         return await self._changed(row, judge)
 
-    def _check_end(self, until_us: int) -> None:
+    def check_end(self, until_us: int) -> None:
         if until_us and until_us <= self._env.wall_us():
             raise Invalid(
                 "the link would have expired already; give a time in the future", code="InvalidArgument"
@@ -190,8 +208,8 @@ class Links:
 
     async def find(self, user: bytes, named: str) -> Link:
         """A link of `user`, by its id or token. Raises NotFound."""
-        row = row_of_token(named, SECRET_BYTES) or _row_of_id(user, named)
-        if row is None or row[:ID_BYTES] != user or (link := await self._table.get(row)) is None:
+        row = row_of_token(named, SECRET_BYTES) or ((id := id_in(named)) and user + id)
+        if not row or row[:ID_BYTES] != user or (link := await self._table.get(row)) is None:
             raise NotFound(
                 f"you have no share link {named[:80]!r}; `atoll share list` shows yours. To revoke another user's, an"
                 " operator uses a key of that user (`atoll key create --user NAME`); `atoll user disable NAME` stops all",
@@ -238,9 +256,15 @@ class Links:
         entries = [(bucket, link.user) for bucket in _buckets_of(link)]
         was_indexed = self._is_indexed
         await self._enter(entries)
+        await self._point_to(link)
         yield
+        await self._point_to(link)  # the sweep removes an entry whose share is not there yet
         if not was_indexed:  # the level may have been raised meanwhile
             await self._enter(entries)
+
+    async def _point_to(self, link: Link) -> None:
+        for key in recipient_keys(link):
+            await self._recipients.change(key, lambda _: Reference(link.id))
 
     async def _enter(self, entries: list[tuple[bytes, bytes]]) -> None:
         async def enter(entry: tuple[bytes, bytes]) -> None:
@@ -314,7 +338,7 @@ class Links:
         where its files are (GUEST-5). Neither the limit of downloads nor the link's user is checked here."""
         row = row_of_token(token, SECRET_BYTES)
         link = None if row is None else await self.fresh.get(row)
-        if link is None:
+        if link is None or link.to is not None:
             raise no_link()
         if settle is not None:
             link = await settle(link)
@@ -323,7 +347,7 @@ class Links:
                 "what this link opened was deleted or moved; ask its sender for a new one",
                 code="LinkEnded", status=410,
             )  # fmt: skip
-        if link.until_us and self._env.wall_us() >= link.until_us:
+        if link.has_expired(self._env.wall_us()):
             raise NotFound(
                 "this link has expired; ask its sender for a new one", code="LinkExpired", status=410
             )
@@ -435,6 +459,12 @@ def _buckets_of(link: Link) -> tuple[bytes, ...]:
     return (link.bucket_id, moving.bucket_id) if moving and moving.bucket else (link.bucket_id,)
 
 
+def recipient_keys(link: Link) -> list[bytes]:
+    """The keys of a share in the index of recipients; none for a link."""
+    to = link.to
+    return [] if to is None else [to.id + bucket + link.id for bucket in _buckets_of(link) if bucket]
+
+
 def _mark(link: Link, network: str, content: bytes) -> bytes:
     """A hash by which a request is recognised as continuing a download (GUEST-3)."""
     return hashlib.sha256(b"\0".join((link.id, network.encode(), content))).digest()[:8]
@@ -459,11 +489,11 @@ def id_text(link: Link) -> str:
     return base64.b32encode(link.id).decode().rstrip("=").lower()
 
 
-def _row_of_id(user: bytes, text: str) -> bytes | None:
-    """The key of the user's link with this id; None if the text is no id."""
+def id_in(text: str) -> bytes | None:
+    """The inverse of `id_text`; None if the text is no id."""
     if len(text) != ID_CHARACTERS:
         return None
     try:
-        return user + base64.b32decode(text.upper() + "======")
+        return base64.b32decode(text.upper() + "======")
     except (binascii.Error, ValueError):
         return None

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import binascii
+import hashlib
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -32,6 +33,10 @@ REVOKED: Final = "revoked"
 """The optional field of a given access key that was revoked. Its record stays, so that it cannot be given again."""
 MOVING: Final = "moving"
 """The optional field of a share link that holds a `Moving`."""
+TO, EDIT = "to", "edit"
+"""The optional fields that make a `Link` a share with people: its `Recipient`, and whether that may change files."""
+OF_SHARES_LEVEL: Final = (TO,)
+"""The optional fields of a `Link` that versions below SHARES_LEVEL must not meet, as they would pass over them."""
 POLICIES, GROUPS, CONFINED = "policies", "groups", "confined"
 """Optional fields of a user; `peer.accounts.schema` describes them."""
 NARROWING: Final = (POLICIES, GROUPS, CONFINED)
@@ -367,13 +372,34 @@ class Moving(NamedTuple):
         return self.until_us is not None
 
 
+class Recipient(NamedTuple):
+    """With whom something is shared: a user, or else a group."""
+
+    user: bytes = b""
+    tenant: bytes = b""
+    group: str = ""
+    created_us: int = 0
+    """That of the group, so that a new group of this name inherits nothing."""
+
+    @classmethod
+    def of_group(cls, group: Group) -> Recipient:
+        return cls(b"", group.tenant, group.name, group.created_us)
+
+    @property
+    def id(self) -> bytes:
+        """Stands for it in the index of recipients."""
+        return self.user or hashlib.sha256(msgpack.packb(self)).digest()[:ID_BYTES]
+
+
 class Link(NamedTuple):
-    """A share link. Anybody with its token can read an object, or all objects below a prefix, on behalf of a user."""
+    """A share link. Anybody with its token can read an object, or all objects below a prefix, on behalf of a user.
+
+    With `to` it is a share with people, which has no token (`peer.accounts.shares`)."""
 
     user: bytes
     """ROOT_USER if the root key made it."""
     id: bytes
-    """The first 16 bytes of the SHA-256 of its token."""
+    """The first 16 bytes of the SHA-256 of its token. For a share with people: `user`, and 8 random bytes."""
     sealed: bytes
     """The token, sealed, so that its user can be shown the link again."""
     bucket: str
@@ -399,6 +425,18 @@ class Link(NamedTuple):
     @property
     def narrowing(self) -> Narrowing:
         return Narrowing.of(self.more)
+
+    @property
+    def to(self) -> Recipient | None:
+        fields = self.more.get(TO) if self.more else None
+        return None if fields is None else Recipient(*fields[: len(Recipient._fields)])
+
+    @property
+    def edit(self) -> bool:
+        return bool(self.more and self.more.get(EDIT))
+
+    def has_expired(self, now_us: int) -> bool:
+        return 0 < self.until_us <= now_us
 
     @property
     def moving(self) -> Moving | None:
@@ -429,6 +467,10 @@ def has_policies(record: object) -> bool:
     if isinstance(record, AccessKey | Link):
         return any(name in (record.more or {}) for name in (POLICIES, POLICY, MAKERS))
     return isinstance(record, User) and record.is_limited
+
+
+def needs_shares_level(record: object) -> bool:
+    return isinstance(record, Link) and any(name in (record.more or {}) for name in OF_SHARES_LEVEL)
 
 
 class Applied(NamedTuple):

@@ -21,6 +21,7 @@ from peer.accounts.quotas.enforcement import Quotas
 from peer.accounts.quotas.reports import Reports
 from peer.accounts.quotas.usage import MissingRows, Usage
 from peer.accounts.sealing import Sealer
+from peer.accounts.shares import Shares
 from peer.accounts.signin.factors import Factors
 from peer.accounts.signin.flow import SignIn
 from peer.accounts.signin.passwords import Hasher
@@ -91,6 +92,7 @@ class Accounts:
             options.registration_domains,
         )  # fmt: skip
         self.links = Links(env, self.tables, sealer, hasher, self.throttles)
+        self.shares = Shares(env, self.tables, self.links, self.users, self.groups, self.tenants)
         self.counting = Counting(replica)
         self.usage = Usage(replica, self.counting, lacks)
         buckets = Buckets(replica)

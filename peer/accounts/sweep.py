@@ -20,9 +20,11 @@ from typing import Any, Final, Generic, TypeVar
 
 from peer.accounts import links
 from peer.accounts.audit import KEPT_S
-from peer.accounts.records import ROOT_USER, Group, Policy, Reference, Tenant
+from peer.accounts.records import ROOT_USER, Group, Link, Policy, Reference, Tenant
 from peer.accounts.removal import delete_tenant, delete_user
 from peer.accounts.service import Accounts
+from peer.accounts.shares import row_of_share
+from peer.accounts.shelf import row_of
 from peer.accounts.tables import LEVEL, SHARDS, Table
 from peer.accounts.tenants import MADE_FOR
 from peer.accounts.users import KIND
@@ -90,6 +92,11 @@ def rules(accounts: Accounts, buckets: Buckets) -> Sequence[Rule[Any]]:
     def tenant_of(key: bytes, record: Policy | Group) -> tuple[Table[Any], bytes] | None:
         return None if record.tenant == OPERATORS else (tables.tenants, record.tenant)
 
+    def recipient_of(key: bytes, link: Link) -> tuple[Table[Any], bytes] | None:
+        if (to := link.to) is None:
+            return None
+        return (tables.users, to.user) if to.user else (tables.groups, row_of(to.tenant, to.group))
+
     return (
         Rule(
             table=tables.users, over=lambda now_us, user: users.is_stale(user, now_us),
@@ -103,6 +110,8 @@ def rules(accounts: Accounts, buckets: Buckets) -> Sequence[Rule[Any]]:
         Rule(table=accounts.providers.subjects, owner=user_of),
         Rule(table=tables.keys, owner=user_of, over=lambda now_us, key: not key.is_given and expired(now_us, key)),
         Rule(table=tables.links, owner=user_of, over=ended(links.KEPT_S)),
+        Rule(table=tables.links, owner=recipient_of),
+        Rule(table=tables.recipients, owner=lambda key, entry: (tables.links, row_of_share(entry.id))),
         Rule(table=tables.makers, owner=user_of),
         Rule(table=tables.proofs, owner=user_of, over=ended()),
         Rule(table=tables.tries, over=ended()),

@@ -18,6 +18,7 @@
 | 23 | name | Provider (`peer.accounts.providers`) |
 | 24 | hash of issuer and subject 32 | Reference to a user |
 | 26 | bucket 8, user 8 | Reference to a user who has made a link into the bucket (GUEST-7) |
+| 29 | recipient 8, bucket 8, share 16 | Reference to a share with people (`peer.accounts.shares`) |
 
 ACCOUNT-1  The first field of a key decides the row's shard. So a scan of one shard finds all records of a kind that
     belong to a user.
@@ -47,11 +48,12 @@ from peer.accounts.records import (
     decode,
     encode,
     has_policies,
+    needs_shares_level,
 )
 from peer.errors import AtollError
 from peer.objects.callers import ID_BYTES
 from peer.objects.levels import need
-from peer.replication.agreement.levels import SEEKS_LEVEL
+from peer.replication.agreement.levels import SEEKS_LEVEL, SHARES_LEVEL
 from peer.replication.keys import SYSTEM, Space, prefix_end
 from peer.replication.messages import NO_GATE
 from peer.replication.registers.coordinator import Assign, Current, Keep
@@ -83,6 +85,13 @@ async def in_batches(work: Callable[[A], Awaitable[T]], items: Sequence[A]) -> l
     return done
 
 
+def level_of(record: object) -> int:
+    """The format level that the optional fields of a record need."""
+    if needs_shares_level(record):
+        return SHARES_LEVEL
+    return IDENTITY_LEVEL if has_policies(record) else LEVEL
+
+
 class Page(NamedTuple, Generic[R]):
     """Records in the order of their keys. `next`: the start of the next page, None at the end."""
 
@@ -112,7 +121,7 @@ class Table(Generic[R]):
     async def change(self, key: bytes, change: Change[R]) -> R | None:
         """Replace a record by what `change` returns for its present value; None means that there is no record. Return
         the new value. Raises the error that `change` returns, Unavailable, UnknownOutcome, Full, Corrupt, and 501 below
-        the table's level, or below IDENTITY_LEVEL for a record that policies limit."""
+        the table's level, or the record's (`level_of`)."""
         need(self._replica.epoch, self._level)
 
         def judge(current: Current) -> Assign | type[Keep] | AtollError:
@@ -121,11 +130,10 @@ class Table(Generic[R]):
             wanted = change(known)
             if isinstance(wanted, AtollError):
                 return wanted
-            if has_policies(wanted):
-                try:
-                    need(self._replica.epoch, IDENTITY_LEVEL)
-                except AtollError as error:
-                    return error
+            try:
+                need(self._replica.epoch, level_of(wanted))
+            except AtollError as error:
+                return error
             return Keep if wanted == known else Assign(None if wanted is None else encode(wanted))
 
         stands = await self._replica.registers.change(self.row(key), judge)
@@ -211,3 +219,4 @@ class Tables:
         self.policies = Table(replica, 21, Policy, level=IDENTITY_LEVEL)
         self.groups = Table(replica, 22, Group, level=IDENTITY_LEVEL)
         self.makers = Table(replica, 26, Reference, level=SEEKS_LEVEL)
+        self.recipients = Table(replica, 29, Reference, level=SHARES_LEVEL)

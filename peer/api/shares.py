@@ -1,11 +1,13 @@
-"""/v1/shares: the share links of a user, and those into a bucket."""
+"""/v1/shares: share links, and shares with users and groups."""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Annotated, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from peer.access import following
 from peer.access.actions import Action
 from peer.access.facts import PLAIN, Ask, Does
 from peer.access.following import Follower, Obstacle, Scene, all_settled, each, taken_by
@@ -14,15 +16,20 @@ from peer.accounts.links import ID_CHARACTERS, LinkTarget, id_text
 from peer.accounts.policies import is_within, narrowing, need_within
 from peer.accounts.principal import ROOT
 from peer.accounts.records import ROOT_USER, Link
+from peer.accounts.shares import NAMES_TRIED
+from peer.accounts.tables import in_batches
 from peer.api.arguments import time_us
 from peer.api.context import Call, links_url
 from peer.api.declare import Later, route
 from peer.api.objects import text_of
 from peer.base.shapes import Time, about
 from peer.base.times import SECOND_US, iso_time
-from peer.errors import Denied, Invalid
-from peer.objects.heads import Bucket
+from peer.bucketsettings.table import TITLE
+from peer.errors import Conflict, Denied, Invalid, NotFound
+from peer.objects.heads import ENABLED, Bucket
+from peer.objects.levels import need
 from peer.objects.names import check_key
+from peer.replication.agreement.levels import SHARES_LEVEL
 
 LIFE_S: Final = 7 * 86_400
 """A link ends after this time if the request does not give another one."""
@@ -47,8 +54,33 @@ class NewShare(Struct):
     """Must be given to open the link, as the password of HTTP Basic."""
     downloads: Annotated[int, about(minimum=1, maximum=1_000_000)] | None = None
     """So many downloads at most, exactly, through all peers."""
+    user: str | None = None
+    """Instead of a link: share with the user who has exactly this name or e-mail address."""
+    group: str | None = None
+    """Or with this group: NAME in your tenant, or TENANT/NAME."""
+    edit: bool = False
+    """The user or group may also store, rename and delete. The bucket must keep versions."""
+
+    @property
+    def is_for_people(self) -> bool:
+        return self.user is not None or self.group is not None
+
+    def _check_people(self) -> None:
+        if self.user is not None and self.group is not None:
+            raise Invalid("a share is for one user or one group; make one for each", code="InvalidArgument")
+        if (self.version, self.password, self.downloads) != (None, None, None):
+            raise Invalid(
+                "only a link has a version, a password or a limit of downloads; leave these out to share with people",
+                code="InvalidArgument",
+            )
+        if not _is_folder(self.prefix or ""):
+            raise Invalid("a folder that is shared with people ends with a slash", code="InvalidArgument")
 
     def __post_init__(self) -> None:
+        if self.is_for_people:
+            self._check_people()
+        elif self.edit:
+            raise Invalid("a link cannot allow editing; name a user or a group", code="InvalidArgument")
         if (self.key is None) == (self.prefix is None):
             raise Invalid("a share names a bucket, and in it a key or a prefix", code="InvalidArgument")
         if self.version is not None and self.key is None:
@@ -68,10 +100,12 @@ class ShareChange(Struct):
     """The end of the link; null for never. With an access key, it ends with that key at the latest."""
     password: Annotated[str, about(minLength=8)] | UnsetType | None = UNSET
     """Null for none. Whoever has entered the former one is asked again."""
+    edit: bool | UnsetType = UNSET
+    """For a share with people: whether they may change files."""
 
     def __post_init__(self) -> None:
-        if self.expires is UNSET and self.password is UNSET:
-            raise Invalid("give what to change: expires, password or both", code="InvalidArgument")
+        if self.expires is UNSET and self.password is UNSET and self.edit is UNSET:
+            raise Invalid("give what to change: expires, password or edit", code="InvalidArgument")
         if self.password == "":
             raise Invalid("the password is empty; give null for a link without one", code="InvalidArgument")
 
@@ -96,6 +130,13 @@ class Moves(Struct):
     """The same bucket if it is missing."""
 
 
+class SharedWith(Struct):
+    """A user, or a group as TENANT/NAME."""
+
+    user: str | UnsetType = UNSET
+    group: str | UnsetType = UNSET
+
+
 class Concerned(Struct):
     """A link to what is moved or deleted."""
 
@@ -107,6 +148,8 @@ class Concerned(Struct):
     obstacle: Obstacle | None
     """Why it ends; null if it follows. It is to one `version`; opens nothing (`empty`); would be `merged` with other
     files; or its user may not read the new place (`unreadable`)."""
+    to: SharedWith | UnsetType = UNSET
+    """If it is a share with people."""
 
 
 class AllConcerned(Struct):
@@ -114,13 +157,13 @@ class AllConcerned(Struct):
 
 
 class Share(Struct, kw_only=True):
-    """A share link."""
+    """A share link, or a share with people."""
 
     id: str
     """Names the link, and does not open it."""
     url: str
-    """Whoever has this address can open it. Empty for the link of another user, and for one that your access key
-    has not made, if that has policies."""
+    """Whoever has this address can open it. Empty for a share with people, for the link of another user, and for one
+    that your access key has not made, if that has policies."""
     user: str | UnsetType = UNSET
     """Who made it, if not you."""
     bucket: str
@@ -138,6 +181,12 @@ class Share(Struct, kw_only=True):
     files_gone: bool | UnsetType = UNSET
     """It has ended, because its files were deleted, or went where it could not follow. It works again if they are
     restored."""
+    to: SharedWith | UnsetType = UNSET
+    """For a share with people, unless you have received it."""
+    edit: bool | UnsetType = UNSET
+    """For a share with people: whether they may change files."""
+    title: str | UnsetType = UNSET
+    """That of the bucket, if you have received all of it."""
 
 
 class Shares(Struct):
@@ -148,16 +197,21 @@ class Shares(Struct):
 
 @route(
     "POST /v1/shares", "change_account", Action.GetObject, by_handler=True, status=201, what="the share",
-    errors=[404, (409, "TooManyLinks: revoke one.")],
+    errors=[404, (409, "TooManyLinks: revoke one. NeedsVersioning: turn it on."), (429, "Too many wrong names."), 501],
 )  # fmt: skip
 async def create_share(call: Call, body: Later[NewShare]) -> Share:
     """Let whoever has the link read an object, or all objects below a prefix, without credentials.
 
     The link acts for you, and never gives more than you may read at the time. It ends once your account is disabled, or
     the bucket is another tenant's. The root key may make links; access keys with grants may not. The link of a key
-    with policies has the present limits of that key, and ends with it."""
+    with policies has the present limits of that key, and ends with it.
+
+    With `user` or `group`, these people get the access instead, with their own credentials, and by default without an
+    end. Sharing the same name with them again changes that share."""
     user, asked = _user(call), await body()
-    if asked.expires is not None or asked.forever:
+    if asked.is_for_people:
+        need(call.context.replica.epoch, SHARES_LEVEL)
+    if asked.expires is not None or asked.forever or asked.is_for_people:
         until_us = await _until(call, asked.expires)
     else:
         until_us = await _with_key(call, call.context.replica.env.wall_us() + LIFE_S * SECOND_US)
@@ -172,6 +226,10 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
     target = LinkTarget(
         await permit.objects.buckets.find(asked.bucket), name, asked.key is None, asked.version or ""
     )
+    if target.bucket.tenant != call.principal.caller.tenant:
+        raise Denied("what is shared with you cannot be passed on; ask its owner to share it")
+    if asked.is_for_people:
+        return await _share_with(call, asked, target, until_us)
     call.audit("share.create", f"{asked.bucket}/{text_of(name)}")
     link = await call.context.accounts.links.create(
         user,
@@ -184,15 +242,64 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
     return _share(call, link)
 
 
+async def _share_with(call: Call, asked: NewShare, target: LinkTarget, until_us: int) -> Share:
+    user, accounts, tenant = _user(call), call.context.accounts, call.principal.caller.tenant
+    whom = asked.user if asked.group is None else f"group {asked.group}"
+    _audit_share(call, "share.create", f"{asked.bucket}/{text_of(target.key)}", whom or "", edit=asked.edit)
+    if asked.edit:
+        await _need_versions(call, asked.bucket)
+    accounts.links.check_end(until_us)
+    narrowed = narrowing(call.principal, tenant)
+    async with accounts.throttles.trying("recipient", user, NAMES_TRIED):
+        if asked.group is None:
+            to = await accounts.shares.user_called(asked.user or "")
+        else:
+            to = await accounts.shares.group_called(asked.group, tenant)
+        if to.user == user:
+            raise Invalid("you have these files already; name somebody else", code="InvalidArgument")
+        own = [
+            one for one in await accounts.links.of(user) if one.to == to and is_within(one, call.principal)
+        ]
+        for known in (one.link for one in await all_settled(scene_of(call), own)):
+            is_same = (known.bucket_id, known.key, known.is_prefix) == (target.bucket.id, *target[1:3])
+            if is_same and not known.lost_files:
+                keeps_end = asked.expires is None and not asked.forever
+                if keeps_end and not known.has_expired(call.context.replica.env.wall_us()):
+                    until_us = await _with_key(call, known.until_us)
+                share = await accounts.links.change(user, id_text(known), until_us=until_us, edit=asked.edit)
+                break
+        else:
+            share = await accounts.shares.create(user, target, to, asked.edit, until_us, narrowed)
+    return _share(call, share, to=await _recipient(call, share))
+
+
+def _audit_share(call: Call, kind: str, name: str, whom: str, *, edit: bool) -> None:
+    call.audit(kind, f"{name} with {whom[:80]} to {'edit' if edit else 'view'}")
+
+
+async def _need_versions(call: Call, bucket: str) -> None:
+    """Editors must destroy nothing for good."""
+    if (await call.context.gate.look(bucket, fresh=True))[0].versioning != ENABLED:
+        raise Conflict(
+            f"others may edit only where what they replace or delete can be restored, and bucket {bucket!r} keeps no"
+            f" versions; run `atoll bucket versioning {bucket} --enable`, or share to view",
+            code="NeedsVersioning", status=409,
+        )  # fmt: skip
+
+
 @route("GET /v1/shares", "view_account", Action.Authenticated, errors=[404])
 async def list_shares(
     call: Call, *,
     bucket: Annotated[str, about("All users' links into this bucket. A new one may take 30 s to appear.")] | None = None,
+    people: Annotated[bool, about("Also shares with users and groups.")] = False,
+    received: Annotated[bool, about("Instead: what others share with you and your groups.")] = False,
 ) -> Shares:  # fmt: skip
     """Your share links, the newest first. Those that expired are listed for a month.
 
     Without `bucket`, an access key with policies only finds the links that it binds."""
     user, links = _user(call), call.context.accounts.links
+    if received:
+        return Shares([one for one in await _received(call) if bucket in (None, one.bucket)])
     if bucket is None:
         found = await all_settled(
             scene_of(call), [one for one in await links.of(user) if is_within(one, call.principal)]
@@ -209,45 +316,114 @@ async def list_shares(
             or await sight.has(bucket, one.link.key)
         ]
     found.sort(key=lambda one: one.link.created_us, reverse=True)
-    return Shares([_share(call, one.link, _other(call, one)) for one in found])
+
+    async def described(one: Follower) -> Share | None:
+        if one.link.to is None:
+            return _share(call, one.link, _other(call, one))
+        if not people:
+            return None
+        if (to := await _recipient(call, one.link)) is UNSET:
+            await call.context.accounts.shares.revoke(one.link)  # its recipient is gone for good
+            return None
+        return _share(call, one.link, _other(call, one), to)
+
+    return Shares(await each(described, found))
+
+
+async def _received(call: Call) -> list[Share]:
+    found = await following.received(scene_of(call), call.principal.caller)
+    found.sort(key=lambda one: one.link.created_us, reverse=True)
+    permit, buckets = await call.need(Action.Authenticated, ""), dict[str, Bucket]()
+
+    async def look(name: str) -> None:
+        with suppress(NotFound):
+            buckets[name] = (await call.context.gate.look(name, fresh=True))[0]
+
+    await in_batches(look, [name for name in {one.link.bucket for one in found} if permit.shows(name)])
+    shares = []
+    for one in found:
+        link, bucket = one.link, buckets.get(one.link.bucket)
+        if bucket and bucket.id == link.bucket_id and one.opens(bucket) and link.user != _sender(call):
+            share = _share(call, link, _other(call, one))
+            share.edit = link.edit and bucket.versioning == ENABLED
+            share.title = UNSET if link.key else (bucket.more or {}).get(TITLE.name, UNSET)
+            shares.append(share)
+    return shares
 
 
 @route(
     "PATCH /v1/shares/{share}", "change_account", Action.Authenticated,
-    errors=[(403, "The link outlasts your access key."), 404, (409, "LinkEnded: its files are gone.")],
+    errors=[(403, "The link outlasts your access key."), 404, (409, "LinkEnded: its files are gone. NeedsVersioning.")],
 )  # fmt: skip
 async def change_share(call: Call, share: Named, body: ShareChange) -> Share:
-    """Change the end or the password of your link, also after it has expired.
+    """Change the end or the password of your link, also after it has expired; or the end or `edit` of your share.
 
-    Its address stays. Within 5 seconds all peers go by the change."""
+    A link's address stays, and within 5 seconds all peers go by the change. That of a share holds at once."""
     user = _user(call)
     call.audit("share.change", share if len(share) == ID_CHARACTERS else "")
     links, key_ends_us = call.context.accounts.links, await _with_key(call, 0)
-    await _check_within(call, user, share)
-    if (
-        key_ends_us
-        and body.expires is UNSET
-        and not 0 < (await links.find(user, share)).until_us <= key_ends_us
-    ):
-        raise Denied(
-            "this link lasts longer than your access key; sign in to change its password, or also give an earlier end"
+    known = await links.find(user, share)
+    need_within(known, call.principal)
+    if (body.edit if known.to is None else body.password) is not UNSET:
+        raise Invalid(
+            "only a link has a password, and only a share with people `edit`", code="InvalidArgument"
         )
+    if known.to is not None:
+        await _audit_known(call, "share.change", known, edit=known.edit if body.edit is UNSET else body.edit)
+    if key_ends_us and body.expires is UNSET and not 0 < known.until_us <= key_ends_us:
+        raise Denied(
+            "this lasts longer than your access key; sign in to change it, or also give an earlier end"
+        )
+    if body.edit is True:
+        await _need_versions(call, (await following.settled(scene_of(call), known)).bucket)
     link = await links.change(
         user,
         share,
         until_us=None if body.expires is UNSET else await _until(call, body.expires),
         password=None if body.password is UNSET else body.password or "",
+        edit=None if body.edit is UNSET else body.edit,
     )
-    return _share(call, link)
+    return _share(call, link, to=await _recipient(call, link))
 
 
 @route("DELETE /v1/shares/{share}", "change_account", Action.Authenticated)
 async def revoke_share(call: Call, share: Named) -> None:
-    """End a link; within 5 seconds no peer opens it."""
-    user = _user(call)
+    """End a link; within 5 seconds no peer opens it. Or end a share with people, at once.
+
+    A share of another member of your tenant can be ended, too, if you could have made it."""
+    user, accounts = _user(call), call.context.accounts
     call.audit("share.revoke", share if len(share) == ID_CHARACTERS else "")
-    await _check_within(call, user, share)
-    await call.context.accounts.links.revoke(user, share)
+    known = await accounts.shares.find(share)
+    if known is None or (known.user != user and not await _could_make(call, known)):
+        known = await accounts.links.find(user, share)
+    if known.user == user:
+        need_within(known, call.principal)
+    if known.to is None:
+        return await accounts.links.revoke(user, share)
+    await _audit_known(call, "share.revoke", known, edit=known.edit)
+    await accounts.shares.revoke(known)
+
+
+async def _could_make(call: Call, share: Link) -> bool:
+    if call.principal.makers:  # a key with policies manages only what it binds
+        return False
+    try:
+        share = await following.settled(scene_of(call), share)
+        if (await _bucket(call, share.bucket)).id != share.bucket_id:
+            return False
+        if share.is_prefix:
+            await call.need(Action.ListBucket, share.bucket, does=Does(prefix=share.key, delimiter=b"/"))
+        else:
+            await call.need(Action.GetObject, share.bucket, share.key)
+    except (Denied, NotFound):
+        return False
+    return True
+
+
+async def _audit_known(call: Call, kind: str, share: Link, *, edit: bool) -> None:
+    to = await _recipient(call, share)
+    whom = (to.user or f"group {to.group}") if to else "nobody"
+    _audit_share(call, kind, f"{share.bucket}/{text_of(share.key)}", whom, edit=edit)
 
 
 @route(
@@ -290,16 +466,22 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
             await links.announce(link, plan[0])
         if plan is None or link.key not in seen or not one.opens(source):
             return None
-        return Concerned(id_text(link), _other(call, one), text_of(link.key), plan[1])
+        to = await _recipient(call, link)
+        if link.to is not None and to is UNSET:
+            return None
+        return Concerned(id_text(link), _other(call, one), text_of(link.key), plan[1], to)
 
     if found and body.stage == "begin":
         call.audit("share.move", f"{source.name}/{text_of(found[0].link.key)}")
     return AllConcerned(await each(note, found))
 
 
-async def _check_within(call: Call, user: bytes, share: str) -> None:
-    if call.principal.limits:
-        need_within(await call.context.accounts.links.find(user, share), call.principal)
+async def _recipient(call: Call, share: Link) -> SharedWith | UnsetType:
+    """UNSET for a link, and if the user or group is gone."""
+    to = share.to
+    if to is None or (name := await call.context.accounts.shares.name_of(to)) is None:
+        return UNSET
+    return SharedWith(user=name) if to.user else SharedWith(group=name)
 
 
 def _is_folder(key: str) -> bool:
@@ -346,8 +528,8 @@ async def _with_key(call: Call, until_us: int) -> int:
     return min(until_us or ends_us, ends_us) if ends_us else until_us
 
 
-def _share(call: Call, link: Link, other: str | None = None) -> Share:
-    shown = other is None and is_within(link, call.principal)
+def _share(call: Call, link: Link, other: str | None = None, to: SharedWith | UnsetType = UNSET) -> Share:
+    shown = other is None and link.to is None and is_within(link, call.principal)
     return Share(
         id=id_text(link),
         url=f"{links_url(call)}/s/{call.context.accounts.links.token_of(link)}" if shown else "",
@@ -362,4 +544,6 @@ def _share(call: Call, link: Link, other: str | None = None) -> Share:
         downloads=link.most or None,
         used=link.used,
         files_gone=link.lost_files or UNSET,
+        to=to,
+        edit=UNSET if link.to is None else link.edit,
     )

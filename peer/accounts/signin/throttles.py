@@ -21,8 +21,8 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import math
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
 from typing import Final
 
 from peer.accounts.records import Tries, User
@@ -96,6 +96,18 @@ class Throttles:
 
         with suppress(AtollError):
             await self._table.change(_key(kind, subject), judge)
+
+    @asynccontextmanager
+    async def trying(self, kind: str, subject: bytes, most: int) -> AsyncIterator[None]:
+        """Count a try, unless the block succeeds or fails with Unavailable. A success leaves the earlier count as it is.
+        Raises as `take`."""
+        await self.take(kind, subject, most)
+        try:
+            yield
+        except Unavailable:
+            await self._give_back(kind, subject, 1)
+            raise
+        await self._give_back(kind, subject, 1)
 
     # --- providers (THROTTLE-5)
 

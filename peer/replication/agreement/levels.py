@@ -16,6 +16,8 @@ stored or sent that needs a higher level than the epoch's.
 | 7 | records with sums of their blocks, and messages for ranges and for the index of keys: earlier software takes such
       records for lost, and does not keep the index |
 | 8 | another cluster key: earlier software does not read such an epoch, and opens no secret that a former key has sealed |
+| 9 | shares with people, links that receive files, daily samples of the used space: earlier software takes the first two
+      for links that show files |
 """
 
 from __future__ import annotations
@@ -23,6 +25,8 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from ring.epoch import SEEKS_LEVEL as SEEKS_LEVEL
+
+SHARES_LEVEL: Final = 9
 
 
 class Needs(NamedTuple):
@@ -43,6 +47,7 @@ NEEDS: Final = {
     6: Needs(database=8, wire=7),
     7: Needs(database=9, wire=8),
     8: Needs(database=10, wire=9),
+    9: Needs(database=11, wire=10),
 }
 READS: Final = max(NEEDS)
 """The highest level that this software reads. New clusters have it."""

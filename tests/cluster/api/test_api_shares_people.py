@@ -1,0 +1,108 @@
+"""Shares with users and groups: their records and routes. What they allow is tested with the gate."""
+
+from __future__ import annotations
+
+import json
+import secrets
+from dataclasses import dataclass
+from typing import Any
+from urllib.parse import quote
+
+import pytest
+
+from tests.support.api_steps import Api
+from tests.support.cluster_world import Answer, ClusterWorld
+
+ALL, ONE = "/v1/shares", "/v1/shares/{share}"
+
+
+@dataclass
+class Family:
+    """`ann` and `amy` are of one tenant, `bob` is of another. Keys are ACCESS:SECRET."""
+
+    cluster: ClusterWorld
+    api: Api
+    names: dict[str, str]
+    keys: dict[str, str]
+    bucket: str = ""
+
+    def add(self, who: str, **more: Any) -> str:
+        self.names[who], self.keys[who] = self.api.user(**more)
+        return self.names[who]
+
+    def call(self, method: str, path: str, body: Any = None) -> None:
+        headers = {"Authorization": f"Bearer {self.keys['ann']}"}
+        answer = self.cluster.call(
+            method, f"/v1/buckets/{self.bucket}{path}", json.dumps(body).encode(), headers
+        )
+        assert answer.status < 300, answer
+
+    def ask(self, key: str, by: str = "ann", **more: Any) -> Answer:
+        asked = {"bucket": self.bucket, "prefix" if key.endswith("/") or not key else "key": key, **more}
+        return self.api.call("POST", ALL, asked, by=self.keys[by])
+
+    def share(self, key: str, who: str = "bob", **more: Any) -> Any:
+        answer = self.ask(key, user=self.names[who], **more)
+        assert answer.status == 201, answer
+        return answer.json
+
+    def listed(self, who: str, query: str) -> list[Any]:
+        answer = self.api.call("GET", ALL, by=self.keys[who], query=query)
+        assert answer.status == 200, answer
+        return [one for one in answer.json["shares"] if one["bucket"] == self.bucket]
+
+    def received(self, who: str = "bob") -> dict[str, bool]:
+        """Whether each name may be edited. All peers must agree."""
+        first, *others = [self.listed(who, "?received=true") for _ in range(3)]
+        assert others == [first, first]
+        return {one.get("key", one.get("prefix")): one["edit"] for one in first}
+
+    def drive(self) -> None:
+        self.bucket = f"home-{secrets.token_hex(4)}"
+        self.call("PUT", "", {"shards": 1, "title": "Home"})
+        self.call("PUT", "/versioning", {"versioning": "enabled"})
+
+
+@pytest.fixture(scope="module")
+def people(cluster: ClusterWorld) -> Family:
+    family = Family(cluster, Api(cluster), {}, {})
+    family.add("amy", tenant=family.add("ann"))
+    family.add("bob")
+    return family
+
+
+@pytest.fixture
+def family(people: Family) -> Family:
+    people.drive()
+    people.call("PUT", f"/objects/{quote('trip/a', safe='')}")
+    return people
+
+
+def refusal(answer: Answer) -> tuple[int, str]:
+    return answer.status, answer.json["error"]["code"]
+
+
+def test_a_share_is_made_changed_and_taken_back_on_all_peers_at_once(family: Family) -> None:
+    api, keys, names = family.api, family.keys, family.names
+    share = family.share("trip/")
+    assert (share["url"], share["expires"], share["to"]) == ("", None, {"user": names["bob"]})
+    assert family.received() == {"trip/": False} and not family.received("amy")
+    assert family.share("trip/", edit=True)["id"] == share["id"]
+    assert family.received() == {"trip/": True}
+    assert not family.listed("ann", "") and not family.listed("amy", f"?bucket={family.bucket}")
+    (seen,) = family.listed("amy", f"?people=true&bucket={family.bucket}")
+    assert (seen["user"], seen["to"], seen["edit"]) == (names["ann"], share["to"], True)
+
+    for who in ("amy", "bob"):
+        assert api.call("PATCH", ONE, {"edit": False}, one=share["id"], by=keys[who]).status == 404
+    assert api.call("PATCH", ONE, {"password": "many words"}, one=share["id"], by=keys["ann"]).status == 400
+    assert api.call("PATCH", ONE, {"edit": False}, one=share["id"], by=keys["ann"]).json["to"] == share["to"]
+    (got,) = family.listed("bob", "?received=true")
+    assert (got["user"], got["edit"]) == (names["ann"], False) and "title" not in got
+    assert family.ask("trip/", "bob").status in (403, 404)
+    assert family.ask("trip/", "bob", user=names["amy"]).status in (403, 404)
+    assert api.call("DELETE", ONE, one=share["id"], by=keys["bob"]).status == 404
+    assert api.call("DELETE", ONE, one=share["id"], by=keys["amy"]).status == 204
+    assert not family.received()
+    family.share("")
+    assert family.listed("bob", "?received=true")[0]["title"] == "Home"
