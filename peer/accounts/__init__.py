@@ -22,6 +22,7 @@ sweep         the worker that removes expired records
 names         names and e-mail addresses, each of which belongs to one owner
 finding       finds users and tenants by a part of their names
 audit         the log of who changed what, and from where
+wording       the rows of that log as sentences
 networks      the network from which a request comes
 passes        short-lived credentials, for pages and downloads
 temporary     temporary keys, which no peer stores

@@ -4,6 +4,8 @@ AUDIT-1  A change is answered after its row was written. If the row cannot be wr
     change is answered as usual: it was made, so an error would be wrong.
 AUDIT-2  Failures cannot fill the log. For each network, a peer writes at most FAILURES_MOST an hour. The last of them has
     MORE as its result.
+AUDIT-3  The log names no file of another tenant. A row of a kind `share.*` is about BUCKET/PATH or an id, and has no path in
+    its detail. Only who made the row reads or finds its path; the operators' tenant also those of the root key.
 """
 
 from __future__ import annotations
@@ -13,10 +15,12 @@ from collections import OrderedDict
 from typing import Final
 
 from peer.accounts.names import folded
-from peer.accounts.records import ACTING_KEY, Audited
+from peer.accounts.principal import ROOT
+from peer.accounts.records import ACTING_KEY, DETAIL, Audited
 from peer.accounts.tables import Page, Tables
 from peer.base.caches import remember
 from peer.errors import AtollError
+from peer.objects.callers import OPERATORS, Caller
 from peer.replication.env import Env
 
 KEPT_S: Final = 400 * 86_400
@@ -48,12 +52,12 @@ class Audit:
 
     async def note(
         self, kind: str, who: str, about: str = "", *, user: bytes = b"", network: str = "", result: str = OK,
-        access_key: str = "",
+        access_key: str = "", detail: str = "",
     ) -> None:  # fmt: skip
         """Write a row. `kind`: subject and verb, as in `user.create`; `who` and `user`: the name and the id of the user
-        who did it, with `access_key`; `about`: the name of what was changed; `result`: OK, or the code of the error. Texts
-        are cut to MOST_CHARACTERS. Failures beyond a network's limit are left out (AUDIT-2). If the row cannot be stored,
-        it is logged and nothing is raised."""
+        who did it, with `access_key`; `about`: the name of what was changed, and `detail`: how; `result`: OK, or the
+        code of the error. Texts are cut to MOST_CHARACTERS. Failures beyond a network's limit are left out (AUDIT-2). If
+        the row cannot be stored, it is logged and nothing is raised."""
         if result != OK:
             failures = self._count(network)
             if failures > FAILURES_MOST:
@@ -61,9 +65,10 @@ class Audit:
             result = MORE if failures == FAILURES_MOST else result
         self._number = (self._number + 1) % (1 << 16)
         time_us = self._env.wall_us()
+        more = {ACTING_KEY: access_key, DETAIL: detail[:MOST_CHARACTERS]}
         row = Audited(
             time_us, kind[:MOST_CHARACTERS], who[:MOST_CHARACTERS], user, about[:MOST_CHARACTERS],
-            network[:MOST_CHARACTERS], result[:MOST_CHARACTERS], {ACTING_KEY: access_key} if access_key else None,
+            network[:MOST_CHARACTERS], result[:MOST_CHARACTERS], {name: text for name, text in more.items() if text} or None,
         )  # fmt: skip
         key = time_us.to_bytes(8, "big") + self._me + self._number.to_bytes(2, "big")
         try:
@@ -82,23 +87,32 @@ class Audit:
         return count + 1
 
     async def search(
-        self, since_us: int, until_us: int, who: str = "", kind: str = "", *, start: bytes = b"", limit: int = 1000
+        self, since_us: int, until_us: int, who: str = "", kind: str = "", *, start: bytes = b"", limit: int = 1000,
+        reader: Caller = ROOT.caller,
     ) -> Page[Audited]:  # fmt: skip
         """Return up to `limit` rows from `since_us` to before `until_us`, oldest first. `who`: only rows in which this
         name did something, or was changed; `kind`: only rows whose kind begins with it; `start`: `next` of the page
-        before. At most READ_MOST rows are read for a page, so it may be empty although there is a next one. Raises
-        Unavailable."""
+        before; `reader`: see AUDIT-3. At most READ_MOST rows are read for a page, so it may be empty although there is a
+        next one. Raises Unavailable."""
         found: list[Audited] = []
         begin: bytes | None = max(start, since_us.to_bytes(8, "big"))
         for _ in range(READ_MOST // ROWS_A_READ):
             assert begin is not None
             page = await self._table.page(b"", begin, min(limit - len(found), ROWS_A_READ))
-            rows = [row for row in page.records if row.time_us < until_us]
+            rows = [_as_read_by(reader, row) for row in page.records if row.time_us < until_us]
             found += [row for row in rows if row.kind.startswith(kind) and (not who or is_about(row, who))]
             begin = page.next if len(rows) == len(page.records) else None
             if begin is None or len(found) >= limit:
                 break
         return Page(found, begin)
+
+
+def _as_read_by(reader: Caller, row: Audited) -> Audited:
+    """The row, without a path that the reader may not know (AUDIT-3)."""
+    own = row.user == reader.user if row.user else (row.who, reader.tenant) == (ROOT.name, OPERATORS)
+    return (
+        row if own or not row.kind.startswith("share.") else row._replace(about=row.about.partition("/")[0])
+    )
 
 
 def is_about(row: Audited, who: str) -> bool:

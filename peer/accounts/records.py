@@ -48,6 +48,7 @@ UNMAPPED: Final = "unmapped"
 POLICY, MAKERS, MADE_IN = "policy", "makers", "made in"
 """With POLICIES, the optional fields of a key or link that hold its `Narrowing`."""
 ACTING_KEY: Final = "key"
+DETAIL: Final = "detail"
 """The optional field of a row of the audit log."""
 KEY_BYTES: Final = 4
 GIVEN: Final = b"given\0"
@@ -339,6 +340,11 @@ class Audited(NamedTuple):
     def access_key(self) -> str:
         """The key of a user with which it was done; "" if none."""
         return str((self.more or {}).get(ACTING_KEY, ""))
+
+    @property
+    def detail(self) -> str:
+        """What exactly was changed, in words; "" if the kind says it all."""
+        return str((self.more or {}).get(DETAIL, ""))
 
 
 class Download(NamedTuple):

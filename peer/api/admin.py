@@ -9,15 +9,17 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from peer.access.actions import Action
+from peer.accounts.wording import attempt, sentence
 from peer.api.arguments import read_json
 from peer.api.cluster import NodeName
 from peer.api.context import Call
 from peer.api.declare import Answer, HandlerT, Later, route
 from peer.base.shapes import about
+from peer.base.words import size_text
 from peer.errors import AtollError, Invalid, Unavailable
 from peer.reports.records import RingChange, Workers
 from peer.status.journal import ADMIN, INFO, WARNING
-from peer.status.workers import VERBS
+from peer.status.workers import ALL, VERBS
 from ring.members import MAX_TEXT_BYTES, MAX_WEIGHT
 from ring.table import MAX_REPLICAS
 
@@ -85,6 +87,9 @@ async def set_node(call: Call, node: NodeName, body: Later[NodeChange], *, plan:
     """Give a peer another capacity or zone."""
     with noted(call, "set", plan):
         wanted = await body()
+        told = [f"capacity {size_text(wanted.capacity_bytes)}"] if wanted.capacity_bytes else []
+        told += [f"zone {wanted.zone}"] if wanted.zone else []
+        call.audit_detail = f"{_named(call, node)} ({'; '.join(told)})"
         return await call.context.ring.change_member(node, wanted.capacity_bytes, wanted.zone, plan=plan)
 
 
@@ -92,7 +97,9 @@ async def set_node(call: Call, node: NodeName, body: Later[NodeChange], *, plan:
 async def set_replicas(call: Call, body: Later[Replicas], *, plan: Plan = False) -> RingChange:
     """Keep another number of copies of everything."""
     with noted(call, "replicas", plan):
-        return await call.context.ring.set_replicas((await body()).replicas, plan=plan)
+        replicas = (await body()).replicas
+        call.audit_detail = f"to {replicas}"
+        return await call.context.ring.set_replicas(replicas, plan=plan)
 
 
 @ring_route("POST /v1/cluster/ring/code")
@@ -102,7 +109,9 @@ async def set_code(call: Call, body: Later[WantedCode], *, plan: Plan = False) -
     Refused (409) if the code does not suit the cluster, or the stored data would not fit.
     """
     with noted(call, "code", plan):
-        return await call.context.ring.set_code((await body()).code, plan=plan)
+        code = (await body()).code
+        call.audit_detail = f"to {code[:20]}"
+        return await call.context.ring.set_code(code, plan=plan)
 
 
 @ring_route("POST /v1/cluster/ring/upgrade", id="upgradeRing")
@@ -141,6 +150,11 @@ async def command_workers(
         call.only("node")
     elif per_second is None:
         raise Invalid("per_second is a number of items, 0 for no limit", code="InvalidArgument")
+    which = "all workers" if worker == ALL else f"the worker {worker[:80]}"
+    rate = (
+        f" to {per_second:g} items a second" if per_second else " to no limit" if verb == "throttle" else ""
+    )
+    call.audit_detail = f"{which} on {'all peers' if node is None else _named(call, node)}{rate}"
     with noted(call, verb):
         return await call.context.workers.command(verb, worker, node, per_second or 0.0)
 
@@ -149,10 +163,18 @@ async def _without_body(
     call: Call, action: str, change: Callable[..., Awaitable[RingChange]], node: str, plan: bool
 ) -> RingChange:
     body = await read_json(call)
+    call.audit_detail = _named(call, node)
     with noted(call, action, plan):
         if body:
             raise Invalid(f"{action} takes no body", code="InvalidArgument")
         return await change(node, plan=plan)
+
+
+def _named(call: Call, node: str) -> str:
+    """The name of the peer that is given by its id or as "self"; anything else as it is."""
+    replica = call.context.replica
+    id = replica.me if node == "self" else node
+    return next((one.name for one in replica.epoch.members if one.id == id), node[:80])
 
 
 @contextmanager
@@ -163,28 +185,28 @@ def noted(call: Call, code: str, plan: bool = False) -> Iterator[None]:
     The journal's code is `code` if the block succeeds. An AtollError other than Unavailable appends "_refused". Any
     other exception appends "_unknown", because the change may still take effect. Exceptions are raised again.
     """
-    note, path = call.context.journal.note, call.request.raw_path.partition("?")[0][:200]
-    asked = f"{call.method} {path} (request {call.id})"
-    if not plan and not call.audited:
-        call.audit(f"cluster.{code}", path)
+    if plan:
+        yield
+        return
+    if not call.audited:
+        call.audit(f"cluster.{code}", call.request.raw_path.partition("?")[0][:200])
+    assert call.audited is not None
+    note, who, (kind, subject) = call.context.journal.note, call.principal.name, call.audited
+    if kind.startswith("root."):
+        subject = ""  # viewers read the journal, too
+
+    def warn(suffix: str, outcome: str) -> None:
+        note(WARNING, ADMIN, f"{code}_{suffix}", f"{attempt(kind, who, subject, call.audit_detail)}{outcome}")
+
     try:
         yield
     except Unavailable as error:
-        if not plan:
-            note(WARNING, ADMIN, f"{code}_unknown", f"{asked} failed, but may still take effect: {error}")
+        warn("unknown", f"; it failed, but may still take effect: {error}")
         raise
     except AtollError as error:
-        if not plan:
-            note(WARNING, ADMIN, f"{code}_refused", f"{asked} was refused: {error}")
+        warn("refused", f", but it was refused: {error}")
         raise
     except BaseException:
-        if not plan:
-            note(
-                WARNING,
-                ADMIN,
-                f"{code}_unknown",
-                f"{asked} was interrupted; it may have been done nevertheless",
-            )
+        warn("unknown", "; it was interrupted, but may have been done")
         raise
-    if not plan:
-        note(INFO, ADMIN, code, f"{asked} was done")
+    note(INFO, ADMIN, code, sentence(kind, who, subject, call.audit_detail))

@@ -7,6 +7,7 @@ from typing import Annotated
 from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
+from peer.accounts.wording import sentence
 from peer.api.arguments import time_us
 from peer.api.context import Call
 from peer.api.declare import route
@@ -22,11 +23,13 @@ class AuditEvent(Struct):
     who: str
     """(nobody): a sign-in for a name that has no account."""
     about: str
-    """Whom or what it was done to."""
+    """Whom or what it was done to. Of shared files in other people's rows, only the bucket."""
     network: str
     """Where the request came from."""
     result: str
     """ok, or the code of the error."""
+    text: str
+    """All this as a sentence, with what was changed. For people: the words may change."""
     access_key: str | UnsetType = UNSET
     """The user's key with which it was done."""
 
@@ -54,7 +57,7 @@ async def search_audit(
     since_us = now_us - DAY_US if since is None else time_us(since, "the query: since")
     until_us = now_us + DAY_US if until is None else time_us(until, "the query: until")
     page = await call.context.accounts.audit.search(
-        since_us, until_us, user, kind, start=start_of(after), limit=limit
+        since_us, until_us, user, kind, start=start_of(after), limit=limit, reader=call.principal.caller
     )
     events = [
         AuditEvent(
@@ -64,6 +67,7 @@ async def search_audit(
             row.about,
             row.network,
             row.result,
+            sentence(row.kind, row.who, row.about, row.detail, row.result),
             row.access_key or UNSET,
         )
         for row in page.records

@@ -16,6 +16,7 @@ from peer.access.rules import OWNERSHIP
 from peer.accounts.records import limits_of
 from peer.accounts.schema import Limits
 from peer.accounts.tables import READS_AT_ONCE
+from peer.accounts.wording import quota_words
 from peer.api.context import Call
 from peer.api.declare import OPERATION, Answer, Reply, route
 from peer.api.objects import operation_of
@@ -145,6 +146,7 @@ async def change_bucket(call: Call, bucket: str, body: BucketChange) -> Bucket:
     changed.
     """
     if body.title is not UNSET and body == BucketChange(title=body.title):
+        call.audit_detail = "another title"
         call.permit = await call.need(TITLE.put, bucket)
         await TITLE.change(call.objects, call.context, bucket, body.title)
         return await entry_of(call, await call.objects.buckets.find(bucket))
@@ -156,6 +158,9 @@ async def change_bucket(call: Call, bucket: str, body: BucketChange) -> Bucket:
     with permit.everywhere():
         found = await buckets.find(bucket, fresh=True)
         target = found.tenant if body.tenant is None else (await tenants.find(body.tenant)).id
+        told = [f"given to tenant {body.tenant}, with all its files"] if target != found.tenant else []
+        told += [] if body.limits is None else [quota_words(body.limits.over(limits_of(found)))]
+        call.audit_detail = "; ".join(told) or "nothing new"
         if body.limits is not None:
             await LIMITS.store(
                 Change(permit.objects, call.context, found), body.limits.over(limits_of(found))

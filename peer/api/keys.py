@@ -134,6 +134,7 @@ async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
     )
     if not body.plan and not is_new:
         call.audit("key.change", f"{access_key} of {owner.name}")
+        call.audit_detail = ", ".join(changed) or "nothing new"
     answer = _entry(GivenKey, key, owner.name, new=is_new, changed=changed, warning=_warning(body.policy))
     if freed and key.grants is None:
         answer.warning = f"access key {key.id} has no policy any more, and may do whatever {owner.name} may"
@@ -151,7 +152,8 @@ async def get_key(call: Call, access_key: Named) -> AccessKey:
 async def revoke_key(call: Call, access_key: Named) -> None:
     """Revoke an access key. Within 5 s no peer accepts it, nor the keys and links that it has made under a policy."""
     call.context.gate.need_undenied(call.principal, REVOKE_KEY, call)
-    key, _ = await find_key(call, access_key)
+    key, owner = await find_key(call, access_key)
+    call.audit_detail = f"of {owner}"
     await call.context.accounts.keys.revoke(key.id)
 
 

@@ -37,6 +37,7 @@ def _declare(setting: Setting[Any]) -> None:
         if setting is ENCRYPTION and value.encrypted:
             await _encrypt(call, bucket)
         else:
+            call.audit_detail = f"{setting.name} set"
             await setting.change(call.objects, call.context, bucket, value)
         if setting in OF_ENTRY:
             return await buckets.entry_of(call, await call.objects.buckets.find(bucket, fresh=True))
@@ -46,6 +47,7 @@ def _declare(setting: Setting[Any]) -> None:
         return await put(call, bucket)
 
     async def delete(call: Call, bucket: str) -> None:
+        call.audit_detail = f"{setting.name} removed"
         await setting.change(call.objects, call.context, bucket, None)
 
     path, name = f"/v1/buckets/{{bucket}}/{setting.name}", setting.name.title().replace("-", "")

@@ -10,6 +10,7 @@ from peer.access.actions import Action
 from peer.accounts.records import ACTIVE, DISABLED, FOUNDERS, differing, updated
 from peer.accounts.removal import delete_tenant as remove
 from peer.accounts.schema import TENANT_FIELDS, Tenant, TenantChange, TenantToCreate, requested, shown
+from peer.accounts.wording import quota_words, state_words
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
@@ -78,6 +79,9 @@ async def change_tenant(call: Call, name: Named, body: TenantChange) -> Tenant:
         raise Conflict("this is your own tenant; you would lock yourself out", code="OwnAccount", status=409)
     # Change only these fields: since the record was read, a deletion may have marked the tenant (TENANT-1).
     changes = differing(tenant, requested(body, TENANT_FIELDS, tenant.limits) | {"state": state})
+    told = [state_words(state)] if "state" in changes else []
+    told += [quota_words(changes["limits"])] if "limits" in changes else []
+    call.audit_detail = "; ".join(told) or "nothing new"
     return shown(Tenant, await tenants.change(tenant.id, lambda now: updated(now, changes)))
 
 

@@ -41,6 +41,7 @@ from peer.accounts.signin.flow import INVITED_S, LINK_S
 from peer.accounts.signin.throttles import signed_in_us
 from peer.accounts.tables import IDENTITY_LEVEL, in_batches
 from peer.accounts.users import NewUser, check_role
+from peer.accounts.wording import user_changes
 from peer.api.context import Call, links_url
 from peer.api.declare import OPERATION, route
 from peer.api.objects import operation_of
@@ -119,6 +120,7 @@ async def create_user(call: Call, body: UserToCreate) -> User:
     home = OPERATORS if tenant is None and role == OPERATOR else tenant  # OPERATORS is empty
     fields = await _attached(call, home, requested(body, _PLAIN))
     new = NewUser(body.name, body.email, body.phone, body.password or "", role, tenant, operation, fields)
+    call.audit_detail = f"with role {role}" + ("" if body.tenant is None else f" in tenant {body.tenant}")
     return await _answer(call, await accounts.users.create(new))
 
 
@@ -152,6 +154,11 @@ async def change_user(call: Call, name: Named, body: UserChange) -> User:
     home = user.tenant if target is None else target
     limit = await _limiting(call, user, narrowing, None if demoted else home)
     was = user
+    asked = {"tenant": home, "state": state or was.state, "email": was.email if email is None else email}
+    told = await user_changes(accounts.tenants, was, updated(was, wanted | narrowing | asked))
+    told += ["moved to a new tenant"] if demoted else []
+    told += ["signed out everywhere"] if body.end_sessions else []
+    call.audit_detail = "; ".join(told) or "nothing new"
     if email is not None:
         user = await accounts.users.set_email(user, email)
     if state == DISABLED and (state != user.state or user.sso):  # before the user gains any right

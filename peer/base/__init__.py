@@ -15,7 +15,7 @@ sigv4                the arithmetic of AWS's signatures
 filetimes            a file's own time, in the metadata of its object
 shapes               types that the API's requests and answers share
 pace, backoff        how long work still takes; pauses that grow
-words                names, counts and durations in sentences
+words                names, counts, sizes and durations in sentences
 uncoded              the words of other programs and released peers that stand for a code
 remedies             what an operator can do about each health code
 rootkey              a new root key, and what root.json says while there is none

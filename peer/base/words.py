@@ -8,6 +8,7 @@ from typing import Final
 
 NAMED_MOST: Final = 3
 _NOT_IN_A_LINE: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufffe\uffff]")
+_UNITS: Final = ("B", "KB", "MB", "GB", "TB", "PB")
 
 
 def is_one_line(text: str) -> bool:
@@ -59,3 +60,11 @@ def seconds_text(seconds: float | None, unknown: str = "?") -> str:
         if seconds < limit:
             return f"{seconds / divisor:.0f} {unit}"
     return f"{seconds / 86_400:.0f} d"
+
+
+def size_text(size: float) -> str:
+    """A number of bytes as the console shows it, rounded and in powers of 1,000: `4.2 GB`."""
+    unit = 0
+    while size >= 999.5 and unit < len(_UNITS) - 1:
+        size, unit = size / 1000, unit + 1
+    return f"{size:.1f} {_UNITS[unit]}" if unit and size < 9.95 else f"{round(size)} {_UNITS[unit]}"

@@ -19,6 +19,7 @@ from importlib import resources
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
+from peer.base.words import size_text
 from peer.console.bidi import visible
 from peer.console.previews.kinds import kind_for, type_of
 
@@ -37,7 +38,6 @@ READABLE: Final = frozenset(
         "application/javascript",
     )
 )
-UNITS: Final = ("B", "KB", "MB", "GB", "TB", "PB")
 WHOLE_BYTES: Final = 500_000
 """A larger picture is shown by its preview."""
 LAST_S: Final = 253_402_300_799
@@ -215,14 +215,6 @@ def style() -> str:
 def style_hash() -> str:
     """The SHA-256 of the style sheet in base64, for the Content-Security-Policy, which allows no other style."""
     return base64.b64encode(hashlib.sha256(style().encode()).digest()).decode()
-
-
-def size_text(size: float) -> str:
-    """A number of bytes as the console shows it, rounded and in powers of 1,000: `4.2 GB`."""
-    unit = 0
-    while size >= 999.5 and unit < len(UNITS) - 1:
-        size, unit = size / 1000, unit + 1
-    return f"{size:.1f} {UNITS[unit]}" if unit and size < 9.95 else f"{round(size)} {UNITS[unit]}"
 
 
 @cache

@@ -82,6 +82,8 @@ class Call(Generic[ContextT_co]):
     """Headers that are added to the answer, even if it is an error."""
     audited: tuple[str, str] | None = None
     """The action for the audit log, and what it is done to (see `audit`); None if the request is not audited."""
+    audit_detail: str = ""
+    """What exactly is changed, in words that continue the row's sentence (`peer.accounts.wording`)."""
     forwarded: bool = False
     """Whether a trusted proxy has said who the client is, or how it has connected."""
 

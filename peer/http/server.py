@@ -217,7 +217,7 @@ class Server(ABC, Generic[ContextT]):
         network = call.origin.network
         await audit.note(
             kind, principal.name, about, user=principal.caller.user, network=network, result=ended,
-            access_key=principal.access_key,
+            access_key=principal.access_key, detail=call.audit_detail,
         )  # fmt: skip
 
     def _failed(self, call: Call[ContextT], error: Exception) -> web.Response:

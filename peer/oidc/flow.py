@@ -21,6 +21,7 @@ from peer.accounts.providers import Provider, rights_of
 from peer.accounts.sealing import url_text
 from peer.accounts.service import Accounts
 from peer.accounts.signin.flow import UNKNOWN
+from peer.accounts.wording import user_changes
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Corrupt, Denied
 from peer.oidc import tokens
@@ -159,7 +160,11 @@ class Flow:
             )
             if user != before:
                 kind, about = "user.change" if before else "user.create", user.name
-                await self._accounts.audit.note(kind, f"{name}:{subject}", about, network=origin.network)
+                told = await user_changes(self._accounts.tenants, before, user) if before else []
+                detail = "; ".join(told) if before else f"with role {user.role}"
+                await self._accounts.audit.note(
+                    kind, f"{name}:{subject}", about, network=origin.network, detail=detail
+                )
             if command := COMMAND.fullmatch(to):
                 given = await self._accounts.signin.hand_over(user, command["challenge"])
             else:

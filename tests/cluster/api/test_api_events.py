@@ -164,7 +164,7 @@ def test_a_stream_reports_commands_that_other_peers_received(tmp_path: Path) -> 
             lambda kind, data: kind == "epoch", lambda kind, data: kind == "log" and data["code"] == "drain"
         )
         assert len(ring["members"]) == 4
-        assert told["node"]["name"] == "peer-2" and "POST /v1/cluster/nodes/peer-4/drain" in told["message"]
+        assert told["node"]["name"] == "peer-2" and told["message"] == "root began to drain peer-4"
         refused = world.call("POST", "/v1/cluster/nodes/peer-1/drain", peer=2, timeout_s=WAIT_S)
         told = stream.until(lambda kind, data: kind == "log" and data["code"] == "drain_refused")
         assert refused.message in told["message"] and told["node"]["name"] == "peer-3"

@@ -284,7 +284,7 @@ def test_a_zone_that_is_not_unicode_is_invalid() -> None:
 )
 def test_a_change_that_may_take_effect_is_not_logged_as_refused(kind: type[AtollError], code: str) -> None:
     """Goal: the journal calls a change refused only if it cannot take effect. It has the error in either case."""
-    call = Mock(method="POST", id="r-1", request=Mock(raw_path="/v1/cluster/ring/abort"))
+    call = Mock(audited=("cluster.abort", "/v1/cluster/ring/abort"), audit_detail="")
     call.context.ring.abort.side_effect = kind("the cause")
     with pytest.raises(kind):
         asyncio.run(abort(call))

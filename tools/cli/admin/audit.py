@@ -64,15 +64,18 @@ def audit(since: datetime, until: datetime | None, user: str | None, kind: str |
     """
     columns = [
         Column("TIME", lambda row: time_text(parse_time(row["time"]))),
-        Column("WHAT", lambda row: row["kind"]),
-        Column("WHO", lambda row: row["who"]),
-        Column("ABOUT", lambda row: row["about"]),
+        Column("WHAT HAPPENED", _text),
+        Column("KIND", lambda row: row["kind"]),
         Column("FROM", lambda row: row["network"]),
-        Column("RESULT", lambda row: row["result"]),
         Column("KEY", lambda row: row.get("access_key", "")),
     ]
     with connect() as client:
         emit(_rows(client, since, until, user, kind), columns, lambda row: str(row["kind"]))
+
+
+def _text(row: dict[str, Any]) -> str:
+    """Peers of earlier versions send no sentence."""
+    return str(row.get("text") or f"{row['who']}: {row['about']} ({row['result']})")
 
 
 def _rows(

@@ -1,8 +1,8 @@
-/** Finds the newest rows of the audit log, which the API lists only from the oldest on, and words them. */
+/** Finds the newest rows of the audit log, which the API lists only from the oldest on. */
 
 import { ask, query } from "../link/api.js";
 
-/** @typedef {{time: string, kind: string, who: string, about: string, network: string, result: string}} Row */
+/** @typedef {{time: string, kind: string, who: string, about: string, network: string, result: string, text?: string}} Row */
 
 const WANTED = 50;
 const MINUTE_MS = 60_000;
@@ -45,62 +45,5 @@ export async function newest(who, until) {
   return { rows, more: rows.length === WANTED };
 }
 
-/** What was done. The name of the user or thing to which it was done follows. */
-const DID = /** @type {Record<string, string>} */ ({
-  "session.begin": "signed in",
-  "session.sso": "signed in through",
-  "session.end": "signed out",
-  "user.register": "made an account",
-  "user.confirm": "confirmed an address",
-  "user.reset": "asked for a new password",
-  "user.password": "set a password",
-  "user.email": "asked for another address",
-  "user.create": "created the user",
-  "user.change": "changed the user",
-  "user.delete": "deleted the user",
-  "user.link": "made a link or an invitation for",
-  "tenant.create": "created the tenant",
-  "tenant.change": "changed the tenant",
-  "tenant.delete": "deleted the tenant",
-  "policy.set": "saved the policy",
-  "policy.delete": "deleted the policy",
-  "group.set": "saved the group",
-  "group.delete": "deleted the group",
-  "provider.set": "saved the provider",
-  "provider.delete": "deleted the provider",
-  "root.replace": "replaced the root key by",
-  "root.off": "switched off the root key",
-  "root.recover": "used cluster.key to make the root key",
-  "key.create": "made the access key",
-  "key.change": "changed the access key",
-  "key.revoke": "revoked the access key",
-  "share.create": "shared",
-  "share.change": "changed the link",
-  "share.move": "changed a link by moving or deleting",
-  "share.revoke": "stopped sharing",
-  "bucket.change": "changed a setting of the drive",
-  "bucket.encrypt": "encrypted the drive",
-  "target.create": "added the target for notifications",
-  "target.delete": "deleted the target for notifications",
-  "backup.set": "added or changed the backup",
-  "backup.check": "began a check of the backup",
-  "backup.restore": "began a restore of",
-  "backup.remove": "removed the backup",
-  "factor.begin": "began to set up codes by",
-  "factor.confirm": "switched on codes by",
-  "factor.remove": "switched off codes by",
-});
-const WAYS = /** @type {Record<string, string>} */ ({ totp: "authenticator app", email: "mail", hook: "message" });
-
-/** A row of the log as a sentence. @param {Row} row */
-export function sentence({ kind, who, about, result }) {
-  const name = who === "(nobody)" ? "Somebody unknown" : kind === "root.recover" ? "Somebody" : who;
-  if (kind === "session.begin" && result === "InvalidCredentials") return `${name} gave a wrong password`;
-  if (kind === "session.begin" && result === "SecondFactorRequired") {
-    return `${name} gave the password; a code was asked for`;
-  }
-  if (kind === "session.sso" && result !== "ok") return `${name} could not sign in through ${about}: ${result}`;
-  const what = kind === "root.off" ? "" : kind.startsWith("factor.") ? WAYS[about] ?? about : about;
-  const did = `${name} ${DID[kind] ?? kind.replace(".", ": ")}${what && what !== who ? ` ${what}` : ""}`;
-  return result === "ok" ? did : `${did}: refused, ${result}`;
-}
+/** A row of the log as a sentence. Peers of earlier versions send none. @param {Row} row */
+export const sentence = ({ text, kind, who, about, result }) => text ?? `${who}: ${kind} ${about} (${result})`;

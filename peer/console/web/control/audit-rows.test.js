@@ -79,20 +79,3 @@ Deno.test("a sparse log is read back until fifty rows are found, or to its begin
   const { numbers, more } = await search(burst(3, 150 * DAY_MS, 1_000));
   same([numbers, more], [[2, 1, 0], false]);
 });
-
-Deno.test("a row says what happened", async () => {
-  Object.defineProperty(globalThis, "location", { value: new URL("http://127.0.0.1:1"), configurable: true });
-  const { sentence } = await import("./audit-rows.js");
-  for (
-    const [kind = "", who = "", about = "", result = "", wanted] of [
-      ["session.sso", "ann", "company", "ok", "ann signed in through company"],
-      ["session.sso", "(nobody)", "company", "Down", "Somebody unknown could not sign in through company: Down"],
-      ["root.off", "root", "root", "ok", "root switched off the root key"],
-      ["root.off", "ann", "root", "ok", "ann switched off the root key"],
-      ["root.recover", "root", "AK1", "ok", "Somebody used cluster.key to make the root key AK1"],
-    ]
-  ) {
-    const found = sentence({ time: "", network: "", kind, who, about, result });
-    if (found !== wanted) throw new Error(`${found}, not ${wanted}`);
-  }
-});
