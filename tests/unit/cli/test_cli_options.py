@@ -89,6 +89,7 @@ UNSEEN = (
     r"backup restore.* --(yes|no-input|output)",  # need a backup: test_backup_restore_command.py
     r"backup check --from.* --output",  # needs a backup: test_backup_inventory.py
     r"sim ring --space --seed",  # draws nothing, but was released as accepted
+    r"sim registers .* joiners_vote --messages",  # only one peer runs, so there are none
     r"demo --quiet --fast",  # has no pauses
     r"init .* --(found|join|replace|cluster-key-file)",  # as its help says, so that a job can reuse the flags of the peers
     r"serve .* --found",  # empty directories found anyway; for lines that were made for `peer`
