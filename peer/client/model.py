@@ -413,7 +413,9 @@ class UploadInfo:
 
 @dataclass(frozen=True, slots=True)
 class ShareInfo(Record):
-    """A share link. Everyone who has `url` can read the object `key`, or all objects whose keys begin with `prefix`."""
+    """A share link. Everyone who has `url` can read the object `key`, or all objects whose keys begin with `prefix`.
+
+    Or a share with people, whose `url` is empty."""
 
     id: str
     """Identifies the link, for `revoke_share`. It does not open the link."""
@@ -433,6 +435,14 @@ class ShareInfo(Record):
     used: int | None
     """Downloads so far. Without a limit the number may be a few seconds old, and peers before version 0.7 do not tell
     it (None)."""
+    to: Mapping[str, str] | None = field(default=None, hash=False)
+    """With whom you share it: {"user": NAME} or {"group": "TENANT/NAME"}."""
+    edit: bool = False
+    """Whether the people with whom it is shared may change files."""
+    user: str = ""
+    """Who shares it with you."""
+
+    _IF_SET = ("to", "edit", "user")
 
     def to_json(self) -> dict[str, Any]:
         """The fields for JSON, with either `key` or `prefix`. They include the `url` that opens the link."""

@@ -277,29 +277,52 @@ class ObjectOperations:
         if life is None:
             asked["forever"] = True
         else:
-            try:
-                asked["expires"] = format_time(datetime.now(UTC) + life)
-            except OverflowError:
-                raise Invalid(
-                    "the link would expire after the year 9999; give a shorter time", code="InvalidArgument"
-                ) from None
+            asked["expires"] = _end_of(life)
         what = f"share {bucket}/{key or prefix or ''}"
         return send("POST", "/v1/shares", what, {"bucket": bucket, **asked}, ShareInfo.from_json)
 
     @Operation
-    def shares(self) -> Call[Sequence[ShareInfo]]:
-        """Your share links, the newest first, including those that expired in the last 30 days."""
+    def share_with(
+        self,
+        bucket: str,
+        key: str | None = None,
+        *,
+        prefix: str | None = None,
+        user: str | None = None,
+        group: str | None = None,
+        edit: bool = False,
+        life: timedelta | None = None,
+        forever: bool = False,
+    ) -> Call[ShareInfo]:
+        """Let a `user` (a name or an e-mail address) or a `group` (NAME or TENANT/NAME) view an object or a folder.
+
+        With `edit` they may also store, rename and delete; the bucket must keep versions. The share has no end unless you
+        give a `life`, or your access key expires. Sharing the same name with them again sets `edit`, and with `life` or
+        `forever` the end. Raises NotFound, Invalid, Conflict, Denied.
+        """
+        if user is None and group is None:  # the peer would make a link
+            raise Invalid("name a user or a group to share with", code="InvalidArgument")
+        expires = None if life is None else _end_of(life)
+        asked = given(key=key, prefix=prefix, user=user, group=group, expires=expires)
+        asked |= {"bucket": bucket, "edit": edit, "forever": forever}
+        return send("POST", "/v1/shares", f"share {bucket}/{key or prefix or ''}", asked, ShareInfo.from_json)
+
+    @Operation
+    def shares(self, *, people: bool = False, received: bool = False) -> Call[Sequence[ShareInfo]]:
+        """Your share links, the newest first, including those that expired in the last 30 days. `people`: also your shares
+        with users and groups. `received`: instead, what others share with you."""
 
         def parse(answer: Mapping[str, Any]) -> list[ShareInfo]:
             """Read the links from the answer."""
             return [ShareInfo.from_json(entry) for entry in answer.get("shares", ())]
 
-        return read("/v1/shares", "share links", parse)
+        asked = {"people": "true" if people else None, "received": "true" if received else None}
+        return read("/v1/shares" + wire.query(asked), "share links", parse)
 
     @Operation
     def revoke_share(self, share: str) -> Call[None]:
-        """Revoke one of your share links, given by its id or its address. After 5 seconds no peer accepts it. Raises
-        NotFound."""
+        """Revoke one of your share links, given by its id or its address. After 5 seconds no peer accepts it. A share
+        with people, given by its id, ends at once. Raises NotFound."""
         name = share.rpartition("/s/")[2].partition("/")[0].partition("?")[0]
         return revoke(f"/v1/shares/{quote(name, safe='')}", f"revoke the link {name}")
 
@@ -480,3 +503,12 @@ def _stored(answer: Mapping[str, Any]) -> Stored:
         unquoted(str(answer.get("etag", ""))),
         None if version in (None, "null") else str(version),
     )
+
+
+def _end_of(life: timedelta) -> str:
+    try:
+        return format_time(datetime.now(UTC) + life)
+    except OverflowError:
+        raise Invalid(
+            "the link would expire after the year 9999; give a shorter time", code="InvalidArgument"
+        ) from None

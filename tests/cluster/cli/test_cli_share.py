@@ -45,6 +45,37 @@ def test_the_share_command_creates_lists_and_revokes_links(
     assert atoll("share", f"{bucket}/none").code == 3
 
 
+def test_the_share_command_shares_with_people_and_lists_both_directions(
+    cluster: ClusterWorld, bucket: str, atoll: Atoll, tmp_path: Path
+) -> None:
+    bob = f"of-{bucket}"
+    with cluster.client() as client:
+        client.put(bucket, "dir/a", b"x")
+        client.create_user(bob, email=f"{bob}@example.org")
+        key = client.create_access_key(user=bob)
+    (tmp_path / "secret").write_text(str(key.secret_key))
+    as_bob = ("--access-key", key.access_key, "--secret-key-file", str(tmp_path / "secret"))
+    (id,) = atoll("share", f"{bucket}/dir", "--with", f"{bob}@example.org", "--for", "1d").lines
+    refused = atoll("share", f"{bucket}/dir", "--with", bob, "--edit")
+    assert refused.code == 6 and f"`atoll bucket versioning {bucket} --enable`" in refused.err
+    assert atoll("bucket", "versioning", bucket, "--enable").code == 0
+    told = atoll("share", f"{bucket}/dir", "--with", bob, "--edit", "-o", "json").json
+    assert (told["id"], told["to"], told["edit"]) == (id, {"user": bob}, True) and told["expires"]
+    assert atoll("mv", "--rename", "-r", f"{bucket}/dir", f"{bucket}/new").code == 0
+    assert f"with {bob} to edit" in atoll("share", "list").out
+    assert atoll("share", "list", *as_bob).lines[1].split()[-5:] == [
+        f"{bucket}/new/",
+        "from",
+        "root",
+        "to",
+        "edit",
+    ]
+    assert not atoll("share", "list", "-o", "name", *as_bob).out
+    assert atoll("share", f"{bucket}/new", "--with", "group:none").code == 3
+    assert atoll("share", "revoke", id).code == 0
+    assert not atoll("share", "list", "-o", "json", *as_bob).json
+
+
 def test_python_clients_create_list_and_revoke_links(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: both clients create and list links, and the asynchronous one revokes a link that the blocking one made."""
     with cluster.client() as client:

@@ -406,6 +406,15 @@ def test_links_are_made_once_and_revoked_for_sure(s: Stage) -> None:
     s.other.revoke_share(link.id)
 
 
+@writes("share_with")
+def test_a_share_with_people_is_not_made_again(s: Stage) -> None:
+    box = s.bucket()
+    s.other.create_user(f"of-{box}")
+    assert s.lose("share_with", box, prefix="", user=f"of-{box}") is UNKNOWN
+    (share,) = (one for one in s.other.shares(people=True) if one.bucket == box)
+    s.other.revoke_share(share.id)
+
+
 @writes("set_backup", "check_backup", "remove_backup")
 def test_a_backup_is_not_added_or_removed_again(s: Stage, tmp_path: Path) -> None:
     wish = {"to": str(tmp_path), "plain": True, "buckets": [s.bucket()]}

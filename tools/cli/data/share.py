@@ -1,4 +1,4 @@
-"""`atoll share`: links through which people without an account can read objects."""
+"""`atoll share`: links for people without an account, and shares with users and groups."""
 
 from __future__ import annotations
 
@@ -11,17 +11,18 @@ from typing import Any, Final
 
 import click
 
-from peer.client.model import ShareInfo, parse_time
+from peer.client.model import SHARE_LIFE, ShareInfo, parse_time
 from peer.client.sync import Client
-from peer.errors import AtollError, Conflict, Denied, NotFound
+from peer.errors import AtollError, Conflict, Denied, NotFound, UnknownArgument
 from tools.cli.data.describing import of_version
 from tools.clikit.candidates import objects
-from tools.clikit.common_options import DAY_S, LIFETIME, connects, current, lists
+from tools.clikit.common_options import LIFETIME, connects, current, lists
 from tools.clikit.habits import unknown_command
 from tools.clikit.output import Column, clean, emit, emit_one, time_text, write
 from tools.clikit.rules import Case, excludes, needs, overrides
 from tools.clikit.session import connect, note, read_secret, split_target
 
+GROUP: Final = "group:"
 STEPS_MOST: Final = 200
 OBSTACLES: Final = {
     "version": "it opens one version only",
@@ -47,12 +48,13 @@ class ShareGroup(click.Group):
 
 @click.group(cls=ShareGroup)
 def share() -> None:
-    """Create links with which people without an account can download an object or a folder.
+    """Share an object or a folder: by a link that needs no account, or with users and groups.
 
     \b
       atoll share photos/a.jpg                      # for 7 days; prints the link
       atoll share photos/2026/ --for 30d            # a folder
       atoll share photos/a.jpg --downloads 1
+      atoll share photos/2026/ --with bob --edit    # with a user
       atoll share list
       atoll share revoke LINK
     """
@@ -65,16 +67,26 @@ def _names_an_object(given: Mapping[str, Any]) -> bool:
 @share.command()
 @excludes("--for", "--forever")
 @excludes("--password-file", "--ask-password")
+@excludes("--with", "--downloads", "--ask-password", "--password-file", "--version")
+@needs("--edit", "--with")
 @overrides("--ask-password", "--no-input")
 @needs("--version", Case("a single object", _names_an_object))
 @click.argument("target", metavar="BUCKET[/KEY]", shell_complete=objects)
 @click.option(
+    "--with",
+    "whom",
+    metavar="NAME",
+    help="No link: share with this user or e-mail address, or with group:NAME or group:TENANT/NAME.",
+)
+@click.option(
+    "--edit", is_flag=True, help="They may also store, rename and delete. The bucket must keep versions."
+)
+@click.option(
     "--for",
     "life",
     type=LIFETIME,
-    default=7 * DAY_S,
     metavar="TIME",
-    help="How long it works, as in 12h or 30d.  [7d]",
+    help="How long it works, as in 12h or 30d.  [a link: 7d]",
 )
 @click.option(
     "--forever", is_flag=True, help="Until it is revoked, or the access key that creates it expires."
@@ -90,16 +102,22 @@ def _names_an_object(given: Mapping[str, Any]) -> bool:
 @lists
 @connects
 def create(
-    target: str, life: float, forever: bool, downloads: int | None, ask: bool, password_file: str | None,
-    version: str | None,
+    target: str, whom: str | None, edit: bool, life: float | None, forever: bool, downloads: int | None, ask: bool,
+    password_file: str | None, version: str | None,
 ) -> None:  # fmt: skip
     """Create a link to an object, to a folder (KEY/), or to a whole bucket. `atoll share TARGET` does the same.
 
     The link has your rights, so it stops working if your account is disabled or deleted. If an access key creates it,
     it expires with that key at the latest. A link to a folder also shows objects that are stored there later. A
     download that is interrupted and continued from the same network within an hour counts once.
+
+    With --with, these people use their own keys or the page instead, until you revoke the share. Run the command again
+    to change whether they may edit.
     """
     bucket, key = split_target(target)
+    lasts = None if life is None else timedelta(seconds=life)
+    if whom is not None:
+        return _share_with(bucket, key, whom, edit=edit, life=lasts, forever=forever)
     secret = read_secret(password_file) if password_file is not None else None
     if ask:
         secret = click.prompt("Password of the link", hide_input=True, confirmation_prompt=True, err=True)
@@ -108,7 +126,7 @@ def create(
             bucket,
             **_meant(client, bucket, key, version),
             version=version,
-            life=None if forever else timedelta(seconds=life),
+            life=None if forever else lasts or SHARE_LIFE,
             password=secret,
             downloads=downloads,
         )
@@ -117,6 +135,30 @@ def create(
         note(clean(f"opens {_what(made)} {_until(made)}; `atoll share revoke {made.id}` ends it"))
     else:
         emit_one(made.to_json(), made.url, [])
+
+
+def _share_with(bucket: str, key: str, whom: str, **terms: Any) -> None:
+    terms["group" if whom.startswith(GROUP) else "user"] = whom.removeprefix(GROUP)
+    with connect() as client:
+        try:
+            made = client.share_with(bucket, **_meant(client, bucket, key, None), **terms)
+        except UnknownArgument:
+            raise Conflict(
+                "the peer runs a version without shares with people; upgrade all peers, then run `atoll ring upgrade`"
+            ) from None
+    if current().output == "table":
+        write(made.id)
+        told = f"shared {_what(made)} {_people(made.to_json())}, {_until(made)}"
+        note(clean(f"{told}; `atoll share revoke {made.id}` ends it"))
+    else:
+        emit_one(made.to_json(), made.id, [])
+
+
+def _people(row: Mapping[str, Any]) -> str:
+    """As in "with bob to edit", or "from ann to view"."""
+    to = row.get("to")
+    who = f"with {to.get('user') or GROUP + to['group']}" if to else f"from {row.get('user')}"
+    return f"{who} to {'edit' if row.get('edit') else 'view'}"
 
 
 def _meant(client: Client, bucket: str, key: str, version: str | None) -> dict[str, Any]:
@@ -150,9 +192,17 @@ def _has_objects(client: Client, bucket: str, prefix: str) -> bool:
 @lists
 @connects
 def list_links() -> None:
-    """List your links and what they open, the newest first. Expired links are still listed for 30 days."""
+    """List your links and shares, the newest first, and then what others share with you.
+
+    Expired links are still listed for 30 days. `-o name` prints only your own, as `atoll share revoke` takes them.
+    """
     with connect() as client:
-        found = client.shares()
+        try:
+            found = list(client.shares(people=True))
+            if current().output != "name":
+                found += [one for one in client.shares(received=True) if one.user]
+        except UnknownArgument:  # an earlier peer has only links
+            found = list(client.shares())
     columns = [
         Column("ID", lambda row: row["id"]),
         Column("EXPIRES", lambda row: time_text(parse_time(row["expires"])) if row["expires"] else "never"),
@@ -163,9 +213,9 @@ def list_links() -> None:
         ),
         Column("PASSWORD", lambda row: "yes" if row["password"] else "no"),
         Column("OPENS", lambda row: f"{row['bucket']}/{row.get('key') or row.get('prefix') or ''}"),
-        Column("LINK", lambda row: row["url"]),
+        Column("LINK", lambda row: row["url"] or _people(row)),
     ]
-    emit((one.to_json() for one in found), columns, lambda row: str(row["url"]))
+    emit((one.to_json() for one in found), columns, lambda row: str(row["url"] or row["id"]))
 
 
 @share.command()
@@ -173,6 +223,8 @@ def list_links() -> None:
 @connects
 def revoke(links: tuple[str, ...]) -> None:
     """Revoke your own links, named by address or id. After at most 5 seconds, no peer opens them.
+
+    A share with people, named by its id, ends at once.
 
     The command stops at the first error, so the links after that one stay valid.
     """
@@ -198,7 +250,8 @@ def links_following(client: Client, renames: Sequence[tuple[Name, Name]]) -> Ite
                 links = _begin(announce)
                 begun += [announce] if links else []
                 for link in (one for one in links if one["obstacle"]):
-                    whose = f"the link of {link['user']}" if link["user"] else "your link"
+                    kind = "share" if "to" in link else "link"
+                    whose = f"the {kind} of {link['user']}" if link["user"] else f"your {kind}"
                     why = OBSTACLES.get(link["obstacle"], link["obstacle"])
                     note(clean(f"{whose} to {bucket}/{link['key']} cannot follow, and ends: {why}"))
         yield
