@@ -17,6 +17,7 @@ removal       deletes tenants, and users with their own tenants
 machine       the pass by which a peer's machine acts as the root key
 tokens        the keys of sessions and links by their tokens
 links         share links, for people without an account
+intake        how much a link that receives files has taken
 shares        shares with users and groups
 sweep         the worker that removes expired records
 names         names and e-mail addresses, each of which belongs to one owner

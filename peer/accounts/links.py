@@ -33,6 +33,7 @@ from typing import Final, NamedTuple
 from peer.accounts.fresh import Fresh
 from peer.accounts.records import (
     EDIT,
+    RECEIVE,
     ROOT_USER,
     UNNARROWED,
     Download,
@@ -56,6 +57,8 @@ from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.env import Env
 
 SECRET_BYTES: Final = 16
+RECEIVING_BYTES: Final = 19
+"""Those of a link that receives (DROP-1)."""
 ID_CHARACTERS: Final = 26
 MOST: Final = 1000
 """Links and shares of one user, including those that ended within KEPT_S."""
@@ -124,21 +127,21 @@ class Links:
 
     async def create(
         self, user: bytes, target: LinkTarget, *, until_us: int = 0, password: str = "", most: int = 0,
-        narrowing: Narrowing = UNNARROWED,
+        narrowing: Narrowing = UNNARROWED, receive: int = 0,
     ) -> Link:  # fmt: skip
-        """Create a link. `until_us`: when it ends, 0: never; `most`: the most downloads, 0: no limit. Raises Invalid,
-        Conflict (TooManyLinks), Unavailable."""
+        """Create a link. `until_us`: when it ends, 0: never; `most`: the most downloads, 0: no limit. With `receive`, it
+        takes so many bytes, and opens nothing. Raises Invalid, Conflict (TooManyLinks), Unavailable."""
         self.check_end(until_us)
         if not 0 <= most <= DOWNLOADS_MOST:
             raise Invalid(f"a link can be limited to 1 to {DOWNLOADS_MOST} downloads", code="InvalidArgument")
         hashed = await self._hasher.hash(check_password(password)) if password else ""
-        secret = user + secrets.token_bytes(SECRET_BYTES)
+        secret = user + secrets.token_bytes(RECEIVING_BYTES if receive else SECRET_BYTES)
         row = row_of(secret)
         link = Link(
             user, row[ID_BYTES:], self._sealer.seal(secret, row), target.bucket.name, target.bucket.id, target.key,
             target.is_prefix, target.version, self._env.wall_us(), until_us, hashed, most,
         )  # fmt: skip
-        return await self.add(updated(link, narrowing.fields))
+        return await self.add(updated(link, {**narrowing.fields, RECEIVE: receive and (receive, 0, 0, [])}))
 
     async def add(self, link: Link) -> Link:
         """Store a new link or share."""
@@ -208,7 +211,7 @@ class Links:
 
     async def find(self, user: bytes, named: str) -> Link:
         """A link of `user`, by its id or token. Raises NotFound."""
-        row = row_of_token(named, SECRET_BYTES) or ((id := id_in(named)) and user + id)
+        row = _row_of_token(named) or ((id := id_in(named)) and user + id)
         if not row or row[:ID_BYTES] != user or (link := await self._table.get(row)) is None:
             raise NotFound(
                 f"you have no share link {named[:80]!r}; `atoll share list` shows yours. To revoke another user's, an"
@@ -336,17 +339,14 @@ class Links:
     ) -> Link:  # fmt: skip
         """Return the link of a token. `proof`: what `proof_of` returned after the right password. `settle` finds out
         where its files are (GUEST-5). Neither the limit of downloads nor the link's user is checked here."""
-        row = row_of_token(token, SECRET_BYTES)
+        row = _row_of_token(token)
         link = None if row is None else await self.fresh.get(row)
         if link is None or link.to is not None:
             raise no_link()
         if settle is not None:
             link = await settle(link)
         if link.lost_files:
-            raise NotFound(
-                "what this link opened was deleted or moved; ask its sender for a new one",
-                code="LinkEnded", status=410,
-            )  # fmt: skip
+            raise without_files()
         if link.has_expired(self._env.wall_us()):
             raise NotFound(
                 "this link has expired; ask its sender for a new one", code="LinkExpired", status=410
@@ -450,6 +450,10 @@ class Links:
                 await self._table.change(row, judge)
 
 
+def _row_of_token(token: str) -> bytes | None:
+    return row_of_token(token, SECRET_BYTES) or row_of_token(token, RECEIVING_BYTES)
+
+
 def _place(link: Link) -> tuple[bytes, bytes, Moving | None]:
     return link.bucket_id, link.key, link.moving
 
@@ -473,6 +477,14 @@ def _mark(link: Link, network: str, content: bytes) -> bytes:
 def no_link() -> NotFound:
     """The error for links that never existed or were revoked, and for those whose user or bucket is gone."""
     return NotFound("there is no such link, or it has ended", code="NoSuchLink")
+
+
+def without_files() -> NotFound:
+    return NotFound(
+        "what this link opened was deleted or moved; ask its sender for a new one",
+        code="LinkEnded",
+        status=410,
+    )
 
 
 def used_up() -> NotFound:

@@ -35,7 +35,9 @@ MOVING: Final = "moving"
 """The optional field of a share link that holds a `Moving`."""
 TO, EDIT = "to", "edit"
 """The optional fields that make a `Link` a share with people: its `Recipient`, and whether that may change files."""
-OF_SHARES_LEVEL: Final = (TO,)
+RECEIVE: Final = "receive"
+"""The optional field of a link that receives files and shows nothing (`peer.accounts.intake`)."""
+OF_SHARES_LEVEL: Final = (TO, RECEIVE)
 """The optional fields of a `Link` that versions below SHARES_LEVEL must not meet, as they would pass over them."""
 POLICIES, GROUPS, CONFINED = "policies", "groups", "confined"
 """Optional fields of a user; `peer.accounts.schema` describes them."""
@@ -440,6 +442,10 @@ class Link(NamedTuple):
     @property
     def edit(self) -> bool:
         return bool(self.more and self.more.get(EDIT))
+
+    @property
+    def receives(self) -> bool:
+        return RECEIVE in (self.more or ())
 
     def has_expired(self, now_us: int) -> bool:
         return 0 < self.until_us <= now_us

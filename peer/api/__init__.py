@@ -36,6 +36,7 @@ details       /v1/buckets/{bucket}/details: all that is stored about an object
 archives      /v1/archives: many objects as one zip file
 shares        /v1/shares: share links, for their users
 opening       /s/...: share links, for people who have one
+receiving     stores the files that guests send to a link
 targets       /v1/targets: webhooks that buckets may notify
 encryption    /v1/cluster/encryption
 audit         /v1/audit

@@ -1,4 +1,5 @@
 """/s/TOKEN: what a share link opens, without credentials. An object is a download; a prefix is a list of downloads.
+A link that receives opens nothing, and takes files instead (`receiving`).
 
 Browsers, which ask for text/html, get a page (`peer.console.linkpage`) that shows what the link opens, with a button to
 download it. Stored content never runs as a page of this address: it is sent in a sandbox, as an attachment unless the
@@ -18,25 +19,27 @@ from typing import Annotated, Final, NamedTuple, TypeAlias
 from urllib.parse import parse_qs, quote, unquote
 
 from aiohttp import web
-from msgspec import Meta
+from msgspec import Meta, Struct
 
 from peer.access.actions import Action
 from peer.access.facts import Does
 from peer.access.following import SKEW_S, settled
 from peer.access.gate import Forbidden, Permit
+from peer.accounts.intake import Intake
 from peer.accounts.links import PasswordNeeded, no_link, used_up
 from peer.accounts.records import ROOT_USER, Grant, Link
 from peer.api.archives import Selection, send_archive
 from peer.api.arguments import read_body
 from peer.api.console import over_tls
 from peer.api.context import Call
-from peer.api.declare import JSON, Answer, Raw, Reply, route
-from peer.api.headers import CONTENT, OF_GET, OF_HEAD, RANGE, RANGES, VALIDATORS
+from peer.api.declare import JSON, OPERATION, Answer, Raw, Reply, route
+from peer.api.headers import CONTENT, DIGESTS, OF_GET, OF_HEAD, RANGE, RANGES, VALIDATORS
 from peer.api.objects import BYTES, Listing, listing_of, permitted_page, text_of
 from peer.api.previews import NO_PREVIEW, PreviewSize, answer_preview
+from peer.api.receiving import Arrival
 from peer.api.shares import scene_of
 from peer.base.filetimes import changed_us
-from peer.base.shapes import about
+from peer.base.shapes import Count, about
 from peer.base.times import SECOND_US
 from peer.console.headers import SECRET, STORED, link_headers
 from peer.console.linkpage import (
@@ -53,12 +56,15 @@ from peer.console.linkpage import (
     kind_of,
     password_page,
     place_of,
+    receiving_page,
+    script_hashes,
     style_hash,
 )
 from peer.console.previews.kinds import Size, type_of
 from peer.console.previews.service import no_preview
 from peer.errors import AtollError, Denied, NotFound, Unavailable
 from peer.http.dispositions import disposition, names_in
+from peer.http.errors import MethodNotAllowed
 from peer.http.headers import UNTRUSTED, object_headers
 from peer.http.sending import answer_object
 from peer.objects import listing
@@ -104,10 +110,17 @@ _ERRORS: Final = (
 )
 _OF_READS: Final = (
     *_ERRORS,
-    (403, "The bucket's policy denies this to the user who made the link."),
+    (403, "The bucket's policy denies this to the user who made the link. LinkReceives: it shows nothing."),
     412,
     NO_PREVIEW,
     500,
+)
+_OF_SENDING: Final = (
+    *_ERRORS,
+    (403, "The link's user may not store this. QuotaExceeded."),
+    (405, "The link does not receive files."),
+    (411, "Content-Length is missing."),
+    (413, "LinkFull: the link has no room for the file."),
 )
 _FORM: Final = {"type": "object", "required": ["password"], "properties": {"password": {"type": "string"}}}
 
@@ -121,6 +134,12 @@ Opened: TypeAlias = web.StreamResponse | Reply[Listing]
 
 class _Outdated(Unavailable):
     """The link in this peer's cache was outdated."""
+
+
+class Received(Struct):
+    size: Count
+    left: Count
+    """The bytes that the link still takes."""
 
 
 class _Wanted(NamedTuple):
@@ -155,6 +174,21 @@ async def open_link(
     return await _open(call, token, key, wanted)
 
 
+async def send_to_link(
+    call: Call, token: Token, key: Annotated[bytes, about("The file's name.")] = b""
+) -> Received:
+    """Send a file to a link that receives.
+
+    It never replaces a file: it may be stored under another name, which you are not told. If you send it again with the
+    same X-Atoll-Operation because the answer was lost, it is stored once."""
+    link = await _link(call, token)
+    if not link.receives:
+        raise MethodNotAllowed(call.method, ("GET", "HEAD", "POST"))
+    arrival = Arrival(call, scene_of(call), link, key)
+    await arrival.store()
+    return Received(arrival.size, arrival.left)
+
+
 async def unlock_link(call: Call, token: Token, key: Below = b"") -> web.StreamResponse:
     """The password of a link, as its page sends it. A cookie for this link alone remembers it."""
     sent = await read_body(call, FORM_BYTES)
@@ -181,6 +215,10 @@ for _path, _id in (("/s/{token}", "Link"), ("/s/{token}/{key}", "LinkBelow")):
         f"HEAD {_path}", "head_object", Action.GetObject, id=f"head{_id}", summary="The headers of what a link opens.",
         headers=OF_HEAD, answers=[Answer(200, "The headers.", _SENT, {}), _UNCHANGED], errors=_OF_READS,
     )(open_link)  # fmt: skip
+    route(
+        f"PUT {_path}", "put_object", Action.PutObject, id=f"sendTo{_id}", by_handler=True, errors=_OF_SENDING,
+        headers=[OPERATION, *DIGESTS], raw=Raw("The file.", {"*/*": None}), answers=[Answer(201, "It is stored.")],
+    )(send_to_link)  # fmt: skip
     route(
         f"POST {_path}", "sign_in", Action.Anybody, id=f"unlock{_id}", errors=_ERRORS,
         raw=Raw("The form.", {"application/x-www-form-urlencoded": _FORM}), answers=[Answer(303, "The link is open.")],
@@ -211,9 +249,11 @@ def _is_person(call: Call) -> bool:
 
 
 def _page(page: str, status: int = 200) -> web.Response:
-    """Answer with this HTML, under the headers of a link's page, which allow no scripts (`link_headers`)."""
+    """Answer with this HTML, under the headers of a link's page, which allow only its own scripts (`link_headers`)."""
     return web.Response(
-        status=status, body=page.encode("utf-8", "replace"), headers=link_headers(style_hash())
+        status=status,
+        body=page.encode("utf-8", "replace"),
+        headers=link_headers(style_hash(), script_hashes()),
     )
 
 
@@ -239,17 +279,22 @@ def _password(header: str | None) -> str | None:
 # --- an object
 
 
+async def _link(call: Call, token: str) -> Link:
+    password = _password(call.request.headers.get("Authorization"))
+    proof, links = call.request.cookies.get(_cookie(token), ""), call.context.accounts.links
+    return await links.open(token, password, call.origin.network, proof, partial(settled, scene_of(call)))
+
+
 async def _open(call: Call, token: str, name: bytes, wanted: _Wanted) -> Opened:
     """Find the link of a token, act for its user within what the link shares, and answer with what it opens."""
-    links, credentials = call.context.accounts.links, call.context.accounts.credentials
-    headers, proof = call.request.headers, call.request.cookies.get(_cookie(token), "")
-    password = _password(headers.get("Authorization"))
-    link = await links.open(token, password, call.origin.network, proof, partial(settled, scene_of(call)))
+    link, credentials = await _link(call, token), call.context.accounts.credentials
     granted = Grant(link.bucket, link.key.decode("utf-8", "replace"), True, False)
     principal = await credentials.without_session(link.user, (granted,), link)
     if principal is None:
         raise no_link()
     call.act_for(principal)
+    if link.receives:
+        return await _receiving(call, link, name)
     if name and not link.is_prefix:
         raise no_link()
     key = _folder(link) + name
@@ -263,6 +308,18 @@ async def _open(call: Call, token: str, name: bytes, wanted: _Wanted) -> Opened:
         raise _hidden(error) from None
     except Forbidden:  # its message names the bucket
         raise Denied("this may not be read through the link; ask the person who sent it") from None
+
+
+async def _receiving(call: Call, link: Link, name: bytes) -> web.Response:
+    """The page for sending files, which is all that such a link shows (DROP-1)."""
+    if name or not _is_person(call):
+        raise Denied("this link only receives files; with curl: -T FILE LINK/", code="LinkReceives")
+    now = await call.context.accounts.tables.links.get(link.user + link.id) or link
+    if left := Intake.of(now).left:
+        return _page(receiving_page(left, _sender(call, link)))
+    return _page(
+        ended_page("This link is full", "It takes no more files. Ask the person who sent it for a new one.")
+    )
 
 
 def _folder(link: Link) -> bytes:

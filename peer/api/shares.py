@@ -12,6 +12,7 @@ from peer.access.actions import Action
 from peer.access.facts import PLAIN, Ask, Does
 from peer.access.following import Follower, Obstacle, Scene, all_settled, each, taken_by
 from peer.access.gate import Forbidden, Sight, restated
+from peer.accounts.intake import Intake
 from peer.accounts.links import ID_CHARACTERS, LinkTarget, id_text
 from peer.accounts.policies import is_within, narrowing, need_within
 from peer.accounts.principal import ROOT
@@ -22,7 +23,8 @@ from peer.api.arguments import time_us
 from peer.api.context import Call, links_url
 from peer.api.declare import Later, route
 from peer.api.objects import text_of
-from peer.base.shapes import Time, about
+from peer.api.receiving import keep_folder
+from peer.base.shapes import Count, Time, about
 from peer.base.times import SECOND_US, iso_time
 from peer.bucketsettings.table import TITLE
 from peer.errors import Conflict, Denied, Invalid, NotFound
@@ -34,6 +36,7 @@ from peer.replication.agreement.levels import SHARES_LEVEL
 LIFE_S: Final = 7 * 86_400
 """A link ends after this time if the request does not give another one."""
 STEPS_MOST: Final = 1000
+RECEIVE_MOST: Final = 10**15
 
 Named = Annotated[str, about("The link's id, or the token in its address.")]
 
@@ -60,6 +63,8 @@ class NewShare(Struct):
     """Or with this group: NAME in your tenant, or TENANT/NAME."""
     edit: bool = False
     """The user or group may also store, rename and delete. The bucket must keep versions."""
+    receive: Annotated[int, about(minimum=1, maximum=RECEIVE_MOST)] | None = None
+    """The link shows nothing, and takes files into the folder `prefix`: so many bytes and 10,000 files at most."""
 
     @property
     def is_for_people(self) -> bool:
@@ -76,7 +81,22 @@ class NewShare(Struct):
         if not _is_folder(self.prefix or ""):
             raise Invalid("a folder that is shared with people ends with a slash", code="InvalidArgument")
 
+    def _check_receiving(self, size: int) -> None:
+        if not 1 <= size <= RECEIVE_MOST:
+            raise Invalid("a link can receive from 1 byte to 1 PB", code="InvalidArgument")
+        if self.prefix is None or not _is_folder(self.prefix):
+            raise Invalid(
+                "a link receives into a folder; give a prefix that ends with a slash", code="InvalidArgument"
+            )
+        if self.is_for_people or self.downloads is not None:
+            raise Invalid(
+                "a link that receives has no user, group or downloads; leave these out",
+                code="InvalidArgument",
+            )
+
     def __post_init__(self) -> None:
+        if self.receive is not None:
+            self._check_receiving(self.receive)
         if self.is_for_people:
             self._check_people()
         elif self.edit:
@@ -187,6 +207,10 @@ class Share(Struct, kw_only=True):
     """For a share with people: whether they may change files."""
     title: str | UnsetType = UNSET
     """That of the bucket, if you have received all of it."""
+    receive: Count | UnsetType = UNSET
+    """For a link that receives files: the most bytes."""
+    received: Count | UnsetType = UNSET
+    """With `receive`: the bytes that have arrived, also if they were deleted since."""
 
 
 class Shares(Struct):
@@ -207,7 +231,10 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
     with policies has the present limits of that key, and ends with it.
 
     With `user` or `group`, these people get the access instead, with their own credentials, and by default without an
-    end. Sharing the same name with them again changes that share."""
+    end. Sharing the same name with them again changes that share.
+
+    With `receive`, guests send files instead (sendToLinkBelow), which count as yours. You must be allowed to list the
+    folder and to store in it. It is created if it is missing."""
     user, asked = _user(call), await body()
     if asked.is_for_people:
         need(call.context.replica.epoch, SHARES_LEVEL)
@@ -231,6 +258,7 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
     if asked.is_for_people:
         return await _share_with(call, asked, target, until_us)
     call.audit("share.create", f"{asked.bucket}/{text_of(name)}")
+    storing = await call.need(Action.PutObject, asked.bucket, name or b"file") if asked.receive else None
     link = await call.context.accounts.links.create(
         user,
         target,
@@ -238,7 +266,10 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
         password=asked.password or "",
         most=asked.downloads or 0,
         narrowing=narrowing(call.principal, call.principal.caller.tenant),
+        receive=asked.receive or 0,
     )
+    if storing and name:
+        await keep_folder(storing, link)
     return _share(call, link)
 
 
@@ -530,6 +561,7 @@ async def _with_key(call: Call, until_us: int) -> int:
 
 def _share(call: Call, link: Link, other: str | None = None, to: SharedWith | UnsetType = UNSET) -> Share:
     shown = other is None and link.to is None and is_within(link, call.principal)
+    intake = Intake.of(link) if link.receives else None
     return Share(
         id=id_text(link),
         url=f"{links_url(call)}/s/{call.context.accounts.links.token_of(link)}" if shown else "",
@@ -546,4 +578,6 @@ def _share(call: Call, link: Link, other: str | None = None, to: SharedWith | Un
         files_gone=link.lost_files or UNSET,
         to=to,
         edit=UNSET if link.to is None else link.edit,
+        receive=intake.most if intake else UNSET,
+        received=intake.size if intake else UNSET,
     )

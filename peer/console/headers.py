@@ -51,12 +51,14 @@ def by_https(origin: str | None, public_url: str) -> bool:
     return (public_url if origin in (None, "null") else origin or "").startswith("https:")
 
 
-def link_headers(style_hash: str) -> dict[str, str]:
-    """The headers of the page that a share link opens. They allow the inline style sheet with this hash, and no script.
+def link_headers(style_hash: str, script_hashes: Iterable[str] = ()) -> dict[str, str]:
+    """The headers of the page that a share link opens. They allow only the inline style and scripts with these hashes.
     Browsers must revalidate the page, because the link may be revoked. They must not send its secret address to other
     origins."""
+    scripts = " ".join(f"'sha256-{one}'" for one in script_hashes) or "'none'"
     policy = (
         f"default-src 'none'; style-src 'sha256-{style_hash}'; img-src 'self' data:; media-src 'self';"
+        f" script-src {scripts}; connect-src 'self';"
         " frame-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
     )
     # With `no-referrer`, a browser would also hide the origin of the form with the password (`by_https`).

@@ -1,8 +1,8 @@
-"""The page that a share link opens for people: a file, a folder, the question for a password, or why the link opens
-nothing.
+"""The page that a share link opens for people: a file, a folder, a place to send files, the question for a password, or
+why the link opens nothing.
 
-It has no script and loads nothing from another address, so it also works where only the links can be reached. Every name
-in it is escaped.
+It contains its style and scripts, so it also works where only the links can be reached. Only sending needs a script.
+Every name in it is escaped.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from peer.console.bidi import visible
 from peer.console.previews.kinds import kind_for, type_of
 
 STYLES: Final = ("tokens", "base", "link")
+SCRIPTS: Final = ("times", "send")
 PICTURE, FILM, SOUND, PAGE, TEXT = "picture", "film", "sound", "page", "text"
 ICONS: Final = {PICTURE: "image", FILM: "film", SOUND: "music", TEXT: "text"}
 PICTURES: Final = frozenset(
@@ -175,6 +176,25 @@ def folder_page(folder: Folder, sender: Sender) -> str:
     return _page(folder.name, "".join(parts), "folder")
 
 
+def receiving_page(left: int, sender: Sender) -> str:
+    """The HTML page of a link that takes `left` more bytes. It does not name the folder."""
+    to = f" to <bdi>{_named(sender.name)}</bdi>" if sender.name else ""
+    return _page(
+        "Send files",
+        f'<section class="facts"><h1>Send files{to}</h1><p class="soft">Others who have this link cannot see them.'
+        f' There is room for <span id="left" data-bytes="{left}">{size_text(left)}</span>.</p>'
+        f"{_terms(sender._replace(name=''))}</section>"
+        f'<div class="zone">{icon("upload")}<button class="main">Choose files</button>'
+        '<p class="soft">or drop them here</p><input type="file" multiple hidden>'
+        '<noscript><p class="wrong">Turn on JavaScript to send files.</p></noscript></div>'
+        '<p role="status"></p><ul class="sending"></ul>'
+        f"<template><li>{icon('file')}{icon('check')}{icon('warn')}<bdi></bdi><small></small>"
+        '<span class="meter"><i></i></span><button>Try again</button></li></template>'
+        f"{_script('send')}",
+        "receiving",
+    )
+
+
 def password_page(wrong: bool) -> str:
     """The page that asks for the password of a link. With `wrong` it says that the entered one was wrong."""
     told = '<p class="wrong" role="alert">That is not the password of this link.</p>' if wrong else ""
@@ -214,7 +234,26 @@ def style() -> str:
 @cache
 def style_hash() -> str:
     """The SHA-256 of the style sheet in base64, for the Content-Security-Policy, which allows no other style."""
-    return base64.b64encode(hashlib.sha256(style().encode()).digest()).decode()
+    return _hash(style())
+
+
+@cache
+def script_hashes() -> tuple[str, ...]:
+    """As `style_hash`, for the scripts."""
+    return tuple(_hash(_source(name)) for name in SCRIPTS)
+
+
+def _hash(text: str) -> str:
+    return base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()
+
+
+@cache
+def _source(name: str) -> str:
+    return resources.files("peer.console").joinpath(f"web/guest/{name}.js").read_text("utf-8")
+
+
+def _script(name: str) -> str:
+    return f'<script type="module">{_source(name)}</script>'
 
 
 @cache
@@ -311,9 +350,11 @@ def _terms(sender: Sender) -> str:
 
 
 def _day(at_us: int, hour: str = "") -> str:
-    """A `<time>` element that shows the date in UTC of `at_us`, and its time in the format `hour`."""
+    """A `<time>` element that shows the date in UTC of `at_us`, and its time in the format `hour`. A script
+    changes them to the guest's zone."""
     then = datetime.fromtimestamp(min(at_us // 1_000_000, LAST_S), UTC)
-    return f'<time datetime="{then:%Y-%m-%dT%H:%MZ}">{then.day} {then:%B %Y{hour}}</time>'
+    marked = f'datetime="{then:%Y-%m-%dT%H:%MZ}"{hour and " data-hour"}'
+    return f"<time {marked}>{then.day} {then:%B %Y{hour}}</time>"
 
 
 @cache
@@ -329,5 +370,6 @@ def _page(title: str, content: str, kind: str) -> str:
         f'<!doctype html><html lang="en"><head><meta charset="utf-8"><title>{_named(title)}</title>'
         '<meta name="viewport" content="width=device-width, initial-scale=1">'
         f'<link rel="icon" href="{_favicon()}"><style>{style()}</style></head>'
-        f'<body class="link-page {kind}"><header>{icon("atoll")}Atoll</header><main>{content}</main></body></html>'
+        f'<body class="link-page {kind}"><header>{icon("atoll")}Atoll</header><main>{content}</main>'
+        f"{_script('times')}</body></html>"
     )

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapp
 from typing import Any, Final, NamedTuple
 
 from peer.accounts import providers, records
+from peer.accounts.intake import Intake
 from peer.accounts.records import (
     ACTIVE,
     DELETING,
@@ -264,6 +265,8 @@ def _lasting(record: Any) -> Any:
         return None if (record.more or {}).get(MADE_FOR) == NO_USER else record._replace(state=state)
     if isinstance(record, Proof):
         return record._replace(step=0, tries=0)
+    if isinstance(record, Link) and record.receives:
+        return Intake.of(record)._replace(holds=()).noted_in(record)
     if isinstance(record, Link):
         step = -(-record.most // USED_STEPS) or 1
         return record._replace(used=min(record.most, -(-record.used // step) * step), recent=())

@@ -229,9 +229,10 @@ PERSON = "text/html,application/xhtml+xml,*/*;q=0.8"
 
 
 def page(cluster: ClusterWorld, address: str, peer: int = 1, **headers: str) -> Answer:
-    """Open an address as a browser does. Fail unless the answer is a page without scripts."""
+    """Open an address as a browser does. Fail unless the answer is a page that allows only its own scripts."""
     answer = opened(cluster, address, peer, Accept=PERSON, **headers)
-    assert answer.headers["content-type"].startswith("text/html") and b"<script" not in answer.body
+    assert answer.headers["content-type"].startswith("text/html") and b"<script>" not in answer.body
+    assert re.search(r"script-src( 'sha256-\S+')+;", answer.headers["content-security-policy"])
     return answer
 
 

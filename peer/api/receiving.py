@@ -1,0 +1,196 @@
+"""Stores what a guest sends to a link that receives files. `opening` has the route, `peer.accounts.intake` the size.
+
+DROP-1  Such a link shows nothing of its folder, and no answer depends on the names in it. Its token is longer than those
+    of other links, so an earlier version, which would open it for reading, takes it for no token.
+DROP-2  A guest never replaces a file, nor takes the name of a folder or of a deleted file that can be restored. The
+    guest's file gets a random addition to its name instead, also if the name is taken while the bytes come.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import secrets
+import unicodedata
+from contextlib import suppress
+from typing import Final
+
+from peer.access.actions import Action
+from peer.access.following import Scene, settled
+from peer.access.gate import Permit
+from peer.accounts.intake import Arrived, Room
+from peer.accounts.links import no_link, without_files
+from peer.accounts.records import Grant, Link
+from peer.api.context import Call
+from peer.api.headers import DEFAULT_TYPE
+from peer.api.objects import operation_of
+from peer.console.bidi import TURNS
+from peer.console.previews.kinds import type_of
+from peer.errors import AtollError, Conflict, Denied, Full, Invalid, NotFound, Unavailable
+from peer.http.bodies import Body
+from peer.http.digests import md5_in, sha256_in
+from peer.objects.conditions import Conditions
+from peer.objects.listing import list_objects
+from peer.objects.names import check_key
+from peer.objects.store import DeleteMarker
+
+NAME_BYTES: Final = 240
+"""With the addition, a name fits into the 255 bytes of file systems."""
+ENDING_BYTES: Final = 16
+_UNFIT: Final = re.compile(rf"[/\\\x00-\x1f\x7f-\x9f\u2028\u2029{TURNS}]|^\.")
+_HARMLESS: Final = ("LinkEnded", "LinkFull", "LinkBusy", "IncompleteBody", "BadDigest", "InvalidDigest")
+_NEW: Final = Conditions(if_none_match=frozenset("*"))
+
+
+def names_for(given: bytes) -> tuple[str, str]:
+    """The name of a guest's file, and that for a clash. Neither is a path, hidden, or too long."""
+    name = _UNFIT.sub("_", unicodedata.normalize("NFC", given.decode("utf-8", "replace")).strip())
+    stem, ending = os.path.splitext(name.rstrip(". "))
+    if not stem:
+        raise Invalid("the file has no name; with curl, end the link with a slash", code="InvalidArgument")
+    if len(ending.encode()) > ENDING_BYTES:
+        stem, ending = stem + ending, ""
+    stem = stem.encode()[: NAME_BYTES - len(ending.encode())].decode("utf-8", "ignore")
+    return stem + ending, f"{stem} ({secrets.token_hex(4)}){ending}"
+
+
+def _type_for(name: str) -> str:
+    """By the name alone, and never a type that can have scripts."""
+    shown = type_of(name, DEFAULT_TYPE)
+    return DEFAULT_TYPE if shown.endswith("+xml") else shown
+
+
+async def keep_folder(permit: Permit, link: Link) -> None:
+    """Store the object that stands for the link's folder: a link can follow a rename only with an object (GUEST-5)."""
+    with suppress(AtollError):  # it is there; or else the link works without it
+        await permit.objects.put(
+            link.bucket, link.key, _Nothing(), size=0, content_type=DEFAULT_TYPE, conditions=_NEW
+        )
+
+
+class _Nothing:
+    async def read(self, *, few: bool = False) -> bytes:
+        return b""
+
+    def holds_buffer(self, yes: bool) -> None:
+        pass
+
+
+class Arrival:
+    """One file on its way. It is also the body that is stored, and renews its room as it is read."""
+
+    def __init__(self, call: Call, scene: Scene, link: Link, name: bytes) -> None:
+        self._call = call
+        self._scene = scene
+        self._link = link
+        self._names = names_for(name)
+        headers, size = call.request.headers, call.request.content_length
+        if size is None or "Content-Range" in headers:
+            raise Invalid(
+                "send a whole file, with its Content-Length", code="MissingContentLength", status=411
+            )
+        self.size = size
+        operation = operation_of(headers) or secrets.token_bytes(8)
+        mark = hashlib.sha256(b"%b%d/%b" % (operation, size, name)).digest()[:8]
+        self._room = Room(scene.replica.env, scene.accounts.tables.links, link, size, mark)
+        self._keys: list[bytes] = []
+        self._commits = False
+
+    @property
+    def left(self) -> int:
+        return self._room.left
+
+    async def store(self) -> None:
+        """Raises errors that are fit for a guest."""
+        try:
+            await self._put()
+        except Arrived:
+            await self._room.end(stored=False)
+        except AtollError as error:
+            if not self._commits or error.state_changed is False:
+                await self._room.end(stored=False)
+            raise _for_guest(error) from None
+        else:
+            await self._room.end(stored=True)
+
+    async def _put(self) -> None:
+        request = self._call.request
+        permit = await self._enter(await self._room.hold())
+        with Body(request, self._call.context.transfers) as self._body:
+            self._body.expect(md5_in(request.headers), sha256_in(request.headers))
+            await permit.objects.put(
+                self._link.bucket, self._keys[0], self, size=self.size, content_type=_type_for(self._names[0]),
+                conditions=_NEW, keys=self._counted,
+            )  # fmt: skip
+
+    async def read(self, *, few: bool = False) -> bytes:
+        await self._room.renew()
+        return await self._body.read(few=few)
+
+    def holds_buffer(self, yes: bool) -> None:
+        self._body.holds_buffer(yes)
+
+    async def _counted(self) -> list[bytes]:
+        """An upload may take hours, so the link's rights and folder are looked at again."""
+        bucket = self._link.bucket_id
+        await self._enter(await self._room.count())
+        if self._link.bucket_id != bucket:
+            raise Unavailable("the folder was moved")
+        self._commits = True
+        return self._keys
+
+    async def _enter(self, link: Link) -> Permit:
+        """Act for the link's user, who must be allowed both names (DROP-1), and choose the keys to try."""
+        call = self._call
+        self._link = link = await settled(self._scene, link)
+        if link.lost_files:
+            raise without_files()
+        granted = Grant(link.bucket, link.key.decode(), False, True)
+        principal = await self._scene.accounts.credentials.without_session(link.user, (granted,), link)
+        if principal is None:
+            raise no_link()
+        call.act_for(principal)
+        keys = [check_key(link.key + name.encode()) for name in self._names]
+        for key in keys:
+            permit = await call.need(Action.PutObject, link.bucket, key)
+        bucket = await permit.objects.buckets.find(link.bucket, fresh=True)
+        if (bucket.id, bucket.tenant) != (link.bucket_id, principal.caller.tenant):
+            raise no_link()
+        if keys[-1] not in self._keys:
+            self._keys = keys[1:] if await self._is_taken(permit) else keys
+        return permit
+
+    async def _is_taken(self, permit: Permit) -> bool:
+        """Looks at everything whatever it finds, so that the time tells little."""
+        link, name, found = self._link, self._names[0], []
+        for spelling in {name, unicodedata.normalize("NFD", name)}:
+            key = link.key + spelling.encode()
+            below = await list_objects(
+                permit.objects, self._scene.replica, link.bucket, prefix=key + b"/", delimiter=b"", after=b"", limit=1
+            )  # fmt: skip
+            try:
+                await permit.objects.find(link.bucket, key, inline=False)
+                found.append(True)
+            except Invalid as error:
+                found.append(isinstance(error, DeleteMarker) or bool(below.objects))
+        return any(found)
+
+
+def _for_guest(error: AtollError) -> AtollError:
+    """The error in words that name no bucket, key, user or limit of the owner."""
+    if error.code in _HARMLESS:
+        return error
+    if isinstance(error, NotFound):
+        return no_link()
+    if error.code == "QuotaExceeded" or isinstance(error, Full):
+        words = "there is no room for this file; tell the person who sent the link"
+    elif isinstance(error, Denied):
+        words = "this file may not be stored through the link; tell the person who sent it"
+    elif isinstance(error, Invalid) and not isinstance(error, Conflict):
+        words = "this file is too large, or its name too long"
+    elif error.state_changed is False:
+        return Unavailable("the file cannot be stored at the moment; try again in a minute")
+    else:
+        words = "it is not certain that the file has arrived; send it again"
+    return type(error)(words, code=error.code, status=error.status)
