@@ -3,6 +3,8 @@
 gate      `Gate.permit`: sender, action, bucket and key -> a `Permit`, the only way to objects and buckets; or Denied
 actions   the table of actions: which grant and which ACL allow each, and what policies call it
 judge     what a bucket's policy and ACLs say about one request
+shares    what a share with people allows
+received  the shares that a sender has in a bucket
 facts     what the conditions of a policy see of a request
 policy    the language of policies: parses one, and finds the statements that apply
 vocabulary  the actions, condition keys and variables of AWS and MinIO, and which of them work

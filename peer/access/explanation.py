@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from difflib import get_close_matches
-from typing import ClassVar, Final, NamedTuple
+from typing import Any, ClassVar, Final, NamedTuple
 
 from peer.access.actions import NOT_OF_S3, Action
 from peer.access.facts import PLAIN, SIGNED_BY_HEADER, Ask, Does, Facts
@@ -37,6 +37,7 @@ class Supposed:
 
     def __init__(self, asking: Facts | None) -> None:
         self._asking = asking
+        self.received: dict[bytes, Any] = {}
 
     def fact(self, key: str) -> str | tuple[str, ...] | None:
         of_connection = key in ("aws:sourceip", "aws:securetransport")

@@ -10,7 +10,7 @@ import math
 import re
 from collections.abc import Iterator, Mapping
 from itertools import product
-from typing import ClassVar, Final, NamedTuple, Protocol
+from typing import Any, ClassVar, Final, NamedTuple, Protocol
 from urllib.parse import quote
 
 from peer.access.actions import Action
@@ -48,6 +48,8 @@ class Facts(Protocol):
 
     is_s3: ClassVar[bool]
     """Only at the S3 port can a policy or an ACL admit senders from outside the bucket's tenant."""
+    received: dict[bytes, Any]
+    """The shares that were read for this request (`peer.access.received`)."""
 
     def fact(self, key: str) -> str | tuple[str, ...] | None:
         """What the connection or a header says for a condition key in lower case. Address and TLS are the client's, as
@@ -81,6 +83,8 @@ class Does(NamedTuple):
     """The retention or legal hold that it sets. A handler that finds it in the body must ask again."""
     life_s: int | None = None
     """How long the temporary key that it asks for lasts."""
+    renames: bool = False
+    """The version that it removes lives on under another name in the bucket."""
 
 
 PLAIN: Final = Does()

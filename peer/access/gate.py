@@ -5,7 +5,8 @@
 1. The sender's role and the grants of its access key allow the action (`Gate.check`, by the table in `actions`).
 2. The policies of its user, access key and temporary key allow it (`layers`).
 3. No statement of the bucket's policy denies it (`Judge.verdict`).
-4. The bucket belongs to the sender's tenant; or, at the S3 port, its policy or an ACL allows the request.
+4. The bucket belongs to the sender's tenant; or, at the S3 port, its policy or an ACL allows the request; or a share
+   with the sender does (`shares`).
 
 GATE-1  Only the gate makes a Permit, and a request finds only the buckets for which it has one.
 GATE-2  A request acts by the bucket's present rights (RIGHTS-2). Cached rights may be outdated, so they are never the
@@ -20,6 +21,7 @@ import asyncio
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 
 from peer.access.actions import About, Action, Needs
 from peer.access.explanation import Explanation, supposed
@@ -28,18 +30,19 @@ from peer.access.judge import NO_SIGNATURE, Judge, Verdict, is_owner, is_rescue
 from peer.access.layers import OF_STORE, Cited, Refusal, account_refusal, layers_of
 from peer.access.policy import OF_LISTINGS
 from peer.access.rules import POLICY, policy_in
+from peer.access.shares import LISTING, WRITING, Share, SharesOf
 from peer.accounts.principal import READ, STRANGER, WRITE, Principal
 from peer.errors import Denied, NotFound
-from peer.objects.buckets import rights_id
-from peer.objects.callers import CALLER, JUDGED, Judged, acting_for, as_system
+from peer.objects.buckets import no_such_bucket, rights_id
+from peer.objects.callers import CALLER, JUDGED, PAYER, Judged, acting_for, as_system
 from peer.objects.conditions import Conditions
 from peer.objects.deletions import Deletion, Deletions
-from peer.objects.heads import NULL, Bucket, Head
+from peer.objects.heads import ENABLED, NULL, Bucket, Head
 from peer.objects.rights import NONE
 from peer.objects.store import Objects
 from peer.replication.replica import Replica
 
-_ALLOWED = Verdict.ALLOWED  # members of an Enum are slow to read
+_ALLOWED, _PUT = Verdict.ALLOWED, Action.PutObject  # members of an Enum are slow to read
 
 
 class Forbidden(Denied):
@@ -80,6 +83,20 @@ def forbidden(action: Action, bucket: str, key: bytes, version: str | None, does
     )
 
 
+def not_shared(ask: Ask) -> Forbidden:
+    """The error for a recipient of shares in the bucket. It tells neither the owner's policies nor other names."""
+    return Forbidden(
+        f"what is shared with you does not allow {ask.action.in_policies(ask.version)}{_object_of(ask)};"
+        " `atoll share list` shows what you have"
+    )
+
+
+def unversioned(bucket: Bucket) -> Forbidden:
+    return Forbidden(
+        f"bucket {bucket.name!r} keeps no versions now, so what is shared in it can only be viewed; ask its owner"
+    )
+
+
 def restated(error: Forbidden, ask: Ask) -> Forbidden:
     """The same refusal, naming only what `ask` does. For one about a key that the sender may not know of."""
     if isinstance(error, Limited) and error.refusal is not None:
@@ -110,11 +127,16 @@ def apart() -> Iterator[None]:
         JUDGED.reset(token)
 
 
+async def _no_shares(principal: Principal, bucket: Bucket, facts: Facts) -> Sequence[Share]:
+    return ()
+
+
 class Gate:
     """Makes the permits of one port."""
 
-    def __init__(self, objects: Objects, replica: Replica) -> None:
+    def __init__(self, objects: Objects, replica: Replica, shares: SharesOf = _no_shares) -> None:
         self._objects = objects
+        self._shares = shares
         self._replica = replica
         self._deletions = Deletions(objects)
 
@@ -123,7 +145,8 @@ class Gate:
         does: Does = PLAIN,
     ) -> Permit:  # fmt: skip
         """Return the permit for an action on a key, or with b"" on the bucket, and open that bucket for the running
-        request. Raises Denied, or NotFound if there is no such bucket. The API finds no bucket of another tenant."""
+        request. Raises Denied, or NotFound if there is no such bucket. The API finds a bucket of another tenant only
+        by a share."""
         ask = tuple.__new__(
             Ask, (principal, action, bucket, key, version, facts, does)
         )  # twice as fast as Ask()
@@ -185,7 +208,14 @@ class Gate:
             refusal = self._refusal(ask) or await (await self._judge(bucket)).refusal(ask)
             if refusal is not None:
                 return limited(ask, refusal)
-        return forbidden(action, bucket, key, version, does)
+        known = self.cached(bucket)
+        if known is None or not (shares := await self._shares(principal, known, facts)):
+            return forbidden(action, bucket, key, version, does)
+        if any(
+            one.allows(ask, replace(known, versioning=ENABLED)) != one.allows(ask, known) for one in shares
+        ):
+            return unversioned(known)
+        return not_shared(ask)
 
     async def explain(
         self, principal: Principal, name: str, bucket: str, key: bytes, asking: Facts | None = None
@@ -225,7 +255,9 @@ class Gate:
         by = [str(one) for one in cited] + ["the grants of the access key"] * (
             ask.principal.grants is not None
         )
-        if not permit.own:
+        if permit.share is not None:
+            by.append(f"a share of {permit.share.maker.name}")
+        elif not permit.own:
             by.append("the rules of the bucket, which is another tenant's")
         if not by:
             whose = "the bucket is its tenant's" if permit.bucket else "it acts for its tenant"
@@ -241,6 +273,22 @@ class Gate:
         """Raise NotFound unless the sender's tenant has this bucket. For a handler that knows no key yet. Opens nothing."""
         with acting_for(principal.caller.tenant):
             await self._objects.buckets.find(bucket, fresh=fresh)
+
+    async def reach(
+        self, principal: Principal, bucket: str, facts: Facts, *, fresh: bool = False
+    ) -> tuple[Bucket, Mapping[str, str]]:
+        """As `find`, but a share in the bucket will do, too (SHARE-5). Returns the bucket and its rights."""
+        known = self.cached(bucket)
+        if fresh or known is None or not await self._shares(principal, known, facts):
+            try:
+                with acting_for(principal.caller.tenant):
+                    return await self._objects.rights.judging(bucket, fresh=fresh)
+            except NotFound:
+                fresh = True
+        found = await self.look(bucket, fresh=fresh)
+        if found[0].tenant != principal.caller.tenant and not await self._shares(principal, found[0], facts):
+            raise no_such_bucket(bucket)
+        return found
 
     def cached(self, bucket: str) -> Bucket | None:
         """The bucket's record in this peer's cache, which may be outdated."""
@@ -312,7 +360,18 @@ class Gate:
     # --- the bucket's rules
 
     async def _judge(self, bucket: str) -> Judge:
-        return Judge(self._objects, self._replica, *await self.look(bucket, fresh=False))
+        return self._judge_by(*await self.look(bucket, fresh=False))
+
+    def _judge_by(self, bucket: Bucket, rights: Mapping[str, str]) -> Judge:
+        return Judge(self._objects, self._replica, self._fitting, bucket, rights)
+
+    async def _fitting(self, ask: Ask, bucket: Bucket) -> list[Share]:
+        fitting = []
+        for share in await self._shares(ask.principal, bucket, ask.facts):
+            with suppress(Denied):
+                self._check(ask._replace(principal=share.maker))  # SHARE-2
+                fitting += [share] if share.allows(ask, bucket) else []
+        return fitting
 
     def _of_owner(self, ask: Ask) -> Permit | None:
         """The permit for most requests, without waiting: the bucket is cached, is the sender's, and has no policy."""
@@ -325,9 +384,10 @@ class Gate:
         return self._open(permit) if not JUDGED.get() or permit.follows() else None
 
     async def _judged(self, ask: Ask, *, fresh: bool = False) -> Permit | None:
-        finds_all = ask.facts.is_s3 or is_rescue(ask)
-        with as_system() if finds_all else acting_for(ask.principal.caller.tenant):
-            bucket, rights = await self._objects.rights.judging(ask.bucket, fresh=fresh)
+        if ask.facts.is_s3 or is_rescue(ask):
+            bucket, rights = await self.look(ask.bucket, fresh=fresh)
+        else:
+            bucket, rights = await self.reach(ask.principal, ask.bucket, ask.facts, fresh=fresh)
         permit = Permit(self, ask, bucket.tenant, bucket, rights)
         if not await permit.judged_by(bucket, rights, alone=permit.follows()):
             return None
@@ -343,6 +403,8 @@ class Gate:
     def _open(permit: Permit) -> Permit:
         """Let the running request act for the sender, and find the permit's bucket (GATE-1)."""
         CALLER.set(permit.ask.principal.caller)
+        if permit.ask.action is _PUT:
+            PAYER.set(permit.share and permit.share.maker.caller.user)  # SHARE-6
         opened = JUDGED.get()
         if opened is None:
             JUDGED.set(opened := {})
@@ -381,14 +443,14 @@ class Sight:
         hides = (
             POLICY in rights or self._principal.limits
         ) and bucket.tenant == self._principal.caller.tenant
-        return Judge(self._gate._objects, self._gate._replica, bucket, rights) if hides else None
+        return self._gate._judge_by(bucket, rights) if hides else None
 
 
 class Permit(Judged):
     """Leave for one request to take one action, and the way to the objects. `bucket` and `rights` are those by which it
-    was judged; None and {} for an action that no rule of a bucket binds."""
+    was judged; None and {} for an action that no rule of a bucket binds. `share`: the one that allows it, if any."""
 
-    __slots__ = ("_earlier", "_gate", "_verdict", "ask", "bucket", "objects", "rights")
+    __slots__ = ("_earlier", "_gate", "_verdict", "ask", "bucket", "objects", "rights", "share")
 
     def __init__(
         self, gate: Gate, ask: Ask, tenant: bytes | None, bucket: Bucket | None = None, rights: Mapping[str, str] = NONE
@@ -400,6 +462,8 @@ class Permit(Judged):
         self.rights = rights
         self.objects = gate._objects
         self._gate = gate
+        self.share: Share | None = None
+        self.confirm, self.lone_keys = None, ()
         self._verdict = _ALLOWED
         self._earlier: Permit | None = None
 
@@ -441,11 +505,12 @@ class Permit(Judged):
 
     async def hides_missing(self) -> bool:
         """Whether the sender must not learn that the key is missing (ACCESS-1)."""
-        return bool(self.ask.key) and not self.own and not await self._judge().may_list(self.ask)
+        knows = not self.ask.key or self.own or self.share is not None
+        return not knows and not await self._judge().may_list(self.ask)
 
     def guard(self, conditions: Conditions | None) -> Conditions | None:
         """Return the conditions for a write or deletion of the key: the client's, and that of ACCESS-2."""
-        if self._verdict is Verdict.ALLOWED:
+        if self._verdict is not Verdict.OWN_OBJECTS:
             return conditions
         return replace(conditions or Conditions(), user=self.ask.principal.caller.user)
 
@@ -470,9 +535,15 @@ class Permit(Judged):
 
     @property
     def lists_below(self) -> bool:
-        policy, sender = policy_in(self.rights, self.ask.bucket), self.ask.principal
-        keys = [*(policy.keys if policy else ()), *(layers_of(sender).keys if sender.limits else ())]
-        return OF_LISTINGS.isdisjoint(keys)
+        policy = policy_in(self.rights, self.ask.bucket)
+        bound = [self.ask.principal, *([self.share.maker] if self.share else ())]
+        keys = [key for one in bound if one.limits for key in layers_of(one).keys]
+        return OF_LISTINGS.isdisjoint([*keys, *(policy.keys if policy else ())])
+
+    @property
+    def only_uploads_of(self) -> bytes | None:
+        """The user whose uploads a listing may show; None for all."""
+        return self.share and self.ask.principal.caller.user
 
     def begun_by(self) -> dict[str, bool]:
         """The optional fields by which a new upload in parts is known as the sender's, besides its user."""
@@ -521,21 +592,30 @@ class Permit(Judged):
         earlier = (JUDGED.get() or {}).get(self.ask.bucket)
         if not isinstance(earlier, Permit) or earlier.bucket is None:
             return True
-        self._earlier = earlier
+        self._earlier, self.confirm, self.lone_keys = earlier, earlier.confirm, earlier.lone_keys
         return (earlier.tenant, earlier.rights_id) == (self.tenant, self.rights_id)
 
     async def judged_by(self, bucket: Bucket, rights: Mapping[str, str], *, alone: bool) -> bool:
         """Whether these rights allow this permit and, unless `alone`, the earlier ones. If so, they act by them."""
-        judge, verdicts = Judge(self.objects, self._gate._replica, bucket, rights), []
+        judge, verdicts = self._gate._judge_by(bucket, rights), []
         one: Permit | None = self
         while one is not None:
             if (verdict := await judge.verdict(one.ask)) is Verdict.REFUSED:
                 return False
-            verdicts.append((one, verdict))
+            verdicts.append((one, verdict, judge.share if verdict is Verdict.SHARED else None))
             one = None if alone else one._earlier
-        for one, verdict in verdicts:
+        for one, verdict, share in verdicts:
             one.bucket, one.rights, one.rights_id, one._verdict = bucket, rights, rights_id(bucket), verdict
+            one.share = share
+            if share is not None:
+                self._depend_on(share, one.ask, bucket)
         return True
+
+    def _depend_on(self, share: Share, ask: Ask, bucket: Bucket) -> None:
+        if self.confirm is None or ask.action in WRITING:
+            self.confirm = partial(_confirm_shared, bucket.id, ask.action in WRITING)
+        if ask.action in LISTING and not share.is_prefix:
+            self.lone_keys += (share.key,)
 
     async def judge_again(self) -> None:
         """Judge a request to the API by the bucket's new rights. An S3 request begins anew instead, because its handler has
@@ -550,4 +630,12 @@ class Permit(Judged):
 
     def _judge(self) -> Judge:
         assert self.bucket is not None, "the action is about a bucket"
-        return Judge(self.objects, self._gate._replica, self.bucket, self.rights)
+        return self._gate._judge_by(self.bucket, self.rights)
+
+
+def _confirm_shared(id: bytes, writes: bool, bucket: Bucket) -> None:
+    """A share was judged by a cached record. The present one may be another bucket's, or keep no versions (SHARE-4)."""
+    if bucket.id != id:
+        raise no_such_bucket(bucket.name)
+    if writes and bucket.versioning != ENABLED:
+        raise unversioned(bucket)

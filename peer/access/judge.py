@@ -20,6 +20,7 @@ from peer.access.facts import ACL_KEY, CLASS_KEY, ENCRYPTION_KEY, PLAIN, Ask, Do
 from peer.access.layers import Cited, Layers, Refusal, layers_of
 from peer.access.policy import ALLOW, DENY, OF_LOCK, REQUEST_TAGS, Policy, RequestedAction
 from peer.access.rules import CANNED, RESTRICT, SIGNED_ONLY, acl_of, blocks, obeys_acls, owner_of, policy_in
+from peer.access.shares import READING, Fitting, Share
 from peer.accounts.principal import ROOT, STRANGER
 from peer.errors import NotFound
 from peer.objects.callers import as_system
@@ -40,11 +41,12 @@ _MISSING: Final = Head(0, "", 0, "", None, b"", INLINE, b"")
 
 
 class Verdict(Enum):
-    """Whether a bucket's rules allow a request. With OWN_OBJECTS, only its ACL does (ACCESS-2)."""
+    """Whether a bucket's rules allow a request. With OWN_OBJECTS, only its ACL does (ACCESS-2); with SHARED, a share."""
 
     REFUSED = auto()
     ALLOWED = auto()
     OWN_OBJECTS = auto()
+    SHARED = auto()
 
 
 def is_rescue(ask: Ask) -> bool:
@@ -60,25 +62,28 @@ def is_owner(ask: Ask, bucket: Bucket) -> bool:
 class Judge:
     """Judges requests by one bucket's rights. It reads heads and uploads only if a rule asks for them."""
 
-    def __init__(self, objects: Objects, replica: Replica, bucket: Bucket, rights: Mapping[str, str]) -> None:
+    def __init__(
+        self, objects: Objects, replica: Replica, fitting: Fitting, bucket: Bucket, rights: Mapping[str, str]
+    ) -> None:
         self._objects = objects
+        self._fitting = fitting
         self._replica = replica
         self._bucket = bucket
         self._rights = rights
         self._policy = policy_in(rights, bucket.name)
         self.statement = 0
         """The number of the statement of the bucket's policy that has decided last; 0 if none has."""
+        self.share: Share | None = None
+        """The share that has allowed the last request with the verdict SHARED."""
 
     async def verdict(self, ask: Ask) -> Verdict:
         """A Deny of the action, or of one that is part of it, refuses. Otherwise the owner is allowed, and others need
-        an Allow or an ACL for each."""
+        an Allow or an ACL for each, or a share for all (SHARE-3)."""
         own, sender = is_owner(ask, self._bucket), ask.principal
         if sender.limits and await self.refusal(ask) is not None:
             return Verdict.REFUSED
         if own and ask.action.rule.about is About.POLICY and not (sender.limits or sender.temporary):
             return Verdict.ALLOWED  # GATE-3
-        if not own and not (ask.facts.is_s3 and self._is_open()):
-            return Verdict.REFUSED
         said = {action: await self._said(ask, action) for action in (ask.action, *ask.does.also)}
         # Tags that a copy takes from its source need no Allow, but obey a Deny.
         tags = ask.action is Action.PutObject and ask.does.tags
@@ -86,8 +91,16 @@ class Judge:
             return Verdict.REFUSED
         if self._names_object(ask) and await self._said(ask._replace(version=None), ask.action) == DENY:
             return Verdict.REFUSED
-        left = [action for action, effect in said.items() if effect != ALLOW]
-        if own or not left:
+        if own:
+            return Verdict.ALLOWED
+        verdict = await self._by_rules(ask, [action for action, effect in said.items() if effect != ALLOW])
+        return Verdict.SHARED if verdict is not Verdict.ALLOWED and await self._by_share(ask) else verdict
+
+    async def _by_rules(self, ask: Ask, left: list[Action]) -> Verdict:
+        """For a sender outside the bucket's tenant. `left`: the actions that the policy does not allow."""
+        if not (ask.facts.is_s3 and self._is_open()):
+            return Verdict.REFUSED
+        if not left:
             return Verdict.ALLOWED
         if any(action in LOCKING for action in left) or not await self._by_acl(ask):
             return Verdict.REFUSED
@@ -133,6 +146,27 @@ class Judge:
     def _is_open(self) -> bool:
         """RestrictPublicBuckets closes a bucket with a public policy to all other tenants."""
         return not (self._policy is not None and self._policy.is_public and RESTRICT in blocks(self._rights))
+
+    # --- shares
+
+    async def _by_share(self, ask: Ask) -> bool:
+        """Whether a share allows the request. Of several, that of the innermost folder decides for whom a write counts."""
+        fitting = await self._fitting(ask, self._bucket)
+        if not fitting or await self._is_beyond_shares(ask):
+            return False
+        for share in sorted(fitting, key=lambda one: (one.is_prefix, len(one.key)), reverse=True):
+            if await self.verdict(ask._replace(principal=share.maker)) is Verdict.ALLOWED:  # SHARE-2
+                self.share = share
+                return True
+        return False
+
+    async def _is_beyond_shares(self, ask: Ask) -> bool:
+        """Whether the request reads an older version, or is about an upload of somebody else (SHARE-4)."""
+        if ask.version is not None and ask.action in READING:
+            current = await self._head(ask._replace(version=None, does=PLAIN))
+            return current is None or current.version != ask.version
+        upload = await self._upload(ask) if ask.does.upload else None
+        return upload is not None and not _has_begun(ask, upload)
 
     # --- the policy
 

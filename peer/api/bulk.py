@@ -83,7 +83,7 @@ async def delete_objects(call: Call, bucket: str, body: UnwantedObjects) -> Dele
     gate, sender, action = call.context.gate, call.principal, Action.DeleteObject
     for one in unwanted:
         gate.check(sender, action, bucket, one.key)
-    await gate.find(sender, bucket, fresh=True)
+    await gate.reach(sender, bucket, call, fresh=True)
     permits = await gate.offer_deletions(sender, bucket, unwanted, call)
     wanted = [one for one, permit in zip(unwanted, permits, strict=True) if isinstance(permit, Permit)]
     first = next((permit for permit in permits if isinstance(permit, Permit)), None)

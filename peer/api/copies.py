@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Final
 
 from msgspec import Struct
@@ -20,6 +21,7 @@ from peer.http.headers import content_type_of, metadata_of
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Changes
 from peer.objects.heads import NEVER, Found, Head
+from peer.objects.lifecycle.rules import SETTING, Lifecycle
 from peer.objects.metadata import HEADERS, RESERVED, split
 from peer.objects.names import check_key
 from peer.objects.tags import check_tags
@@ -112,7 +114,9 @@ async def move_object(call: Call, bucket: str, body: Move) -> Reply[Moved]:
     the source is gone.
 
     With rename, the version is also removed from the old name, which needs the right to do so; a locked one is refused.
-    The same request, with any X-Atoll-Operation, finishes an interrupted rename, and the cluster does within an hour."""
+    The same request, with any X-Atoll-Operation, finishes an interrupted rename, and the cluster does within an hour.
+
+    Into or out of what is shared with you, a file is copied and deleted, also with rename."""
     key, to_bucket, to_key = _names(body, bucket)
     does = Does(source=(bucket, key))
     source = await call.need(Action.GetObject, bucket, key)
@@ -124,12 +128,14 @@ async def move_object(call: Call, bucket: str, body: Move) -> Reply[Moved]:
     try:
         found = await _found(source, bucket, key, None, body.if_match)
         await source.need_tags(found.head)
-        if body.rename and (await source.objects.buckets.find(bucket)).versioning != NEVER:
-            await call.need(Action.DeleteObject, bucket, key, found.head.version)
+        renames = body.rename and await _may_rename(source, target)
+        if renames and (await source.objects.buckets.find(bucket)).versioning != NEVER:
+            await call.need(Action.DeleteObject, bucket, key, found.head.version, Does(renames=True))
         target = await call.need(
             Action.PutObject, to_bucket, to_key, does=does._replace(tags=found.head.tags or {})
         )
-        move = target.objects.renames.rename if body.rename else target.objects.copies.move
+        plain = partial(target.objects.copies.move, deletes=not source.own)
+        move = target.objects.renames.rename if renames else plain
         conditions = await target.guarded(write_conditions(headers))
         head, removed = await move(found, to_bucket, to_key, conditions=conditions, operation=operation)
     except NotFound:
@@ -141,6 +147,18 @@ async def move_object(call: Call, bucket: str, body: Move) -> Reply[Moved]:
         head, removed = made, True
     moved = Moved(to_key.decode(), head.size, head.etag, to_bucket, head.version, removed)
     return Reply(moved, headers={"ETag": f'"{head.etag}"'})
+
+
+async def _may_rename(source: Permit, target: Permit) -> bool:
+    """A rename takes the version away, and counts it for the same user. So the editor of a share renames only within the
+    bucket, and to no name at which further lifecycle rules would remove the version (SHARE-4)."""
+    if source.own and target.own:
+        return True
+    if source.bucket is None or source.ask.bucket != target.ask.bucket:
+        return False
+    content = await source.objects.settings.of(source.bucket, SETTING)
+    rules = () if content is None else Lifecycle.decode(content).rules
+    return all(rule.covers(source.ask.key) for rule in rules if rule.covers(target.ask.key))
 
 
 async def _made_before(target: Permit, asked: Move, bucket: str, operation: bytes) -> Head | None:

@@ -68,7 +68,7 @@ async def upload_form(
     if conditions not in (None, ONLY_NEW):
         raise Invalid("the only condition for a form is If-None-Match: *", code="InvalidArgument")
     operation = operation_of(request.headers)
-    await call.context.gate.find(call.principal, bucket)
+    await call.context.gate.reach(call.principal, bucket, call)
     body = Body(request, call.context.transfers)
     body.ask()
     filing = FormFiles(bucket, conditions, operation)

@@ -185,8 +185,9 @@ async def list_uploads(
     does = Does(prefix=prefix, delimiter=delimiter, limit=limit)
     permit = await call.need(Action.ListBucketMultipartUploads, bucket, does=does)
     page = await permit.objects.multipart.uploads(
-        bucket, prefix=prefix, delimiter=delimiter, after_key=after, after_upload=after_upload, limit=limit
-    )
+        bucket, prefix=prefix, delimiter=delimiter, after_key=after, after_upload=after_upload, limit=limit,
+        user=permit.only_uploads_of,
+    )  # fmt: skip
     return Uploads(
         [Upload(text_of(one.key), one.id, iso_time(one.begun_us)) for one in page.uploads],
         [text_of(one) for one in page.prefixes],
@@ -264,14 +265,15 @@ async def put_part(
     return Reply(_part(stored), headers={"ETag": f'"{stored.etag}"'})
 
 
-@route(f"GET {_PATH}", "get_bucket", Action.ListMultipartUploadParts)
+@route(f"GET {_PATH}", "get_bucket", Action.ListMultipartUploadParts, by_handler=True)
 async def get_upload(
     call: Call, bucket: str, key: bytes, *, upload: UploadId,
     after: Annotated[int, Meta(ge=0, le=PARTS_MOST, description="Continue after this number.")] = 0,
     limit: Limit = MAX_LIMIT,
 ) -> Parts:  # fmt: skip
     """What an upload's object will be, and the parts that have arrived."""
-    page = await call.objects.multipart.parts(bucket, key, upload, after=after, limit=limit)
+    permit = await call.need(Action.ListMultipartUploadParts, bucket, key, does=Does(upload=upload))
+    page = await permit.objects.multipart.parts(bucket, key, upload, after=after, limit=limit)
     record = page.upload
     headers, own = split(record.metadata)
     return Parts(
@@ -285,7 +287,8 @@ def _part(part: parts.Part) -> Part:
     )
 
 
-@route(f"DELETE {_PATH}", "delete_object", Action.AbortMultipartUpload, errors=[409])
+@route(f"DELETE {_PATH}", "delete_object", Action.AbortMultipartUpload, by_handler=True, errors=[409])
 async def abort_upload(call: Call, bucket: str, key: bytes, *, upload: UploadId) -> None:
     """Forget an upload and its parts."""
-    await call.objects.multipart.abort(bucket, key, upload)
+    permit = await call.need(Action.AbortMultipartUpload, bucket, key, does=Does(upload=upload))
+    await permit.objects.multipart.abort(bucket, key, upload)

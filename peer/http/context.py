@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Awaitable
 from dataclasses import dataclass, field
-from typing import ClassVar, Generic, TypeVar
+from typing import Any, ClassVar, Generic, TypeVar
 
 from aiohttp import web
 
 from peer.access.actions import Action
 from peer.access.facts import PLAIN, Does
 from peer.access.gate import Gate, Permit
+from peer.access.received import gate_with_shares
 from peer.accounts.networks import Origin, network_of
 from peer.accounts.principal import STRANGER, Principal
 from peer.accounts.service import Accounts
@@ -43,7 +44,7 @@ class Context:
     """The certificates that the port shows to clients; None if it speaks plain HTTP."""
 
     def __post_init__(self) -> None:
-        self.gate = Gate(self.objects, self.replica)
+        self.gate = gate_with_shares(self.objects, self.replica, self.accounts)
         self.oidc = Oidc(self.replica, self.accounts)
         self.transfers = Transfers(self.objects, self.requests, self.limits)
 
@@ -86,6 +87,7 @@ class Call(Generic[ContextT_co]):
     """What exactly is changed, in words that continue the row's sentence (`peer.accounts.wording`)."""
     forwarded: bool = False
     """Whether a trusted proxy has said who the client is, or how it has connected."""
+    received: dict[bytes, Any] = field(default_factory=dict)
 
     def act_for(self, principal: Principal) -> None:
         """Record `principal` as the sender. That opens no bucket: only a permit does."""

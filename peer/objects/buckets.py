@@ -116,6 +116,8 @@ class Buckets:
             await judged.judge_again()
             if judged.rights_id != id:
                 raise BucketChanged(f"the rights in bucket {name!r} changed meanwhile; try again")
+        if judged is not None and judged.confirm is not None:
+            judged.confirm(bucket)
         return bucket
 
     async def _present(self, name: str, tenant: bytes | None) -> Bucket:
@@ -128,9 +130,7 @@ class Buckets:
             if bucket is not None and bucket.state == DELETING:
                 bucket = await self._settle(bucket)
             if bucket is None:
-                raise NotFound(
-                    f"bucket {name!r} does not exist; check its name, or create it", code="NoSuchBucket"
-                )
+                raise no_such_bucket(name)
             if not is_changing(bucket):
                 return self._keep(bucket)
             if (changed := await self._finish_change(bucket)) is not None:
@@ -540,6 +540,10 @@ class Buckets:
 def rights_id(bucket: Bucket) -> str:
     """Return the id of the bucket's rights; "" if none are set."""
     return "" if bucket.more is None else bucket.more.get(RIGHTS, "")
+
+
+def no_such_bucket(name: str) -> NotFound:
+    return NotFound(f"bucket {name!r} does not exist; check its name, or create it", code="NoSuchBucket")
 
 
 def _tenant() -> bytes | None:

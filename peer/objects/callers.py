@@ -6,10 +6,14 @@ request starts inherit them. Workers say that they act `as_system`.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from peer.objects.heads import Bucket
 
 ID_BYTES: Final = 8
 """The length of the ids of tenants and users."""
@@ -33,6 +37,8 @@ NOBODY: Final = Caller(b"nobody")
 SYSTEM: Final = Caller()
 """This peer itself, which finds all buckets and has no quotas. It equals ROOT, so compare with `is`."""
 CALLER: Final[ContextVar[Caller]] = ContextVar("caller", default=NOBODY)
+PAYER: Final[ContextVar[bytes | None]] = ContextVar("payer", default=None)
+"""The maker of the share that has allowed the request's last write; None if no share has."""
 ADDRESS: Final[ContextVar[str]] = ContextVar("address", default="")
 """The IP address of the client whose request is handled; "" for this peer itself."""
 
@@ -44,6 +50,10 @@ class Judged:
 
     tenant: bytes | None
     rights_id: str | None
+    confirm: Callable[[Bucket], None] | None = None
+    """Raises if the request depends on anything else that a record no longer says."""
+    lone_keys: tuple[bytes, ...] = ()
+    """A listing with one of these as its prefix shows no longer key."""
 
     @property
     def lists_below(self) -> bool:
@@ -59,9 +69,14 @@ JUDGED: Final[ContextVar[dict[str, Judged] | None]] = ContextVar("judged", defau
 
 
 def user() -> bytes:
-    """Return the user for whom this request stores data; b"" for the root key, for unsigned requests and for this peer
-    itself."""
+    """Return the user who sends this request; b"" for the root key, for unsigned requests and for this peer itself."""
     return CALLER.get().user
+
+
+def payer() -> bytes:
+    """Return the user for whom this request stores data: its sender, or the maker of a share (SHARE-6)."""
+    maker = PAYER.get()
+    return user() if maker is None or CALLER.get() is SYSTEM else maker
 
 
 class _Acting:

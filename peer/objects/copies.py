@@ -111,7 +111,7 @@ class Copies:
         writes = self._writes
         known = await writes.buckets.find(bucket)
         back = known.objects(writes.power).row_key(key)
-        allowance = await writes.allowance(known, callers.user(), gains)
+        allowance = await writes.allowance(known, callers.payer(), gains)
         with allowance, contextlib.ExitStack() as attempts:
             if not (replaces and source.bucket_id == known.id and known.versioning == NEVER):
                 await allowance.need(source.head.size, 1)
@@ -142,13 +142,13 @@ class Copies:
 
     async def move(
         self, source: Found, bucket: str, key: bytes, changes: Changes = UNCHANGED, *,
-        conditions: Conditions | None = None, operation: bytes = b"",
+        conditions: Conditions | None = None, operation: bytes = b"", deletes: bool = False,
     ) -> Moved:  # fmt: skip
         """Copy `source`, a current version, then delete it unless it has changed or other requests keep changing its
         key. In a bucket with versions, a delete marker only hides it. The copy gets neither its ACL nor its lock.
         `conditions` apply to the target. Raises Invalid if source and target are the same, and as `copy`; the source is
         untouched then. The copy stays even if the deletion raises. If `operation` has made the copy before, the source
-        is deleted only if the target still equals it."""
+        is deleted only if the target still equals it. `deletes`: the marker does not say that the object has moved."""
         check_move(source, bucket, key)
         done = await self.commit(source, bucket, key, changes, conditions, operation, replaces=True)
         head = done.head
@@ -159,9 +159,8 @@ class Copies:
         same = Conditions(judged=source.head)
         with contextlib.ExitStack() as attempts:
             try:
-                await self._writes.commit(
-                    source.bucket, source.key, HeadChange(None, None, same, operation, moves=True), attempts
-                )
+                deletion = HeadChange(None, None, same, operation, moves=not deletes)
+                await self._writes.commit(source.bucket, source.key, deletion, attempts)
             except (Conflict, NotFound):
                 return Moved(head, False)
         return Moved(head, True)
@@ -197,7 +196,7 @@ class Copies:
             more[SUMS] = changes.sums
         return head._replace(
             modified_us=self._writes.replica.env.wall_us(), attempt=attempt, flags=NULL_VERSION, upload=b"",
-            more=stored_by(callers.user(), changes.lock.into(more | ({ACL: changes.acl} if changes.acl else {}))),
+            more=stored_by(callers.payer(), changes.lock.into(more | ({ACL: changes.acl} if changes.acl else {}))),
             content_type=head.content_type if changes.content_type is None else changes.content_type,
             metadata=metadata or None, tags=tags or None,
         )  # fmt: skip

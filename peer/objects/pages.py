@@ -46,7 +46,8 @@ class PageBuilder(Generic[E]):
         self._delimiter = delimiter
         self._limit = max(0, min(limit, MAX_LIMIT))
         self._last: Position = (b"", "")
-        self.end = prefix_end(prefix)
+        is_lone = any(prefix in one.lone_keys for one in (JUDGED.get() or {}).values())
+        self.end = prefix + b"\0" if is_lone else prefix_end(prefix)
         """The listing ends before this key; b"" if it has no end."""
         self.behind = b""
         """Keys before this one are covered by the last common prefix."""

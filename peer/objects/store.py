@@ -156,7 +156,7 @@ class Objects:
         if size is not None and size > self.uploads.largest:
             raise too_large(self.uploads.largest)
         cipher = await self.keys.cipher(KeyId.of(known)) if known.key_number else None
-        user = callers.user()
+        user = callers.payer()
         allowance = await self._writes.allowance(known, user)
         with allowance, contextlib.ExitStack() as attempts:
             await allowance.need(size or 0, 1)

@@ -129,7 +129,7 @@ class Writes:
                 and LIMITS in (known.more or {}).keys() - (asked.more or {})
             ):
                 # The bucket has got limits since the bytes were stored.
-                allowance = attempts.enter_context(await self.allowance(known, callers.user(), change.gains))
+                allowance = attempts.enter_context(await self.allowance(known, callers.payer(), change.gains))
                 await allowance.need(head.size, 1)
                 asked = known
             if head is not None and referred is not None and not _key(head, referred).is_as(KeyId.of(known)):

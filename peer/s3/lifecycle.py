@@ -72,7 +72,7 @@ def expiration(call: S3Call, head: Head) -> dict[str, str]:
     """The header that says when `head` expires, and by which rule. It assumes that `head` is the current version of the
     request's key. Returns {} if no rule expires it, or if the bucket's rights have no copy of the rules
     (`places.ForUpkeep`)."""
-    rules = call.permit.rights.get(SETTING, "")
+    rules = _rules_shown(call)
     expiry = _rules(rules).expiry(call.key, head) if rules else None
     if expiry is None:
         return {}
@@ -82,11 +82,15 @@ def expiration(call: S3Call, head: Head) -> dict[str, str]:
 def abortion(call: S3Call, upload: str) -> dict[str, str]:
     """The headers that say when an unfinished upload of the request's key expires, and by which rule; {} in the same
     cases as `expiration`."""
-    rules = call.permit.rights.get(SETTING, "")
+    rules = _rules_shown(call)
     due = _rules(rules).abortion(call.key, begun_us(upload)) if rules else None
     if due is None:
         return {}
     return {"x-amz-abort-date": http_time(due[0]), "x-amz-abort-rule-id": quote(due[1], safe=_UNQUOTED)}
+
+
+def _rules_shown(call: S3Call) -> str:
+    return call.permit.rights.get(SETTING, "") if call.permit.share is None else ""  # SHARE-5
 
 
 @lru_cache(1000)

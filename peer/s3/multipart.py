@@ -301,6 +301,7 @@ async def list_uploads(call: S3Call) -> web.StreamResponse:
         after_key=key_marker.encode(),
         after_upload=upload_marker if key_marker else "",  # otherwise S3 ignores it
         limit=limit,
+        user=call.permit.only_uploads_of,
     )
     next_key, next_upload = page.next or (None, None)
     delimiter = query.get("delimiter")

@@ -384,7 +384,7 @@ ONLY_IN = {
     r"\b(Objects|Gate)\(": (
         "access/gate.py",
         "objects/",
-        "http/context.py",
+        "access/received.py",
         "runtime/assembly.py",
     ),
     r"\bcontext\.objects\b": ("http/sending.py",),  # it sends what a handler has found through a permit

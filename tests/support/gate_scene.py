@@ -40,6 +40,7 @@ class Api:
     is_s3: ClassVar[bool] = False
     told: dict[str, str] = field(default_factory=dict)
     audited: tuple[str, str] | None = None
+    received: dict[bytes, Any] = field(default_factory=dict)
 
     def fact(self, key: str) -> str | None:
         return self.told.get(key)

@@ -33,7 +33,7 @@ from peer.accounts.users import Users
 from peer.base.caches import remember
 from peer.errors import AtollError, Denied, Unavailable, UnknownOutcome
 from peer.objects.buckets import Buckets
-from peer.objects.callers import CALLER, SYSTEM, as_system
+from peer.objects.callers import CALLER, PAYER, SYSTEM, as_system
 from peer.objects.heads import Bucket
 from peer.objects.weights import bucket_label, user_label
 from peer.replication.replica import Replica
@@ -365,6 +365,10 @@ class Allowance:
 def exceeded(one: LimitedAccount, held: Amount, wanted: Amount) -> Denied:
     """The error for a write above a limit: what is used, what the limit is, and what to do. If `held` and `wanted`
     together are within the limits, it says instead that other requests are using the rest."""
+    if PAYER.get() is not None:  # SHARE-5
+        return Denied(
+            "the owner of what is shared has no room for this; ask them to make some", code="QuotaExceeded"
+        )
     most = one.limits
     if most.bytes and held.bytes + wanted.bytes > most.bytes:
         used = f"holds {held.bytes:,} of {most.bytes:,} bytes, and this needs {wanted.bytes:,}"

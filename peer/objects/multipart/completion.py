@@ -297,7 +297,7 @@ class Completion:
         if sized:
             _check_count(sum(-(-part.size // chunk_bytes) for part in parts), chunk_bytes)
         back = self._rows(known).head_row
-        allowance = await writes.allowance(known, self._record.user)
+        allowance = await writes.allowance(known, self._record.payer)
         with allowance, contextlib.ExitStack() as attempts:
             await allowance.need(0, 1)  # the bytes of the parts are counted already
             attempt = attempts.enter_context(self._replica.attempts.one())
@@ -311,7 +311,7 @@ class Completion:
                 await self._claiming  # COMPLETE-1
                 record = self._record
                 sums = {SUMS: sealed.sums} if sealed.sums else {}
-                more = stored_by(record.user, (record.more or {}) | sums | listed)
+                more = stored_by(record.payer, (record.more or {}) | sums | listed)
                 metadata = with_own(record.metadata, self._own)
                 head = Head(
                     size, sealed.etag or etag_of_parts([part.etag for part in parts]), self._env.wall_us(),

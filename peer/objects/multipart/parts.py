@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 import msgpack
 
 from peer.errors import Corrupt, NotFound
-from peer.objects.heads import SUMS, Bucket, Head, fields_in, place_in
+from peer.objects.heads import SUMS, USER, Bucket, Head, fields_in, place_in
 from peer.objects.layout import PART_LISTS, names_in_head
 from peer.objects.versions.history import GarbageCan
 from peer.replication.keys import escaped, prefix_end
@@ -58,6 +58,11 @@ class UploadRecord(NamedTuple):
     user: bytes = b""
     key_number: int = 0
     more: dict[str, Any] | None = None
+
+    @property
+    def payer(self) -> bytes:
+        """The user for whom it counts: `user`, who has begun it, unless a share has allowed that (SHARE-6)."""
+        return bytes((self.more or {}).get(USER, self.user))
 
     def encode(self) -> bytes:
         """Return the payload of the upload's row."""

@@ -23,7 +23,7 @@ from peer.objects.allowance import Allowance, metered
 from peer.objects.conditions import Conditions, try_again
 from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.encryption.ciphers import BucketCipher
-from peer.objects.heads import SUMS, Bucket, Found, Head, place_in, stored_by, version_at
+from peer.objects.heads import SUMS, USER, Bucket, Found, Head, place_in, stored_by, version_at
 from peer.objects.layout import too_large
 from peer.objects.levels import need
 from peer.objects.multipart.completion import (
@@ -154,6 +154,8 @@ class Multipart:
         malformed key, NotFound, Unavailable, and 501 at format level 1."""
         need(self._replica.epoch, 2)
         upload = self._replica.registers.clock.next()
+        if callers.payer() != callers.user():
+            more = (more or {}) | {USER: callers.payer()}
         record = UploadRecord(
             OPEN, upload, b"", b"", content_type, metadata or None, tags or None, callers.user(), more=more or None
         )  # fmt: skip
@@ -268,14 +270,14 @@ class Multipart:
         return Part.of(number, record)
 
     async def _taking_parts(self, rows: UploadRows, found: UploadRecord | None) -> tuple[Bucket, bytes]:
-        """Return the bucket, and the user who began the upload, if the upload accepts parts now. Raises NotFound if it
+        """Return the bucket, and the user for whom the upload counts, if the upload accepts parts now. Raises NotFound if it
         is gone, and Conflict while it is being completed, unless that completion is abandoned (`is_stale`)."""
         record = found or await rows.read()
         if record is None:
             raise no_such_upload()
         if record.state == COMPLETING and not is_stale(record, self._env):
             raise _being_completed()
-        return rows.known, record.user
+        return rows.known, record.payer
 
     @staticmethod
     async def _keep(rows: UploadRows, stored_for: Bucket, number: int, record: PartRecord) -> None:

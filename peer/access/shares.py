@@ -1,0 +1,74 @@
+"""What a share with people allows. `Judge` asks here if a bucket's rules do not admit a sender of another tenant.
+
+SHARE-2  A share gives no more than its maker may do at that time, as a member of the bucket's tenant.
+SHARE-3  A share only adds. A Deny of the bucket's policy binds, as do the recipient's own grants and policies.
+SHARE-4  A viewer reads and lists current versions. An editor also stores and deletes, while the bucket keeps versions.
+    Neither removes or changes a version, so they destroy nothing.
+SHARE-5  A recipient learns no name and no total from outside its shares. Without a share, the API finds no bucket.
+SHARE-6  What a recipient stores counts for the share's maker (`callers.payer`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, NamedTuple, TypeAlias
+
+from peer.access.actions import Action
+from peer.access.facts import ACL_KEY, Ask, Facts
+from peer.access.rules import SAME
+from peer.accounts.principal import Principal
+from peer.objects.heads import ENABLED, Bucket
+
+OF_BUCKET: Final = (Action.HeadBucket, Action.GetBucketLocation, Action.GetBucketVersioning)
+"""What clients ask before they begin. Any share in the bucket allows it, as any grant does."""
+READING: Final = (
+    *(Action.GetObject, Action.GetObjectAttributes, Action.GetObjectTagging),
+    *(Action.GetObjectRetention, Action.GetObjectLegalHold),
+)
+WRITING: Final = (Action.PutObject, Action.DeleteObject)
+IN_PARTS: Final = (
+    Action.AbortMultipartUpload,
+    Action.ListMultipartUploadParts,
+    Action.ListBucketMultipartUploads,
+)
+LISTING: Final = (Action.ListBucket, Action.ListBucketMultipartUploads)
+"""The prefix of a listing may also be a shared file. It then ends with that key (`Judged.lone_keys`)."""
+
+
+class Share(NamedTuple):
+    """A share that is in force."""
+
+    key: bytes
+    is_prefix: bool
+    edit: bool
+    maker: Principal
+
+    def allows(self, ask: Ask, bucket: Bucket) -> bool:
+        """Whether the request stays within the share (SHARE-4). The version that it reads must also be the current one,
+        and its upload its own."""
+        action, does = ask.action, ask.does
+        if action in OF_BUCKET:
+            return True
+        name = (does.prefix or b"") if action in LISTING else ask.key
+        if not (name.startswith(self.key) if self.is_prefix else name == self.key):
+            return False
+        if action in READING or action is Action.ListBucket:
+            return True
+        if action in IN_PARTS:
+            return self.edit
+        if not (self.edit and action in WRITING and bucket.versioning == ENABLED):
+            return False
+        return (ask.version is None or does.renames) and all(_is_plain(ask, one) for one in does.also)
+
+
+SharesOf: TypeAlias = Callable[[Principal, Bucket, Facts], Awaitable[Sequence[Share]]]
+"""Finds the shares that a sender has in a bucket (`received`)."""
+Fitting: TypeAlias = Callable[[Ask, Bucket], Awaitable[list[Share]]]
+"""Finds those of them that a request stays within."""
+
+
+def _is_plain(ask: Ask, part: Action) -> bool:
+    """Whether this part of a put neither locks the object nor opens it. Many clients send a private ACL with every put."""
+    if part is Action.PutObjectAcl:
+        return ask.facts.fact(ACL_KEY) in ("private", *SAME)
+    return part is Action.PutObjectTagging
