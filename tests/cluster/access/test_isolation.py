@@ -3,7 +3,7 @@ is taken.
 
 TABLE has every route. Each is requested for data of tenant A, and for names that do not exist. A sender without access must
 get the same answer to both, without any of A's data. At the end A's data are unchanged. The S3 operations come from their
-own table, so that new ones are tested, too.
+own table, so that new ones are tested, too. The viewer and the editor of a shared folder try them all as well.
 """
 
 from __future__ import annotations
@@ -14,8 +14,9 @@ import http.client
 import json
 import re
 import secrets
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
@@ -236,14 +237,14 @@ class Scene:
         return answer.json if answer.body[:1] == b"{" else None
 
     def tried(
-        self, method: str, route: str, one: Try, sender: Sender, names: Mapping[str, str]
+        self, method: str, route: str, one: Try, sender: Sender, names: Mapping[str, str], key: str = "known"
     ) -> tuple[int, str]:
-        """Return status and body of the answer, without the names and the request's id."""
+        """Return status and body of the answer, without the names and the request's id. `key`: that in the route."""
         path = one.path or re.sub(r"{(\w+)}", lambda found: f"<{found[1]}>", route)
         known = {
             **names,
             "own": sender.own,
-            "key": "known",
+            "key": key,
             "node": "self",
             "worker": "hints",
             "verb": "start",
@@ -595,3 +596,224 @@ def _s3_expected(who: str, operation: Operation) -> tuple[int, ...]:
 
 OF_KNOWN = {Action.HeadBucket, Action.GetBucketLocation, Action.GetBucketVersioning}
 """The operations on a bucket that every key with any grant for it may use."""
+
+
+# --- recipients of a share
+
+FOLDER = "open/"
+KNOWN = "/v1/buckets/<bucket>/objects/open/known"
+WITHIN: dict[str, tuple[tuple[int, int, Try], ...]] = {
+    "POST /v1/archives": (
+        (200, 200, contents(body={"bucket": "<bucket>", "names": [FOLDER]})),
+        (403, 403, contents(body={"bucket": "<bucket>", "names": [FOLDER, "known"]})),
+        (403, 403, contents(body={"bucket": "<bucket>", "prefix": "open"})),
+    ),
+    **{
+        f"{method} /v1/archives/{{archive}}": ((200, 200, contents(path="/v1/archives/a.zip?bucket=<bucket>&prefix=open/")),)
+        for method in ("GET", "HEAD")
+    },
+    "POST /v1/shares/moves": (
+        (403, 200, contents(body={"bucket": "<bucket>", "stage": "plan", "steps": [{"key": "open/known"}]})),
+    ),
+    "POST /v1/shares": (
+        (403, 403, contents(body={"bucket": "<bucket>", "key": "open/known"})),
+        (403, 403, contents(body={"bucket": "<bucket>", "prefix": FOLDER})),
+        (403, 403, contents(body={"bucket": "<bucket>", "prefix": FOLDER, "user": "<user>"})),
+    ),
+    "GET /v1/buckets/{bucket}/objects": (
+        (200, 200, contents("?prefix=open/&metadata=true")),
+        (200, 200, contents("?prefix=open/&delimiter=/&after=a&limit=1")),
+        (403, 403, contents("?prefix=open")),
+        (403, 403, contents("?prefix=open/&at=2020-01-01T00:00:00Z")),
+    ),
+    "PUT /v1/buckets/{bucket}/objects/{key}": ((403, 200, contents(body="edited")),),
+    "GET /v1/buckets/{bucket}/objects/{key}": ((200, 200, contents()), (403, 403, contents("?version=null"))),
+    "HEAD /v1/buckets/{bucket}/objects/{key}": ((200, 200, contents()), (404, 404, contents(path=f"{KNOWN}-not"))),
+    "DELETE /v1/buckets/{bucket}/objects/{key}": ((403, 204, contents()), (403, 403, contents("?version=null"))),
+    "GET /v1/buckets/{bucket}/versions": ((403, 403, contents("?prefix=open/")),),
+    "GET /v1/buckets/{bucket}/details/{key}": ((200, 200, contents()), (403, 403, contents("?version=null"))),
+    "GET /v1/buckets/{bucket}/tags/{key}": ((200, 200, contents()), (403, 403, contents("?version=null"))),
+    "GET /v1/buckets/{bucket}/uploads": ((403, 200, contents("?prefix=open/")),),
+    "POST /v1/buckets/{bucket}/uploads/{key}": (
+        (403, 200, contents()), (403, 403, contents("?upload=<upload>", path=UPLOAD)),
+    ),
+    "POST /v1/buckets/{bucket}/upload": ((403, 200, contents("?prefix=open/", FORM)),),
+    "POST /v1/buckets/{bucket}/copy": (
+        (403, 200, contents(body={"key": "open/known", "to_key": "open/copy"})),
+        (200, 200, contents(body={"key": "open/known", "to_bucket": "<own>"})),
+        (403, 200, contents(body={"key": "k", "to_bucket": "<bucket>", "to_key": "open/k"}, path="/v1/buckets/<own>/copy")),
+        (403, 403, contents(body={"key": "open/known", "to_key": "known"})),
+        (403, 403, contents(body={"key": "known", "to_key": "open/stolen"})),
+        (403, 403, contents(body={"key": "open/known", "version": "null", "to_key": "open/stolen"})),
+    ),
+    "POST /v1/buckets/{bucket}/move": (
+        (403, 200, contents(body={"key": "open/known", "to_key": "open/moved"})),
+        (403, 200, contents(body={"key": "open/known", "to_bucket": "<own>", "rename": True})),
+        (403, 403, contents(body={"key": "open/known", "to_key": "known", "rename": True})),
+        (403, 403, contents(body={"key": "known", "to_key": "open/stolen", "rename": True})),
+    ),
+    "POST /v1/buckets/{bucket}/rewind": ((403, 403, contents(body={"prefix": FOLDER, "to": "2020-01-01T00:00:00Z"})),),
+    "POST /v1/buckets/{bucket}/delete": (
+        (200, 200, contents(body={"objects": [{"key": "open/known"}, {"key": "open/known", "version": "null"}]})),
+    ),
+}  # fmt: skip
+"""Requests within the shared folder, each with the status for a viewer and for an editor. For the other routes, those of
+TABLE are sent for keys in the folder, and must be answered as outside."""
+OUTSIDE = {
+    "GET /v1/buckets/{bucket}": 404,
+    "GET /v1/buckets/{bucket}/versioning": 200,
+    "GET /v1/shares": 404,
+    "POST /v1/buckets/{bucket}/delete": 200,  # with an error for each object
+    CREATES: 409,
+}
+"""The routes for a bucket's contents that answer a recipient with another status than 403."""
+S3_VIEWS = {
+    *(Action.GetObject, Action.GetObjectAttributes, Action.GetObjectTagging, Action.ListBucket),
+    *(Action.GetObjectRetention, Action.GetObjectLegalHold, *OF_KNOWN),
+}
+S3_EDITS = {Action.PutObject, Action.DeleteObject, Action.ListBucketMultipartUploads}
+"""The operations that an editor has besides, except on the uploads of others."""
+
+
+@pytest.fixture(scope="module")
+def shared(scene: Scene) -> Scene:
+    """A has shared FOLDER with a viewer and an editor. In it are an old version and an upload that they must not see."""
+    bucket, mark = scene.real["bucket"], secrets.token_hex(5)
+    shared = replace(scene, others={})
+    shared.real = scene.real | {
+        "inner": scene.made("POST", f"/v1/buckets/{bucket}/uploads/open/partly")["upload"]
+    }
+    shared.hidden = [*scene.hidden, shared.real["inner"]]
+    for versioning, words in (("suspended", "old hidden words"), ("enabled", "shown")):
+        scene.made("PUT", f"/v1/buckets/{bucket}/versioning", {"versioning": versioning})
+        scene.made("PUT", _filled(KNOWN, scene.real), words)
+    scene.made("PUT", f"/v1/buckets/{bucket}/objects/open-hidden", "x")
+    for who in ("viewer", "editor"):
+        sender = shared.others[who] = _user(scene, f"{who}-{mark}")
+        sender.own = f"{who}-{mark}"
+        scene.made("PUT", f"/v1/buckets/{sender.own}", {"shards": 1}, sender)
+        scene.made("PUT", f"/v1/buckets/{sender.own}/objects/k", "mine", sender)
+        scene.made(
+            "POST",
+            "/v1/shares",
+            {"bucket": bucket, "prefix": FOLDER, "user": sender.own, "edit": who == "editor"},
+        )
+    return shared
+
+
+def _leaks(scene: Scene, text: str) -> list[str]:
+    return [hidden for hidden in scene.hidden if hidden in text]
+
+
+@pytest.mark.parametrize("who", ["viewer", "editor"])
+def test_no_route_reveals_or_changes_anything_outside_a_share(shared: Scene, who: str) -> None:
+    """Goal: SHARE-5. Outside the folder a recipient is refused alike whether a key exists or not, and changes nothing."""
+    sender, before = shared.others[who], shared.state()
+    wrong: list[object] = []
+    for name, tries in TABLE.items():
+        method, _, route = name.partition(" ")
+        for one in (one for one in tries if one.kind != OPEN and FOLDER not in one.query):
+            status, text = shared.tried(method, route, one, sender, shared.real)
+            expected = {OPERATORS: 403, CONTENTS: OUTSIDE.get(name, 403)}.get(one.kind, status)
+            if _leaks(shared, text) or status != expected:
+                wrong.append((name, one.query, status, text[:200]))
+            elif one.kind == CONTENTS:
+                other = shared.tried(method, route, one, sender, shared.real, key="none")
+                if (other[0], other[1].replace("'none'", "'known'").replace('"none"', '"known"')) != (
+                    status,
+                    text,
+                ):
+                    wrong.append((name, one.query, "differs", text, other))
+    assert not wrong, "\n".join(map(str, wrong))
+    assert shared.state() == before
+
+
+@pytest.mark.parametrize("who", ["viewer", "editor"])
+def test_each_route_gives_a_recipient_what_is_shared_and_no_more(shared: Scene, who: str) -> None:
+    """Goal: SHARE-4. Within the folder a viewer changes nothing, and an editor only adds versions."""
+    sender, names = shared.others[who], shared.real | {"upload": shared.real["inner"]}
+    wrong: list[object] = []
+    with _only_adding(shared, who) as restore:
+        for name, tries in TABLE.items():
+            method, _, route = name.partition(" ")
+            refused = OUTSIDE.get(name, 403)
+            rows = WITHIN.get(name) or [(refused, refused, one) for one in tries if one.kind == CONTENTS]
+            for viewer, editor, one in rows:
+                inner = one._replace(path=one.path.replace("/partly", "/open/partly"))
+                status, text = shared.tried(method, route, inner, sender, names, key="open/known")
+                if (
+                    _leaks(shared, text)
+                    or "<upload>" in text
+                    or status != (viewer if who == "viewer" else editor)
+                ):
+                    wrong.append((name, one, status, text[:200]))
+                if method in ("DELETE", "POST") and status < 300:
+                    restore()
+    assert not wrong, "\n".join(map(str, wrong))
+
+
+@pytest.mark.parametrize("who", ["viewer", "editor"])
+def test_each_s3_operation_gives_a_recipient_what_is_shared_and_no_more(shared: Scene, who: str) -> None:
+    """Goal: SHARE-4 and SHARE-5 at the S3 port, for keys within the folder and outside, and for an old version."""
+    sender, wrong = shared.others[who], list[object]()
+    allowed = S3_VIEWS | (S3_EDITS if who == "editor" else set())
+    with _only_adding(shared, who) as restore:
+        for path, operation in s3_operations():
+            if operation.action in (None, Action.ListAllMyBuckets, Action.CreateBucket):
+                continue
+            is_allowed = (
+                operation.action in allowed or "<own>" in path
+            ) and "uploadId" not in operation.needs
+            tries = [("known", "", operation.action in OF_KNOWN), ("open/known", "", is_allowed)]
+            tries += [("open/known", "null", False)] if "versionId" in operation.takes else []
+            for key, version, expected in tries:
+                given = {name: ANY.get(name, "") for name in operation.needs}
+                given |= {"prefix": key} if "prefix" in operation.takes else {}
+                given |= {"versionId": version} if version else {}
+                headers = {name: value for name, value in given.items() if name.startswith("x-amz-")}
+                query = urlencode(
+                    {name: value for name, value in given.items() if name not in headers}, safe="<>"
+                )
+                names = shared.real | {"own": sender.own}
+                if "uploadId" in operation.needs and key != "known":
+                    key, names["upload"] = "open/partly", names["inner"]
+                asked = _filled(f"{path.replace('known', key)}?{query}", names).removesuffix("?")
+                sent = {name: _filled(value, names).replace("known", key) for name, value in headers.items()}
+                status, text = s3_ask(shared, sender, operation.method, asked, sent)
+                if _leaks(shared, text) or (status != 403) != expected:
+                    wrong.append((operation.method, asked, sent, status, text))
+                if operation.method == "DELETE" and status < 300:
+                    restore()
+        objects = (
+            "<Key>known</Key>",
+            "<Key>open/known</Key><VersionId>null</VersionId>",
+            "<Key>open/known</Key>",
+        )
+        body = f"<Delete>{''.join(f'<Object>{one}</Object>' for one in objects)}</Delete>"
+        _, text = s3_ask(shared, sender, "POST", f"/{shared.real['bucket']}?delete=", {}, body)
+        assert text.count("<Code>AccessDenied") == (3 if who == "viewer" else 2), text
+        assert shared.real["bucket"] not in s3_ask(shared, sender, "GET", "/", {})[1]
+        if who == "editor":
+            restore()
+    assert not wrong, "\n".join(map(str, wrong))
+
+
+@contextmanager
+def _only_adding(shared: Scene, who: str) -> Iterator[Callable[[], None]]:
+    """Assert that a viewer changes nothing, and that an editor loses no version or upload. Yields what stores the shared
+    file again."""
+
+    def kept() -> set[tuple[str, str]]:
+        bucket = f"/v1/buckets/{shared.real['bucket']}"
+        versions, uploads = (shared.made("GET", f"{bucket}/{part}")[part] for part in ("versions", "uploads"))
+        return {(one["key"], one.get("version") or one["upload"]) for one in versions + uploads}
+
+    def restore() -> None:
+        if who == "editor":
+            shared.made("PUT", _filled(KNOWN, shared.real), "shown")
+            had.update(kept())
+
+    before, first, had = shared.state(), kept(), kept()
+    yield restore
+    assert had <= (now := kept()) and all(key.startswith(FOLDER) for key, _ in now - first)
+    assert who == "editor" or shared.state() == before
