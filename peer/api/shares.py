@@ -466,12 +466,16 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
 
     A link goes to the new name when its last file has left, if they were moved with `rename`. If they go anywhere else,
     or are deleted, it ends. So it never shows what later takes the old name, also if you are interrupted. The
-    answer has the links to names that you may list."""
-    source = await _bucket(call, body.bucket)
-    target = await _bucket(call, body.to_bucket or body.bucket)
+    answer has the links to names that you may list; none in what is shared with you."""
+    source = await _reached(call, body.bucket)
+    target = await _reached(call, body.to_bucket or body.bucket)
+    is_own = source.tenant == call.principal.caller.tenant
+    leaves = target.id != source.id and not (is_own and target.tenant == source.tenant)  # no rename does
     steps = {step.key.encode(): step for step in body.steps}
     for key in steps:
         call.context.gate.check(call.principal, Action.DeleteObject, source.name, key)
+        if not is_own:  # whether or not a link leads there (SHARE-5)
+            await call.need(Action.DeleteObject, source.name, key)
     links = call.context.accounts.links
     found = await all_settled(scene_of(call), await links.into(source, _sender(call), fresh=True))
     found = [one for one in found if one.link.bucket_id == source.id and not one.link.lost_files]
@@ -484,7 +488,7 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
             ask = Ask(call.principal, Action.DeleteObject, source.name, named[one], None, call, PLAIN)
             raise restated(error, ask) from None
     sight = Sight(call.context.gate, call.principal, call)
-    seen = {key for key in {one.link.key for one in found} if await sight.has(source.name, key)}
+    seen = {key for key in {one.link.key for one in found} if is_own and await sight.has(source.name, key)}
 
     async def note(one: Follower) -> Concerned | None:
         link, step = one.link, steps[named[one]]
@@ -492,7 +496,7 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
             await one.settle(over=True)
             return None
         to_key = (step.to_key or "").encode() + link.key[len(named[one]) :]
-        plan = await one.plan(None if step.to_key is None else target, to_key)
+        plan = await one.plan(None if step.to_key is None or leaves else target, to_key)
         if plan is not None and body.stage == "begin":
             await links.announce(link, plan[0])
         if plan is None or link.key not in seen or not one.opens(source):
@@ -524,6 +528,13 @@ async def _bucket(call: Call, name: str) -> Bucket:
     permit = await call.need(Action.DescribeBucket, name)
     await call.context.gate.find(call.principal, name, fresh=True)
     return await permit.objects.buckets.find(name)
+
+
+async def _reached(call: Call, name: str) -> Bucket:
+    """As `_bucket`, or one in which the sender has a share."""
+    with suppress(NotFound):
+        return await _bucket(call, name)
+    return (await call.context.gate.reach(call.principal, name, call, fresh=True))[0]
 
 
 def scene_of(call: Call) -> Scene:
