@@ -16,7 +16,7 @@ import pyotp
 from peer.accounts.keys import Given
 from peer.accounts.links import LinkTarget
 from peer.accounts.networks import Origin
-from peer.accounts.records import DISABLED, OPERATOR, Grant, Limits
+from peer.accounts.records import DISABLED, OPERATOR, UNNARROWED, Grant, Limits, Recipient
 from peer.accounts.sealing import Sealer
 from peer.accounts.service import Accounts
 from peer.accounts.signin.factors import TOTP
@@ -196,6 +196,9 @@ async def fill(it: Cluster) -> SimpleNamespace:
     )
     await accounts.links.count(link, "", b"", continued=False)
     known.token = accounts.links.token_of(link)
+    known.share = await accounts.shares.create(
+        ann.id, LinkTarget(photos, b"b/", True), Recipient(known.ben.id), True, 0, UNNARROWED
+    )
     return known
 
 

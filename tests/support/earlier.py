@@ -34,6 +34,8 @@ BEFORE_SEEKS = "f5bb2420983b40057367059511e92d9a7e9c772d"
 """Version 0.13.0, the last one of format level 6."""
 BEFORE_ROTATION = "ff4854bc01db7d377cfd03554db1804380e61b0e"
 """Version 0.14.0, the last one of format level 7."""
+BEFORE_SHARES = "a97c73f1794aa82e9790e08b122b9d5f90b72c9b"
+"""Version 0.15.0, the last one of format level 8."""
 BEFORE_RELEASE = "ccb484d3d04211d1cbdab27499bd5e0459b2eca8"
 """A version before the first release. It heals data, but has no TLS, journals or views."""
 VERSION = re.compile(r'^__version__ = "([^"]+)"$', re.MULTILINE)

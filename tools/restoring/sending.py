@@ -30,7 +30,7 @@ NOTES_MOST, NAMED_MOST = 100, 20
 OVERTAKEN = EntryResult(
     "left", "it was written here during the restore, and stays; run this again to replace it"
 )
-IDENTITY_LEVEL = 6
+ALL_ACCOUNTS_LEVEL = 9
 """From this format level on, a ring takes every kind of account."""
 BEFORE_BUCKETS, AFTER_BUCKETS = (b"1", b"2", b"3"), (b"4",)
 """The first bytes of the keys of `.accounts`, in the order in which they must be restored."""
@@ -108,7 +108,7 @@ class Restore:
         }
         (outcome,) = self._step("begin", [], dry=dry, note=note | {"about": str(self._source.address)})
         self._note(outcome.why)
-        if dry and self._client.ring().get("format_level", 0) < IDENTITY_LEVEL:
+        if dry and self._client.ring().get("format_level", 0) < ALL_ACCOUNTS_LEVEL:
             self._try_accounts()
 
     def _try_accounts(self) -> None:

@@ -25,6 +25,7 @@ from peer.accounts.records import (
     Tenant,
     User,
     decode,
+    needs_shares_level,
 )
 from peer.accounts.sealing import Sealer
 from peer.accounts.signin.factors import TOTP
@@ -41,10 +42,14 @@ from peer.notifications import targets
 from peer.objects.callers import ID_BYTES
 from peer.objects.encryption.bucketkeys import KEYS_ID, Policy, policy_row
 from peer.objects.heads import Bucket
+from peer.replication.agreement.levels import SHARES_LEVEL
 from peer.replication.keys import PREFIX_BYTES, SYSTEM, Space
 from peer.replication.replica import Replica
 
 ENCRYPTION: Final = b"3/encryption"
+NEEDED_LEVEL: Final = "level"
+"""In the state of a row that earlier versions must not restore. They refuse a field that they do not know, whereas they
+would keep and ignore an entry of `more`."""
 USED_STEPS: Final = 20
 """The downloads of a link are rounded up to this many steps of its limit, so that few of them write a record."""
 BUCKETS_KNOWN: Final = 10_000
@@ -226,6 +231,8 @@ class AccountsArea:
             fields["more"] = without(record.more, MARKING) or None
         if isinstance(record, User) and self._plain:
             del fields["password"]
+        if needs_shares_level(record):
+            fields[NEEDED_LEVEL] = SHARES_LEVEL
         carried: State = to_json(fields)
         return carried
 
@@ -278,6 +285,8 @@ def _without_secrets(record: Any) -> Any:
         return record._replace(factors=tuple(one for one in record.factors if one != TOTP))
     if isinstance(record, providers.Provider):
         return record._replace(sealed=b"")
+    if isinstance(record, Link):  # a share has no token, but the key that binds one has a secret
+        return record if record.to is not None and not record.narrowing.makers else None
     is_harmless = isinstance(record, Tenant | Reference | records.Policy | records.Group) or (
         isinstance(record, AccessKey) and record.is_revoked
     )

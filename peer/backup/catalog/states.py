@@ -32,6 +32,7 @@ LEFT_OUT: Final = {
     20: "the backups' own rows",
     25: "the list of damaged objects",
     26: "index of the users who have links into a bucket: rebuilt",
+    29: "index of the recipients of shares: rebuilt",
 }
 """The system spaces that no backup carries. A test fails for a space that is neither here nor in `areas.CARRIED`."""
 

@@ -20,13 +20,20 @@ from peer.accounts.records import (
     Reference,
     Tenant,
     User,
-    has_policies,
 )
 from peer.accounts.service import Accounts
 from peer.accounts.shelf import row_of
 from peer.accounts.signin.proofs import MARKING
-from peer.accounts.tables import IDENTITY_LEVEL, Table
-from peer.backup.catalog.accounts import ENCRYPTION, SUBJECTS, Kind, creation_of, kind_of, rebound
+from peer.accounts.tables import Table, level_of
+from peer.backup.catalog.accounts import (
+    ENCRYPTION,
+    NEEDED_LEVEL,
+    SUBJECTS,
+    Kind,
+    creation_of,
+    kind_of,
+    rebound,
+)
 from peer.backup.catalog.states import Reading, State, from_json, typed, understanding
 from peer.backup.restore.steps import Outcome
 from peer.errors import Conflict
@@ -35,6 +42,7 @@ from peer.objects.callers import OPERATORS
 from peer.objects.encryption.masters import MissingMaster
 from peer.objects.levels import need
 from peer.objects.store import Objects
+from peer.replication.agreement.levels import READS
 from peer.replication.replica import Replica
 
 NAMES_TRIED: Final = 100
@@ -76,7 +84,7 @@ class AccountsRestore:
     def _row(self, kind: Kind | None, key: bytes, named: str, carried: State) -> tuple[bytes, Any]:
         """The inverse of `AccountsArea._fields`."""
         column, fields = bytes.fromhex(named), from_json(carried)
-        if kind is None or kind.key_of(column) != key:
+        if kind is None or kind.key_of(column) != key or fields.pop(NEEDED_LEVEL, 0) > READS:
             raise ValueError
         if "secret" in fields:
             secret = fields.pop("secret")
@@ -106,10 +114,8 @@ class AccountsRestore:
         return Outcome("missing" if dry else "restored")
 
     async def _put(self, kind: Kind, column: bytes, record: Any, dry: bool) -> Outcome:
-        if isinstance(record, Policy | Group | Provider) or has_policies(record):
-            need(
-                self._replica.epoch, IDENTITY_LEVEL
-            )  # also if dry, so that a restore can ask before it begins
+        # Also if dry, so that a restore can ask before it begins.
+        need(self._replica.epoch, max(kind.level, level_of(record)))
         if isinstance(record, User | Provider) and LAPSE in (record.more or {}):
             need(self._replica.epoch, LAPSE_LEVEL)
         table = kind.table(self._replica)
@@ -120,7 +126,9 @@ class AccountsRestore:
             if isinstance(record, Link):
                 find, name = Reading(self._replica).bucket, record.bucket
                 if (record := await rebound(record, find, creation_of, lambda bucket: bucket.id)) is None:
-                    return Outcome("left", f"a share link leads into bucket {name!r}, which was not restored")
+                    return Outcome(
+                        "left", f"a link or share leads into bucket {name!r}, which was not restored"
+                    )
             if why := await self._refusal(record):
                 return Outcome("left", why)
         replaces = isinstance(record, Tenant) and record.id == OPERATORS  # every cluster has this one

@@ -10,6 +10,7 @@ from urllib.parse import quote
 
 import pytest
 
+from peer.accounts.shares import NAMES_TRIED
 from tests.support.api_steps import Api
 from tests.support.cluster_world import Answer, ClusterWorld
 
@@ -106,3 +107,63 @@ def test_a_share_is_made_changed_and_taken_back_on_all_peers_at_once(family: Fam
     assert not family.received()
     family.share("")
     assert family.listed("bob", "?received=true")[0]["title"] == "Home"
+
+
+def test_what_cannot_be_shared_is_refused_and_stores_nothing(family: Family) -> None:
+    bob = family.names["bob"]
+    wrong: list[dict[str, Any]] = [
+        {"user": bob, "group": "kids"}, {"edit": True}, {"user": bob, "password": "many words"},
+        {"user": bob, "downloads": 1}, {"user": bob, "prefix": "trip"}, {"user": family.names["ann"]},
+        {"user": bob, "expires": "2001-01-01T00:00:00Z"},
+    ]  # fmt: skip
+    assert {refusal(family.ask("trip/", **one)) for one in wrong} == {(400, "InvalidArgument")}
+    for name in ("", bob[:-1]):
+        assert refusal(family.ask("trip/", user=name)) == (404, "NoSuchUser")
+    for name in ("", "/", f"{bob}/none", "none/none"):
+        assert refusal(family.ask("trip/", group=name)) == (404, "NoSuchGroup")
+    assert not family.listed("ann", "?people=true")
+
+
+def test_editing_needs_versions(family: Family) -> None:
+    share = family.share("trip/a", edit=True)
+    family.call("PUT", "/versioning", {"versioning": "suspended"})
+    assert family.received() == {"trip/a": False}
+    changed = family.api.call("PATCH", ONE, {"edit": True}, one=share["id"], by=family.keys["ann"])
+    made = family.ask("trip/", user=family.names["bob"], edit=True)
+    assert refusal(changed) == refusal(made) == (409, "NeedsVersioning")
+
+
+def test_a_share_with_a_group_follows_a_rename_into_another_bucket(family: Family) -> None:
+    tenant, source = family.names["bob"], family.bucket
+    made = family.api.call(
+        "PUT", "/v1/groups/{group}", {"policies": ["readwrite"]}, one="kids", query=f"?tenant={tenant}"
+    )
+    assert made.status < 300
+    family.add("kid", tenant=tenant, groups=["kids"])
+    assert family.ask("trip/", group=f"{tenant}/kids").json["to"] == {"group": f"{tenant}/kids"}
+    assert family.received("kid") == {"trip/": False} and not family.received("bob")
+    family.drive()
+    target, family.bucket = family.bucket, source
+    moves = {
+        "bucket": source,
+        "to_bucket": target,
+        "stage": "begin",
+        "steps": [{"key": "trip/", "to_key": "far/"}],
+    }
+    (concerned,) = family.api.call("POST", f"{ALL}/moves", moves, by=family.keys["amy"]).json["shares"]
+    assert (concerned["to"], concerned["obstacle"]) == ({"group": f"{tenant}/kids"}, None)
+    family.call("POST", "/move", {"key": "trip/a", "to_bucket": target, "to_key": "far/a", "rename": True})
+    assert not family.received("kid")
+    family.bucket = target
+    assert family.received("kid") == {"far/": False}
+
+
+@pytest.mark.slow
+def test_wrong_names_are_throttled_and_a_right_one_does_not_reset_the_count(family: Family) -> None:
+    family.add("eve", tenant=family.names["ann"])
+    for number in range(NAMES_TRIED):
+        if number % 10 == 0:
+            assert family.ask("trip/", "eve", user=family.names["bob"]).status == 201
+        assert family.ask("trip/", "eve", user=f"nobody-{number}").status == 404
+    for name in ("nobody", family.names["bob"]):
+        assert refusal(family.ask("trip/", "eve", user=name)) == (429, "TooManyTries")

@@ -12,6 +12,7 @@ import pytest
 from peer.accounts.tables import IDENTITY_LEVEL
 from peer.replication.agreement.levels import READS, needs
 from ring.code import CODES_LEVEL
+from ring.epoch import CLUSTER_KEY_LEVEL
 from tests.support.cluster_steps import is_refused
 from tests.support.cluster_world import ClusterWorld
 from tests.support.earlier import (
@@ -21,6 +22,7 @@ from tests.support.earlier import (
     BEFORE_ROTATION,
     BEFORE_SEEKS,
     BEFORE_SERVE,
+    BEFORE_SHARES,
     RELEASED,
     earlier_code,
     replace_code,
@@ -45,8 +47,9 @@ def database_format(world: ClusterWorld, peer: int) -> int:
         pytest.param(BEFORE_INVENTORIES, 6, marks=pytest.mark.slow),
         pytest.param(BEFORE_SEEKS, 6, marks=pytest.mark.slow),
         pytest.param(BEFORE_ROTATION, 7, marks=pytest.mark.slow),
+        pytest.param(BEFORE_SHARES, 8, marks=pytest.mark.slow),
     ],
-    ids=["0.2.0", "0.8.0", "0.9.0", "0.11.0", "0.12.0", "0.13.0", "0.14.0"],
+    ids=["0.2.0", "0.8.0", "0.9.0", "0.11.0", "0.12.0", "0.13.0", "0.14.0", "0.15.0"],
 )
 def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(
     tmp_path: Path, commit: str, level: int
@@ -87,8 +90,11 @@ def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(
         if level < IDENTITY_LEVEL:
             early = world.atoll("key", "root", "--replace", "--yes")
             assert early.returncode != 0 and "`atoll ring upgrade`" in early.stderr and not early.stdout
-        kept = world.atoll("ring", "rotate-key", "--yes")
-        assert kept.returncode != 0 and "`atoll ring upgrade`" in kept.stderr and not kept.stdout
+        if level < CLUSTER_KEY_LEVEL:
+            kept = world.atoll("ring", "rotate-key", "--yes")
+            assert kept.returncode != 0 and "`atoll ring upgrade`" in kept.stderr and not kept.stdout
+        unshared = world.atoll("share", "photos/", "--with", "ann")
+        assert unshared.returncode != 0 and "`atoll ring upgrade`" in unshared.stderr and not unshared.stdout
         assert world.atoll("ring", "upgrade", "--yes").returncode == 0
         for peer in range(3):
             wait_until(lambda peer=peer: database_format(world, peer) == newest, "its database is upgraded")  # type: ignore[misc]

@@ -8,7 +8,7 @@ import pytest
 
 from peer.accounts.fresh import TRUSTED_S
 from peer.accounts.links import CONTINUED_S, COUNTED_S, TRIES, Links, LinkTarget, PasswordNeeded, id_text
-from peer.accounts.records import DISABLED, ROOT_USER, Moving
+from peer.accounts.records import DISABLED, ROOT_USER, UNNARROWED, Moving, Recipient
 from peer.accounts.users import NewUser
 from peer.errors import NotFound
 from peer.objects.heads import Bucket
@@ -63,6 +63,20 @@ def test_a_move_reads_only_the_links_of_those_who_share_from_its_bucket() -> Non
         assert await makers(third) == [b"1", b"2", b"3"]
 
     simulate(scenario, founded=False)
+
+
+def test_shares_with_one_recipient_in_one_bucket_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("peer.accounts.shares.INTO_MOST", 1)
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        shares = accounts_of(a).shares
+        create = partial(shares.create, ROOT_USER, SHARED, Recipient(b"r" * 8), False, 0, UNNARROWED)
+        first = await create()
+        assert (await error_of(create())).code == "TooManyLinks"
+        await shares.revoke(first)
+        await create()
+
+    simulate(scenario)
 
 
 def test_a_download_that_is_continued_counts_once() -> None:

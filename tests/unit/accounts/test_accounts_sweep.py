@@ -6,11 +6,16 @@ import asyncio
 from typing import Any
 
 from peer.accounts.audit import KEPT_S
-from peer.accounts.records import FOUNDERS
+from peer.accounts.fresh import TRUSTED_S
+from peer.accounts.links import LinkTarget
+from peer.accounts.records import FOUNDERS, GROUPS, UNNARROWED, Recipient, updated
 from peer.accounts.service import Accounts
+from peer.accounts.shelf import row_of
 from peer.accounts.sweep import KEY_SHOWN_S, PASSES, Sweep, rules
 from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser
 from peer.objects.buckets import Buckets
+from peer.objects.callers import Caller
+from peer.objects.heads import Bucket
 from tests.support.accounts_world import accounts_of
 from tests.support.replication_world import Peer, World, simulate
 
@@ -54,6 +59,36 @@ async def left(accounts: Accounts) -> dict[str, int]:
     """Count the records of each kind."""
     tables: dict[str, Any] = vars(accounts.tables)
     return {name: len((await table.page()).records) for name, table in tables.items()}
+
+
+def test_a_share_ends_with_its_maker_its_recipient_or_its_group() -> None:
+    async def scenario(world: World, *peers: Peer) -> None:
+        cluster = Cluster(*peers)
+        here, there, _ = cluster.all
+        target = LinkTarget(Bucket(b"b" * 8, "photos", 1, 64, 1), b"a/", True)
+        ann, amy, bob = [await here.users.create(NewUser(name)) for name in ("ann", "amy", "bob")]
+        group = Recipient.of_group(await here.groups.set(bob.tenant, "kids", ()))
+        await here.users.change(bob.id, lambda now: updated(now, {GROUPS: ["kids"]}))
+        for maker, to in ((ann, group), (ann, Recipient(bob.id)), (amy, Recipient(bob.id))):
+            await here.shares.create(maker.id, target, to, False, 0, UNNARROWED)
+
+        async def received() -> int:
+            await asyncio.sleep(TRUSTED_S)
+            return len(await there.shares.into(Caller(bob.tenant, bob.id), target.bucket))
+
+        assert await received() == 3
+        await here.tables.groups.delete(row_of(bob.tenant, "kids"))
+        await here.groups.set(bob.tenant, "kids", ())
+        assert await received() == 2 and await here.shares.name_of(group) is None
+        await here.users.delete(amy)
+        assert await received() == 1
+        await here.users.delete(bob)
+        await here.groups.delete(bob.tenant, "kids")
+        await cluster.sweep(2 * PASSES)
+        counts = await left(here)
+        assert (counts["links"], counts["recipients"]) == (0, 0)
+
+    simulate(scenario)
 
 
 def test_keys_sessions_and_audit_entries_are_deleted_only_when_due() -> None:

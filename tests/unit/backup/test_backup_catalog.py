@@ -24,6 +24,7 @@ from peer.backup.catalog.areas import CARRIED, key_of_row
 from peer.backup.catalog.states import LEFT_OUT, from_json, to_json
 from peer.backup.target.names import ACCOUNTS, BUCKETS
 from peer.bucketsettings import table
+from peer.objects.callers import Caller
 from peer.objects.heads import Bucket
 from peer.replication import keys
 from tests.support.accounts_world import PASSWORD
@@ -85,6 +86,19 @@ def test_names_reveal_no_address_and_a_plain_backup_no_secret() -> None:
     assert "passwords" in old.left_out[0] and old.left_out[1:] == ["the encrypted bucket vault"]
 
 
+@pytest.mark.parametrize("kind", ["states", "plain"])
+def test_a_share_with_people_comes_back_and_its_recipient_finds_it(kind: str) -> None:
+    old = lost()
+
+    async def scenario(it: Cluster) -> None:
+        await it.restore(getattr(old, kind))
+        photos, _ = await it.objects.rights.judging("photos", fresh=True)
+        found = await it.accounts.shares.into(Caller(old.ben.tenant, old.ben.id), photos)
+        assert found == [old.share._replace(bucket_id=photos.id)]
+
+    in_cluster(NEW, scenario)
+
+
 def test_use_changes_no_state_but_for_steps_of_a_limit() -> None:
     async def scenario(it: Cluster) -> None:
         known, links = await fill(it), it.accounts.links
@@ -141,7 +155,7 @@ def test_a_link_ends_with_its_bucket_and_only_wanted_buckets_are_carried() -> No
     async def scenario(it: Cluster) -> None:
         await fill(it)
         area = it.catalog().areas[ACCOUNTS]
-        (link,) = [key async for key, _ in area.scan(b"4/")]
+        link, _ = [key async for key, _ in area.scan(b"4/")]
         some = await it.states("vault")
         assert list(some[BUCKETS]) == ["vault"] and link.decode() not in some[ACCOUNTS]
         await it.buckets.delete("photos")
