@@ -266,6 +266,15 @@ SCENES: Final = (
     ),
     Scene("overview", OPERATOR, ROOM, "Can people work?"),
     Scene("overview-backup", OPERATOR, ROOM, "Changes are copied as they happen", costly=True),
+    Scene("backups", OPERATOR, f"{ROOM}/backups", "Public key", costly=True),
+    Scene(
+        "backup-add",
+        OPERATOR,
+        f"{ROOM}/backups",
+        "Public key",
+        click("Add a backup", "Save the key"),
+        costly=True,
+    ),
     Scene("peers", OPERATOR, f"{ROOM}/peers", "peer-2"),
     Scene("peer", OPERATOR, f"{ROOM}/peers/peer-2", "MAC address"),
     Scene(

@@ -17,6 +17,7 @@ import { lastLine, shell } from "../ui/shell.js";
 import { fail } from "../ui/toast.js";
 import { waiting } from "../ui/waiting.js";
 import { mayAct } from "./act.js";
+import { backupsPage } from "./backups.js";
 import { buckets } from "./buckets.js";
 import { isDown } from "./judged.js";
 import { backButtons, dev, lab, watch } from "./lab.js";
@@ -30,8 +31,8 @@ import { ringPage } from "./map.js";
 
 /** @typedef {import("../core/dom.js").Child} Child */
 /** `build` makes the page. `aside`: phones have no tab for it, and show it under "More". `when`: whether the page exists
- * here.
- * @typedef {{name: string, title: string, icon: import("../core/icons.js").IconName, key: string, build: () => Child | Child[], aside?: boolean, when?: () => boolean}} Page */
+ * here. The palette finds pages without a `key` through `ui/palette.js`.
+ * @typedef {{name: string, title: string, icon: import("../core/icons.js").IconName, key?: string, build: () => Child | Child[], aside?: boolean, when?: () => boolean}} Page */
 
 /** @type {Page[]} */
 const PAGES = [
@@ -39,6 +40,7 @@ const PAGES = [
   { name: "peers", title: "Peers", icon: "peers", key: "2", build: peers },
   { name: "ring", title: "Ring", icon: "map", key: "3", build: ringPage, aside: true },
   { name: "repair", title: "Repair", icon: "pulse", key: "5", build: repair },
+  { name: "backups", title: "Backups", icon: "copy", build: backupsPage, aside: true },
   { name: "log", title: "Log", icon: "log", key: "6", build: log },
   { name: "objects", title: "Objects", icon: "box", key: "7", build: objects, aside: true, when: mayAct },
   { name: "people", title: "People", icon: "person", key: "8", build: people, aside: true, when: mayAct },
@@ -66,7 +68,7 @@ const pathOf = (name) => (name ? to("~control", name) : to("~control"));
 
 addCommands(() =>
   seesCluster()
-    ? shown().map(({ name, title, icon, key }) => ({
+    ? shown().filter((page) => page.key).map(({ name, title, icon, key }) => ({
       name: title,
       words: "control room cluster",
       group: "Go to",
@@ -146,8 +148,8 @@ export function room() {
     // The list behind `?` shows the shortcut first that was registered last.
     shortcut("p", "Pause what is shown, or continue", pause),
     shortcut("4", "Which peers consider each other alive", () => go("~control", "ring", "beliefs")),
-    ...PAGES.toReversed().map((page) =>
-      shortcut(page.key, page.title, () => go("~control", ...(page.name ? [page.name] : [])))
+    ...PAGES.toReversed().flatMap(({ key, title, name }) =>
+      key ? [shortcut(key, title, () => go("~control", ...(name ? [name] : [])))] : []
     ),
   ];
   addEventListener("hashchange", function gone() {

@@ -113,7 +113,11 @@ function todo() {
 
 /** @param {Told} one */
 function buttons({ code, nodes = [], machine: name, removable: spared }) {
-  if (code.startsWith("backup_")) return [];
+  const toBackups = (
+    /** @type {string} */ name,
+  ) => [h("a", { class: "button", href: to("~control", "backups") }, name)];
+  if (code.startsWith("backup_")) return toBackups("Look at the backups");
+  if (code === "objects_damaged") return toBackups("Look at the damage");
   if (code === "too_few_peers" && dev.value) return [addButton()];
   const machine = states.value.cluster?.machines?.each.find((/** @type {Told} */ one) => one.name === name);
   const removable = mayAct() && spared;

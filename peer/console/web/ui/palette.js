@@ -4,13 +4,36 @@ import { addCommands, matching } from "../core/commands.js";
 import { h, show } from "../core/dom.js";
 import { icon } from "../core/icons.js";
 import { keyName, shortcut } from "../core/keys.js";
+import { go } from "../core/route.js";
 import { signal } from "../core/signal.js";
+import { seesCluster, user } from "../link/api.js";
 import { help } from "./help.js";
 import { changeTheme } from "./shell.js";
 
 /** @typedef {import("../core/commands.js").Command} Command */
 
 const SHOWN = 60;
+/** Parts of pages that a search finds from every room, also before their modules are loaded: name, icon, address and
+ * further words.
+ * @type {[string, import("../core/icons.js").IconName, string, string][]} */
+const PARTS = [
+  ["Access keys", "key", "~you", "new secret token credentials s3 api rclone aws"],
+  ["Password and second factor", "lock", "~you", "2fa totp authenticator recovery codes account"],
+  ["E-mail address and sessions", "person", "~you", "email devices account profile"],
+  ["Settings of a drive", "settings", "~buckets", "versioning lifecycle public encryption cors retention"],
+  ["Control room", "atoll", "~control", "admin cluster status health peers disks machines"],
+  ["Backups", "copy", "~control/backups", "add back up restore usb offsite damaged objects"],
+  ["Users", "person", "~control/people", "new add accounts quotas roles"],
+  ["Tenants", "person", "~control/people/tenants", "new add quotas"],
+  ["Groups and policies", "lock", "~control/people/policies", "new add policy permissions rights"],
+  ["Audit log", "log", "~control/people/audit", "history"],
+];
+
+/** @param {string} address */
+function mayOpen(address) {
+  if (address.startsWith("~control/people")) return user.value?.operator;
+  return address.startsWith("~control") ? seesCluster() : user.value;
+}
 
 /** Opens the palette. */
 export function palette() {
@@ -95,5 +118,14 @@ export function palette() {
 shortcut("Ctrl+K", "Commands", palette);
 addCommands(() => [
   { name: "Light or dark", words: "theme colours", group: "Do", icon: "moon", run: changeTheme },
-  { name: "Keys", words: "shortcuts keyboard help", group: "Do", icon: "key", key: "?", run: help },
+  { name: "Keyboard shortcuts", words: "keys help", group: "Do", icon: "key", key: "?", run: help },
 ]);
+addCommands((text) =>
+  PARTS.filter(([, , address]) => text && mayOpen(address)).map(([name, icon, address, words]) => ({
+    name,
+    icon,
+    words,
+    group: "Go to",
+    run: () => go(...address.split("/")),
+  }))
+);

@@ -1,0 +1,229 @@
+"""Backups in the control room, in a real browser that reaches the page without TLS, as on a LAN."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+from pyrage import x25519
+
+from tests.cluster.backup.test_damaged_objects import CHUNK, admitted, cluster, healthy, rot_copies
+from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.cluster_steps import command
+from tests.support.cluster_tools import content
+from tests.support.cluster_world import ClusterWorld
+from tests.support.console_steps import PASSWORD
+from tests.support.drills import backed_up, site, succeed
+
+pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
+HOST = "nas.test"
+"""Browsers treat 127.0.0.1 as secure, but not a name for it."""
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with browsers(f"--host-resolver-rules=MAP {HOST} 127.0.0.1", "--no-proxy-server") as one:
+        yield one
+
+
+@contextmanager
+def signed_in(
+    browser: Browser, world: ClusterWorld, role: str, width: int = 1280, host: str = HOST
+) -> Iterator[Page]:
+    user = json.dumps({"name": f"the-{role}", "password": PASSWORD, "role": role}).encode()
+    assert world.call("POST", "/v1/users", user).status == 201
+    with page_of(browser, world.api_url().replace("127.0.0.1", host), width) as page:
+        page.get_by_label("Name or e-mail").fill(f"the-{role}")
+        page.get_by_label("Password").fill(PASSWORD)
+        page.keyboard.press("Enter")
+        page.locator(".rail").wait_for(state="attached")
+        yield page
+
+
+def found(page: Page, words: str) -> list[str]:
+    """Search the palette, which stays open."""
+    page.keyboard.press("Escape")
+    page.keyboard.press("Control+k")
+    page.get_by_role("combobox", name="Go to, do, find").fill(words)
+    return page.locator("#commands .name").all_inner_texts()
+
+
+def go(page: Page, words: str) -> None:
+    found(page, words)
+    page.keyboard.press("Enter")
+
+
+def press(page: Page, name: str) -> None:
+    page.get_by_role("button", name=name, exact=True).click()
+
+
+def save_key(page: Page, folder: Path) -> Path:
+    """Add stays disabled until the page has read the key back."""
+    with page.expect_download() as download:
+        press(page, "Save as a file")
+    download.value.save_as(file := folder / download.value.suggested_filename)
+    (other := folder / "other.key").write_text(f"{x25519.Identity.generate()}\n")
+    page.get_by_label("Choose the saved file").set_input_files(other)
+    until(page, "That is not this key", "dialog")
+    expect(page.get_by_role("button", name="Add", exact=True)).to_be_disabled()
+    page.get_by_label("Choose the saved file").set_input_files(file)
+    until(page, "The key is saved", "dialog")
+    return file
+
+
+def paste(page: Page, within: str, world: ClusterWorld, folder: Path) -> None:
+    """Select the command, have a shell split it, and run it with the files of `folder`."""
+    page.locator(f"{within} .copyable code").select_text()
+    line = page.evaluate("getSelection().toString()")
+    split = subprocess.check_output(["bash", "-c", f"printf '%s\\0' {line}"], text=True, cwd=folder)
+    program, *words = split.split("\0")[:-1]
+    assert program == "atoll"
+    succeed(world, *(str(folder / one) if one.endswith((".key", ".json")) else one for one in words))
+
+
+def test_the_saved_key_restores_and_no_request_holds_it(browser: Browser, tmp_path: Path) -> None:
+    (disk := tmp_path / "Ann's  $disk").mkdir()
+    with site(tmp_path / "site") as world, world.client() as client:
+        client.create_bucket("photos")
+        client.put("photos", "a b.jpg", b"a picture")
+        with signed_in(browser, world, "operator") as page:
+            sent: list[str] = []
+            page.context.on("request", lambda one: sent.append(f"{one.url} {one.headers} {one.post_data}"))
+            assert page.evaluate("crypto.subtle") is None
+            assert found(page, "access key")[0] == "Access keys"
+            assert found(page, "group")[0] == "Groups and policies"
+            assert found(page, "backup")[0] == "Backups"
+            go(page, "control room")
+            page.get_by_role("link", name="Set up a backup").click()
+            press(page, "Add a backup")
+            page.get_by_label("Name", exact=True).fill("usb")
+            page.get_by_label("Folder", exact=True).fill(str(disk))
+            key = save_key(page, tmp_path)
+            identity = key.read_text().splitlines()[-1]
+
+            page.get_by_label("Use a key of age").check()
+            page.get_by_label("Public key").fill(identity)
+            press(page, "Add")
+            until(page, "nothing was sent", "dialog")
+            page.get_by_label("Make a new key").check()
+            press(page, "Add")
+            recipient = str(x25519.Identity.from_str(identity).to_public())
+            until(page, recipient)
+            backed_up(world)
+
+            press(page, "Restore…")
+            page.get_by_label("Path").fill("photos/a b.jpg")
+            paste(page, "dialog", world, tmp_path)
+            assert world.call("GET", "/v1/buckets/restored/objects/a%20b.jpg").body == b"a picture"
+        assert recipient in str(sent) and identity[16:].lower() not in str(sent).lower()
+
+
+@pytest.mark.slow
+def test_a_backup_to_a_store_is_added_checked_and_removed_while_a_peer_dies(
+    browser: Browser, tmp_path: Path
+) -> None:
+    identity = x25519.Identity.generate()
+    recipient = str(identity.to_public())
+    (tmp_path / f"backup-{recipient[-6:]}.key").write_text(f"{identity}\n")
+    with (
+        site(tmp_path / "store") as store,
+        site(tmp_path / "site", 3) as world,
+        signed_in(
+            browser, world, "operator", 390, "127.0.0.1"
+        ) as page,  # only a peer's own address fails over
+    ):
+        access, secret = store.credentials
+        (tmp_path / "keys.json").write_text(json.dumps({"access_key": access, "secret_key": secret}))
+        with store.client() as there, world.client() as here:
+            there.create_bucket("copy")
+            here.create_bucket("photos")
+            here.put("photos", "a.jpg", b"a picture")
+        go(page, "backup")
+        press(page, "Add a backup")
+        page.get_by_label("An S3 store").check()
+        page.get_by_label("Use a key of age").check()
+        fields = {
+            "Name": "offsite",
+            "Days to keep old data": "90",
+            "Address": f"{store.place(0).s3_url}/copy",
+            "Access key": access,
+            "Secret key": "wrong",
+            "Public key": recipient,
+        }
+        for label, text in fields.items():
+            page.get_by_label(label, exact=True).fill(text)
+        page.get_by_label("Local").check()
+        press(page, "Add")
+        expect(page.get_by_role("alert")).to_be_visible()
+        assert not world.json_of("/v1/backups")["backups"]
+        assert not (wrong := violations(page)), wrong
+
+        page.get_by_label("Secret key").fill(secret)
+        world.kill(0)
+        press(page, "Add")
+        assert "90 days" in until(page, "Changes are copied as they happen", ".page-part")
+        press(page, "Check…")
+        page.get_by_label("Read everything back").check()
+        press(page, "Check")
+        until(page, "nothing wrong")
+        assert not (wrong := violations(page)), wrong
+
+        world.kill(1)
+        assert "can take all copies" not in until(page, "The details cannot be read")
+        world.restart(0)
+        world.restart(1)
+        press(page, "Restore…")
+        page.get_by_label("only test the backup").check()
+        paste(page, "dialog", world, tmp_path)
+        press(page, "Done")
+        store.kill(0)
+        with world.client() as here:
+            here.put("photos", "b.jpg", b"another")
+        until(page, "Check that the target runs")
+        press(page, "Remove…")
+        until(page, "--from-credentials-file", "dialog")
+        press(page, "Remove")
+        until(page, "can take all copies")
+        assert not world.json_of("/v1/backups")["backups"]
+
+
+@pytest.mark.slow
+def test_the_shown_command_mends_damage_and_a_viewer_only_looks(browser: Browser, tmp_path: Path) -> None:
+    body = content(1, 3 * CHUNK)
+    (disk := tmp_path / "disk").mkdir()
+    with (
+        cluster(tmp_path / "site", 1) as world,
+        world.client() as client,
+        signed_in(browser, world, "operator") as page,
+        signed_in(browser, world, "viewer") as viewer,
+    ):
+        refused: list[str] = []
+        viewer.on("response", lambda one: one.status == 403 and refused.append(one.url))
+        assert "Groups and policies" not in found(viewer, "group")
+        go(viewer, "control room")
+        assert "Set up a backup" not in until(viewer, "An operator can add a backup")
+
+        client.create_bucket("photos")
+        client.put("photos", "a.jpg", body)
+        succeed(world, "backup", "add", "usb", "--to", str(disk), "--plain")
+        backed_up(world)
+        rot_copies(world, body[CHUNK + 99 :][:32], [0])
+        command(world, "scrub/start")
+        admitted(world, 1)
+
+        viewer.get_by_role("link", name="Look at the damage").click()
+        assert "a.jpg" not in until(viewer, "An operator sees their names")
+        until(viewer, "Backup usb")
+        assert viewer.locator(".page button").count() == 0 and not refused
+
+        go(page, "damaged")
+        until(page, "photos/a.jpg")
+        assert not (wrong := violations(page)), wrong
+        paste(page, ".damaged", world, tmp_path)
+        healthy(world)
+        expect(page.locator(".damaged")).to_be_hidden()
