@@ -441,6 +441,10 @@ class ShareInfo(Record):
     """Whether the people with whom it is shared may change files."""
     user: str = ""
     """Who shares it with you."""
+    receive: int | None = None
+    """The most bytes, if the link receives files and shows none."""
+    received: int | None = None
+    """With `receive`: the bytes that have arrived."""
 
     _IF_SET = ("to", "edit", "user")
 
@@ -448,6 +452,8 @@ class ShareInfo(Record):
         """The fields for JSON, with either `key` or `prefix`. They include the `url` that opens the link."""
         entry = Record.to_json(self)
         del entry["key" if self.key is None else "prefix"]
+        if self.receive is None:
+            del entry["receive"], entry["received"]
         return entry
 
 

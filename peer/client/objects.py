@@ -266,14 +266,19 @@ class ObjectOperations:
         life: timedelta | None = SHARE_LIFE,
         password: str | None = None,
         downloads: int | None = None,
+        receive: int | None = None,
     ) -> Call[ShareInfo]:
         """Create a link with which people without an account can read an object, or all with a `prefix`.
 
         The link expires after `life`; None: never. If your access key expires earlier, the link expires with it.
         `password`: visitors have to enter it. `downloads`: the most downloads, counted over all peers. Raises NotFound,
         Invalid, Conflict if you have 1,000 links, and Denied if your access key has only some of your rights.
+
+        With `receive`, the link shows nothing: visitors send files into the folder `prefix`, up to so many bytes in all.
         """
-        asked = given(key=key, prefix=prefix, version=version, password=password, downloads=downloads)
+        asked = given(
+            key=key, prefix=prefix, version=version, password=password, downloads=downloads, receive=receive
+        )
         if life is None:
             asked["forever"] = True
         else:

@@ -80,6 +80,8 @@ TABLE: dict[str, tuple[Try, ...]] = {
     "HEAD /s/{token}": (Try(OPEN, path="/s/<share>"),),
     "GET /s/{token}/{key}": (Try(OPEN, path="/s/<share>/known"),),
     "HEAD /s/{token}/{key}": (Try(OPEN, path="/s/<share>/known"),),
+    "PUT /s/{token}": (Try(OPEN, path="/s/<share>", body="stolen"),),
+    "PUT /s/{token}/{key}": (Try(OPEN, path="/s/<share>/known", body="stolen"),),
     "POST /s/{token}": (Try(OPEN, path="/s/<share>", body="password=x"),),
     "POST /s/{token}/{key}": (Try(OPEN, path="/s/<share>/known", body="password=x"),),
     **dict.fromkeys(

@@ -76,6 +76,18 @@ def test_the_share_command_shares_with_people_and_lists_both_directions(
     assert not atoll("share", "list", "-o", "json", *as_bob).json
 
 
+def test_a_link_that_receives_is_listed_with_what_has_arrived(
+    cluster: ClusterWorld, bucket: str, atoll: Atoll
+) -> None:
+    (link,) = atoll("share", f"{bucket}/new", "--receive", "2KB").lines
+    assert cluster.call("PUT", f"{urlsplit(link).path}/a.txt", b"hello", authorised=False).status == 201
+    assert atoll("cat", f"{bucket}/new/a.txt").out == "hello"
+    assert "received 5 B of 2" in atoll("share", "list").out
+    assert atoll("share", "revoke", link).code == 0
+    assert atoll("share", f"{bucket}/new/", "--receive", "none").code == 2
+    assert bucket not in atoll("share", "list").out
+
+
 def test_python_clients_create_list_and_revoke_links(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: both clients create and list links, and the asynchronous one revokes a link that the blocking one made."""
     with cluster.client() as client:

@@ -18,7 +18,8 @@ from tools.cli.data.describing import of_version
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import LIFETIME, connects, current, lists
 from tools.clikit.habits import unknown_command
-from tools.clikit.output import Column, clean, emit, emit_one, time_text, write
+from tools.clikit.limits import Size
+from tools.clikit.output import Column, clean, emit, emit_one, size_text, time_text, write
 from tools.clikit.rules import Case, excludes, needs, overrides
 from tools.clikit.session import connect, note, read_secret, split_target
 
@@ -55,6 +56,7 @@ def share() -> None:
       atoll share photos/2026/ --for 30d            # a folder
       atoll share photos/a.jpg --downloads 1
       atoll share photos/2026/ --with bob --edit    # with a user
+      atoll share photos/party/ --receive 2GB       # guests send files
       atoll share list
       atoll share revoke LINK
     """
@@ -68,6 +70,7 @@ def _names_an_object(given: Mapping[str, Any]) -> bool:
 @excludes("--for", "--forever")
 @excludes("--password-file", "--ask-password")
 @excludes("--with", "--downloads", "--ask-password", "--password-file", "--version")
+@excludes("--receive", "--with", "--downloads", "--version")
 @needs("--edit", "--with")
 @overrides("--ask-password", "--no-input")
 @needs("--version", Case("a single object", _names_an_object))
@@ -95,6 +98,11 @@ def _names_an_object(given: Mapping[str, Any]) -> bool:
     "--downloads", type=click.IntRange(1, 1_000_000), metavar="N", help="Allow only this many downloads."
 )
 @click.option(
+    "--receive",
+    type=Size(),
+    help="The link shows nothing: guests send files into the folder, up to this size, as in 2GB.",
+)
+@click.option(
     "--ask-password", "ask", is_flag=True, help="Ask for a password, which will be needed to open the link."
 )
 @click.option("--password-file", metavar="FILE", help="File with that password; `-` reads stdin.")
@@ -103,7 +111,7 @@ def _names_an_object(given: Mapping[str, Any]) -> bool:
 @connects
 def create(
     target: str, whom: str | None, edit: bool, life: float | None, forever: bool, downloads: int | None, ask: bool,
-    password_file: str | None, version: str | None,
+    password_file: str | None, version: str | None, receive: int | None,
 ) -> None:  # fmt: skip
     """Create a link to an object, to a folder (KEY/), or to a whole bucket. `atoll share TARGET` does the same.
 
@@ -121,37 +129,55 @@ def create(
     secret = read_secret(password_file) if password_file is not None else None
     if ask:
         secret = click.prompt("Password of the link", hide_input=True, confirmation_prompt=True, err=True)
-    with connect() as client:
+    folder: dict[str, Any] = {"prefix": key and key.removesuffix("/") + "/"}
+    with connect() as client, _needing("links that receive files"):
         made = client.share(
             bucket,
-            **_meant(client, bucket, key, version),
+            **(_meant(client, bucket, key, version) if receive is None else folder),
             version=version,
             life=None if forever else lasts or SHARE_LIFE,
             password=secret,
             downloads=downloads,
+            receive=receive,
         )
     if current().output == "table":
         write(made.url)
-        note(clean(f"opens {_what(made)} {_until(made)}; `atoll share revoke {made.id}` ends it"))
+        does = (
+            f"receives {size_text(receive)} into {bucket}/{made.prefix}"
+            if receive
+            else f"opens {_what(made)}"
+        )
+        note(clean(f"{does} {_until(made)}; `atoll share revoke {made.id}` ends it"))
     else:
         emit_one(made.to_json(), made.url, [])
 
 
 def _share_with(bucket: str, key: str, whom: str, **terms: Any) -> None:
     terms["group" if whom.startswith(GROUP) else "user"] = whom.removeprefix(GROUP)
-    with connect() as client:
-        try:
-            made = client.share_with(bucket, **_meant(client, bucket, key, None), **terms)
-        except UnknownArgument:
-            raise Conflict(
-                "the peer runs a version without shares with people; upgrade all peers, then run `atoll ring upgrade`"
-            ) from None
+    with connect() as client, _needing("shares with people"):
+        made = client.share_with(bucket, **_meant(client, bucket, key, None), **terms)
     if current().output == "table":
         write(made.id)
         told = f"shared {_what(made)} {_people(made.to_json())}, {_until(made)}"
         note(clean(f"{told}; `atoll share revoke {made.id}` ends it"))
     else:
         emit_one(made.to_json(), made.id, [])
+
+
+@contextmanager
+def _needing(feature: str) -> Iterator[None]:
+    try:
+        yield
+    except UnknownArgument:
+        raise Conflict(
+            f"the peer runs a version without {feature}; upgrade all peers, then run `atoll ring upgrade`"
+        ) from None
+
+
+def _use(row: Mapping[str, Any]) -> str:
+    if "receive" in row:
+        return f"received {size_text(row['received'])} of {size_text(row['receive'])}"
+    return f"{row['used']} of {row['downloads']}" if row["downloads"] else str(row["used"] or 0)
 
 
 def _people(row: Mapping[str, Any]) -> str:
@@ -206,11 +232,7 @@ def list_links() -> None:
     columns = [
         Column("ID", lambda row: row["id"]),
         Column("EXPIRES", lambda row: time_text(parse_time(row["expires"])) if row["expires"] else "never"),
-        Column(
-            "DOWNLOADS",
-            lambda row: f"{row['used']} of {row['downloads']}" if row["downloads"] else str(row["used"] or 0),
-            right=True,
-        ),
+        Column("DOWNLOADS", _use, right=True),
         Column("PASSWORD", lambda row: "yes" if row["password"] else "no"),
         Column("OPENS", lambda row: f"{row['bucket']}/{row.get('key') or row.get('prefix') or ''}"),
         Column("LINK", lambda row: row["url"] or _people(row)),
