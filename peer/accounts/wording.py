@@ -119,6 +119,8 @@ def _deed(kind: str, about: str, detail: str) -> str:
         about = _FACTORS.get(about, about)
     elif kind in ("share.create", "share.move") and "/" not in about:  # AUDIT-3
         about = f"files in the bucket {about}"
+    elif kind.startswith("share.") and detail and "/" not in about:  # a link is named by its id instead
+        about = f"of files in the bucket {about}"
     if detail and kind.endswith(".change"):
         detail = f"({detail})"
     return f"{words.format(about).strip()} {detail}".strip()

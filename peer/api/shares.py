@@ -305,7 +305,8 @@ async def _share_with(call: Call, asked: NewShare, target: LinkTarget, until_us:
 
 
 def _audit_share(call: Call, kind: str, name: str, whom: str, *, edit: bool) -> None:
-    call.audit(kind, f"{name} with {whom[:80]} to {'edit' if edit else 'view'}")
+    call.audit(kind, name)
+    call.audit_detail = f"with {whom[:80]} to {'edit' if edit else 'view'}"
 
 
 async def _need_versions(call: Call, bucket: str) -> None:

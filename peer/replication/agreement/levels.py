@@ -16,8 +16,7 @@ stored or sent that needs a higher level than the epoch's.
 | 7 | records with sums of their blocks, and messages for ranges and for the index of keys: earlier software takes such
       records for lost, and does not keep the index |
 | 8 | another cluster key: earlier software does not read such an epoch, and opens no secret that a former key has sealed |
-| 9 | shares with people, links that receive files, daily samples of the used space: earlier software takes the first two
-      for links that show files |
+| 9 | shares with people, and links that receive files: earlier software takes them for links that show files |
 """
 
 from __future__ import annotations

@@ -105,6 +105,11 @@ def test_a_share_is_made_changed_and_taken_back_on_all_peers_at_once(family: Fam
     assert api.call("DELETE", ONE, one=share["id"], by=keys["bob"]).status == 404
     assert api.call("DELETE", ONE, one=share["id"], by=keys["amy"]).status == 204
     assert not family.received()
+    rows = family.cluster.json_of(f"/v1/audit?kind=share.revoke&user={names['amy']}")["events"]
+    told = (
+        f"{names['amy']} ended the share of files in the bucket {family.bucket} with {names['bob']} to view"
+    )
+    assert told in [row["text"] for row in rows]
     family.share("")
     assert family.listed("bob", "?received=true")[0]["title"] == "Home"
 

@@ -130,10 +130,9 @@ def test_level_8_restores_no_share_as_a_link_and_says_to_upgrade(tmp_path: Path)
         assert "upgrade all peers" in new.atoll("share", "photos/a/", "--with", "ann").stderr
         replace_code(new, 0, None)
         assert "needs format level 9" in new.atoll(*target.restore).stderr
-        succeed(new, "ring", "upgrade", "--yes")
+    with site(tmp_path / "today") as new, new.client() as client:
         succeed(new, *target.restore)
-        with new.client() as client:
-            assert {one.id for one in client.shares(people=True)} == {link.id, share.id}
+        assert {one.id for one in client.shares(people=True)} == {link.id, share.id}
 
 
 def test_a_plain_backup_has_no_secret_and_the_restore_says_what_users_need(tmp_path: Path) -> None:
