@@ -277,7 +277,7 @@ class Gate:
     async def reach(
         self, principal: Principal, bucket: str, facts: Facts, *, fresh: bool = False
     ) -> tuple[Bucket, Mapping[str, str]]:
-        """As `find`, but a share in the bucket will do, too (SHARE-5). Returns the bucket and its rights."""
+        """As `find`, but a share in the bucket will do, too (PEOPLE-5). Returns the bucket and its rights."""
         known = self.cached(bucket)
         if fresh or known is None or not await self._shares(principal, known, facts):
             try:
@@ -369,7 +369,7 @@ class Gate:
         fitting = []
         for share in await self._shares(ask.principal, bucket, ask.facts):
             with suppress(Denied):
-                self._check(ask._replace(principal=share.maker))  # SHARE-2
+                self._check(ask._replace(principal=share.maker))  # PEOPLE-2
                 fitting += [share] if share.allows(ask, bucket) else []
         return fitting
 
@@ -404,7 +404,7 @@ class Gate:
         """Let the running request act for the sender, and find the permit's bucket (GATE-1)."""
         CALLER.set(permit.ask.principal.caller)
         if permit.ask.action is _PUT:
-            PAYER.set(permit.share and permit.share.maker.caller.user)  # SHARE-6
+            PAYER.set(permit.share and permit.share.maker.caller.user)  # PEOPLE-6
         opened = JUDGED.get()
         if opened is None:
             JUDGED.set(opened := {})
@@ -634,7 +634,7 @@ class Permit(Judged):
 
 
 def _confirm_shared(id: bytes, writes: bool, bucket: Bucket) -> None:
-    """A share was judged by a cached record. The present one may be another bucket's, or keep no versions (SHARE-4)."""
+    """A share was judged by a cached record. The present one may be another bucket's, or keep no versions (PEOPLE-4)."""
     if bucket.id != id:
         raise no_such_bucket(bucket.name)
     if writes and bucket.versioning != ENABLED:

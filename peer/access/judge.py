@@ -78,7 +78,7 @@ class Judge:
 
     async def verdict(self, ask: Ask) -> Verdict:
         """A Deny of the action, or of one that is part of it, refuses. Otherwise the owner is allowed, and others need
-        an Allow or an ACL for each, or a share for all (SHARE-3)."""
+        an Allow or an ACL for each, or a share for all (PEOPLE-3)."""
         own, sender = is_owner(ask, self._bucket), ask.principal
         if sender.limits and await self.refusal(ask) is not None:
             return Verdict.REFUSED
@@ -155,13 +155,13 @@ class Judge:
         if not fitting or await self._is_beyond_shares(ask):
             return False
         for share in sorted(fitting, key=lambda one: (one.is_prefix, len(one.key)), reverse=True):
-            if await self.verdict(ask._replace(principal=share.maker)) is Verdict.ALLOWED:  # SHARE-2
+            if await self.verdict(ask._replace(principal=share.maker)) is Verdict.ALLOWED:  # PEOPLE-2
                 self.share = share
                 return True
         return False
 
     async def _is_beyond_shares(self, ask: Ask) -> bool:
-        """Whether the request reads an older version, or is about an upload of somebody else (SHARE-4)."""
+        """Whether the request reads an older version, or is about an upload of somebody else (PEOPLE-4)."""
         if ask.version is not None and ask.action in READING:
             current = await self._head(ask._replace(version=None, does=PLAIN))
             return current is None or current.version != ask.version

@@ -40,7 +40,7 @@ def gate_with_shares(objects: Objects, replica: Replica, accounts: Accounts) -> 
         for one in await received(Scene(gate, accounts, replica, facts), sender.caller, bucket):
             link = one.link
             maker = await accounts.credentials.without_session(link.user, _ALL, link)
-            if maker is not None and maker.caller.tenant == bucket.tenant:  # SHARE-2
+            if maker is not None and maker.caller.tenant == bucket.tenant:  # PEOPLE-2
                 shares.append(Share(link.key, link.is_prefix, link.edit, maker))
         return shares
 

@@ -1,11 +1,11 @@
 """What a share with people allows. `Judge` asks here if a bucket's rules do not admit a sender of another tenant.
 
-SHARE-2  A share gives no more than its maker may do at that time, as a member of the bucket's tenant.
-SHARE-3  A share only adds. A Deny of the bucket's policy binds, as do the recipient's own grants and policies.
-SHARE-4  A viewer reads and lists current versions. An editor also stores and deletes, while the bucket keeps versions.
+PEOPLE-2  A share gives no more than its maker may do at that time, as a member of the bucket's tenant.
+PEOPLE-3  A share only adds. A Deny of the bucket's policy binds, as do the recipient's own grants and policies.
+PEOPLE-4  A viewer reads and lists current versions. An editor also stores and deletes, while the bucket keeps versions.
     Neither removes or changes a version, so they destroy nothing.
-SHARE-5  A recipient learns no name and no total from outside its shares. Without a share, the API finds no bucket.
-SHARE-6  What a recipient stores counts for the share's maker (`callers.payer`).
+PEOPLE-5  A recipient learns no name and no total from outside its shares. Without a share, the API finds no bucket.
+PEOPLE-6  What a recipient stores counts for the share's maker (`callers.payer`).
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class Share(NamedTuple):
     maker: Principal
 
     def allows(self, ask: Ask, bucket: Bucket) -> bool:
-        """Whether the request stays within the share (SHARE-4). The version that it reads must also be the current one,
+        """Whether the request stays within the share (PEOPLE-4). The version that it reads must also be the current one,
         and its upload its own."""
         action, does = ask.action, ask.does
         if action in OF_BUCKET:

@@ -3,7 +3,7 @@
 A share is a `Link` with a `Recipient` and without a token. So it follows a rename, ends with its maker and is backed up as
 links are. `peer.access` says what it allows.
 
-SHARE-1  No share is cached: a request is admitted by a record that was read for it. So a new share, a change and a
+PEOPLE-1  No share is cached: a request is admitted by a record that was read for it. So a new share, a change and a
     revocation hold on every peer once they are answered. The index of recipients only says which records to read.
 """
 

@@ -151,7 +151,7 @@ async def move_object(call: Call, bucket: str, body: Move) -> Reply[Moved]:
 
 async def _may_rename(source: Permit, target: Permit) -> bool:
     """A rename takes the version away, and counts it for the same user. So the editor of a share renames only within the
-    bucket, and to no name at which further lifecycle rules would remove the version (SHARE-4)."""
+    bucket, and to no name at which further lifecycle rules would remove the version (PEOPLE-4)."""
     if source.own and target.own:
         return True
     if source.bucket is None or source.ask.bucket != target.ask.bucket:

@@ -475,7 +475,7 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
     steps = {step.key.encode(): step for step in body.steps}
     for key in steps:
         call.context.gate.check(call.principal, Action.DeleteObject, source.name, key)
-        if not is_own:  # whether or not a link leads there (SHARE-5)
+        if not is_own:  # whether or not a link leads there (PEOPLE-5)
             await call.need(Action.DeleteObject, source.name, key)
     links = call.context.accounts.links
     found = await all_settled(scene_of(call), await links.into(source, _sender(call), fresh=True))

@@ -74,7 +74,7 @@ def user() -> bytes:
 
 
 def payer() -> bytes:
-    """Return the user for whom this request stores data: its sender, or the maker of a share (SHARE-6)."""
+    """Return the user for whom this request stores data: its sender, or the maker of a share (PEOPLE-6)."""
     maker = PAYER.get()
     return user() if maker is None or CALLER.get() is SYSTEM else maker
 

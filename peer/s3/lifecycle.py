@@ -90,7 +90,7 @@ def abortion(call: S3Call, upload: str) -> dict[str, str]:
 
 
 def _rules_shown(call: S3Call) -> str:
-    return call.permit.rights.get(SETTING, "") if call.permit.share is None else ""  # SHARE-5
+    return call.permit.rights.get(SETTING, "") if call.permit.share is None else ""  # PEOPLE-5
 
 
 @lru_cache(1000)

@@ -365,7 +365,7 @@ class Allowance:
 def exceeded(one: LimitedAccount, held: Amount, wanted: Amount) -> Denied:
     """The error for a write above a limit: what is used, what the limit is, and what to do. If `held` and `wanted`
     together are within the limits, it says instead that other requests are using the rest."""
-    if PAYER.get() is not None:  # SHARE-5
+    if PAYER.get() is not None:  # PEOPLE-5
         return Denied(
             "the owner of what is shared has no room for this; ask them to make some", code="QuotaExceeded"
         )

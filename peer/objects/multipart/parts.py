@@ -61,7 +61,7 @@ class UploadRecord(NamedTuple):
 
     @property
     def payer(self) -> bytes:
-        """The user for whom it counts: `user`, who has begun it, unless a share has allowed that (SHARE-6)."""
+        """The user for whom it counts: `user`, who has begun it, unless a share has allowed that (PEOPLE-6)."""
         return bytes((self.more or {}).get(USER, self.user))
 
     def encode(self) -> bytes:

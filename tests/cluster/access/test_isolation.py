@@ -709,7 +709,7 @@ def _leaks(scene: Scene, text: str) -> list[str]:
 
 @pytest.mark.parametrize("who", ["viewer", "editor"])
 def test_no_route_reveals_or_changes_anything_outside_a_share(shared: Scene, who: str) -> None:
-    """Goal: SHARE-5. Outside the folder a recipient is refused alike whether a key exists or not, and changes nothing."""
+    """Goal: PEOPLE-5. Outside the folder a recipient is refused alike whether a key exists or not, and changes nothing."""
     sender, before = shared.others[who], shared.state()
     wrong: list[object] = []
     for name, tries in TABLE.items():
@@ -732,7 +732,7 @@ def test_no_route_reveals_or_changes_anything_outside_a_share(shared: Scene, who
 
 @pytest.mark.parametrize("who", ["viewer", "editor"])
 def test_each_route_gives_a_recipient_what_is_shared_and_no_more(shared: Scene, who: str) -> None:
-    """Goal: SHARE-4. Within the folder a viewer changes nothing, and an editor only adds versions."""
+    """Goal: PEOPLE-4. Within the folder a viewer changes nothing, and an editor only adds versions."""
     sender, names = shared.others[who], shared.real | {"upload": shared.real["inner"]}
     wrong: list[object] = []
     with _only_adding(shared, who) as restore:
@@ -756,7 +756,7 @@ def test_each_route_gives_a_recipient_what_is_shared_and_no_more(shared: Scene, 
 
 @pytest.mark.parametrize("who", ["viewer", "editor"])
 def test_each_s3_operation_gives_a_recipient_what_is_shared_and_no_more(shared: Scene, who: str) -> None:
-    """Goal: SHARE-4 and SHARE-5 at the S3 port, for keys within the folder and outside, and for an old version."""
+    """Goal: PEOPLE-4 and PEOPLE-5 at the S3 port, for keys within the folder and outside, and for an old version."""
     sender, wrong = shared.others[who], list[object]()
     allowed = S3_VIEWS | (S3_EDITS if who == "editor" else set())
     with _only_adding(shared, who) as restore:
