@@ -191,7 +191,7 @@ async def get_object(
     inline = request.method == "GET" or preview is not None
     found = await permit.objects.find(bucket, key, inline=inline, version=version)
     if preview is not None:
-        return await answer_preview(call, permit, found, preview)
+        return await answer_preview(call, permit, found, preview, facts=True)
     head = found.head
     headers = object_headers(head, METADATA_PREFIX)
     headers |= UNTRUSTED

@@ -24,14 +24,18 @@ PreviewSize: TypeAlias = Annotated[
     about(
         "In place of a picture, a JPEG or WebP of it of at most 320 (small) or 2,048 (large) pixels: upright, and"
         " without its metadata. In place of Markdown (only large), its tree in JSON: a list of texts and of"
-        " [tag, attributes, children]. Range is ignored."
+        " [tag, attributes, children]. Range is ignored. At an object's own route, the header x-atoll-picture has the"
+        " picture's pixels and, if known, the camera's time: 4000x3000 2024-06-01T12:30:00."
     ),
 ]
 NO_PREVIEW: Final = (415, "NoPreview: the object is of another kind, too large, or damaged.")
 
 
-async def answer_preview(call: Call, permit: Permit, found: Found, size: Size) -> web.Response:
-    """Answer a GET or HEAD with the preview of an object that was found with its inline bytes."""
+async def answer_preview(
+    call: Call, permit: Permit, found: Found, size: Size, *, facts: bool = False
+) -> web.Response:
+    """Answer a GET or HEAD with the preview of an object that was found with its inline bytes. `facts`: also tell a
+    picture's pixels and time."""
     head, request = found.head, call.request
     kind = kind_for(found.key.decode("utf-8", "replace"), head.content_type, size)
     if kind is None:
@@ -58,4 +62,6 @@ async def answer_preview(call: Call, permit: Permit, found: Found, size: Size) -
         is_wanted=lambda: request.transport is not None and not request.transport.is_closing(),
     )
     made = await call.context.previews.get(source, kind, size)
+    if facts and made.facts:
+        headers["x-atoll-picture"] = made.facts
     return web.Response(body=made.content, headers=headers | {"Content-Type": made.content_type})

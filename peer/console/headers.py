@@ -31,7 +31,9 @@ PAGE: Final = {
     "Cross-Origin-Opener-Policy": "same-origin",
     "Permissions-Policy": "camera=(), microphone=(), geolocation=()",
 }
-EXPOSED_HEADERS: Final = "date, etag, retry-after, x-atoll-version, x-request-id, content-range"
+EXPOSED_HEADERS: Final = (
+    "date, etag, retry-after, x-atoll-version, x-atoll-picture, x-request-id, content-range"
+)
 
 
 def page_headers(members: Iterable[str]) -> dict[str, str]:

@@ -36,6 +36,7 @@ def photo(
         picture = Image.blend(picture, Image.effect_noise(size, 60).convert("RGB"), 0.1)
     exif = Image.Exif()
     exif[ExifTags.Base.Model] = CAMERA
+    exif.get_ifd(ExifTags.IFD.Exif)[ExifTags.Base.DateTimeOriginal] = "2024:06:01 12:30:00"
     if turned:
         exif[ExifTags.Base.Orientation] = 6
         picture = picture.transpose(Image.Transpose.ROTATE_90)

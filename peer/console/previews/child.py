@@ -15,6 +15,7 @@ import warnings
 import zlib
 from collections.abc import Callable
 from functools import partial
+from types import ModuleType
 from typing import NoReturn
 
 from peer.base.system import die_with_parent, file_in_memory
@@ -44,7 +45,7 @@ def main() -> None:
     with contextlib.suppress(EOFError, ConnectionError), socket.socket(fileno=0) as peer:
         while True:
             kind, size, gzipped, length = REQUEST.unpack(_read(peer, REQUEST.size))
-            make: Make = importlib.import_module(KINDS[kind].module).make
+            make = partial(_with_facts, importlib.import_module(KINDS[kind].module))
             gc.freeze()
             with file_in_memory() as made:
                 parent = os.getpid()
@@ -57,6 +58,12 @@ def main() -> None:
                 _answer(outcome, made.fileno())
             if outcome == STOPPED:
                 return
+
+
+def _with_facts(module: ModuleType, data: bytes, size: Size) -> bytes:
+    preview: bytes = module.make(data, size)
+    facts: bytes = module.facts(data) if hasattr(module, "facts") else b""
+    return facts + b"\n" + preview
 
 
 def _read(peer: socket.socket, length: int) -> bytes:

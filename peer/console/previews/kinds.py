@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import struct
 from collections.abc import Mapping
 from typing import Final, Literal, NamedTuple, TypeAlias
@@ -11,7 +12,8 @@ SIZES: Final[tuple[Size, ...]] = ("small", "large")
 REQUEST: Final = struct.Struct("!BB?I")
 """To the child: index in KINDS, index in SIZES, whether the object is gzipped, and its length. The object follows."""
 ANSWER: Final = struct.Struct("!BI")
-"""From the child: the outcome, and the length of the preview, which follows."""
+"""From the child: the outcome, and the length of what follows: a line of facts, which may be empty, and the preview."""
+FACTS: Final = re.compile(rb"\d{1,9}x\d{1,9}( \d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)?")
 MADE, UNREADABLE, TOO_LARGE, STOPPED = range(4)
 """After STOPPED the child ends, because its worker may have left a part of the object unread."""
 PREVIEW_BYTES: Final = 8 << 20
@@ -23,7 +25,8 @@ class TooLarge(Exception):
 
 class Kind(NamedTuple):
     module: str
-    """Has `make(data: bytes, size: Size) -> bytes`. A worker cannot open files, so the module imports all at its top."""
+    """Has `make(data: bytes, size: Size) -> bytes`, and may have `facts(data: bytes) -> bytes`. A worker cannot open
+    files, so the module imports all at its top."""
     types: frozenset[str]
     """The objects' types, as `type_of` gives them."""
     sizes: tuple[Size, ...]

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import io
+from datetime import datetime
 from typing import Final
 
-from PIL import AvifImagePlugin, Image, ImageOps
+from PIL import AvifImagePlugin, ExifTags, Image, ImageOps
 
 from peer.console.previews.kinds import Size, TooLarge
 
@@ -41,6 +43,21 @@ def make(data: bytes, size: Size) -> bytes:
     kept = profile if profile and len(profile) <= PROFILE_BYTES else b""
     picture.save(made, "WEBP" if mode == "RGBA" else "JPEG", quality=82, method=0, icc_profile=kept)
     return made.getvalue()
+
+
+def facts(data: bytes) -> bytes:
+    """The upright picture's size in pixels, and the time at which it was taken if it tells one. See `kinds.FACTS`."""
+    picture = Image.open(io.BytesIO(data), formats=FORMATS)
+    (width, height), taken = picture.size, ""
+    with contextlib.suppress(Exception):  # damaged EXIF raises errors of many kinds
+        exif = Image.Image.getexif(picture)  # PNG's own method would decode the picture again
+        if (
+            exif.get(ExifTags.Base.Orientation) in (5, 6, 7, 8) and picture.format != "TIFF"
+        ):  # Pillow turns TIFF
+            width, height = height, width
+        told = exif.get_ifd(ExifTags.IFD.Exif)[ExifTags.Base.DateTimeOriginal]
+        taken = datetime.fromisoformat(told[:19].replace(":", "-", 2)).isoformat()
+    return f"{width}x{height} {taken}".strip().encode()
 
 
 def _decoded(data: bytes, edge: int) -> Image.Image:

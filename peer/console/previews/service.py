@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 from peer.base.buffers import Lease
 from peer.console.previews.kinds import (
     ANSWER,
+    FACTS,
     KINDS,
     MADE,
     REQUEST,
@@ -66,6 +67,8 @@ class Source(NamedTuple):
 class Preview(NamedTuple):
     content: bytes
     content_type: str
+    facts: str = ""
+    """Of a picture: "4000x3000 2024-06-01T12:30:00", or only the pixels."""
 
 
 def no_preview(why: str) -> Invalid:
@@ -148,11 +151,12 @@ class Previews:
                         self._keep(key, found)
         finally:
             self._postpone_rest()
-        outcome, content = found
+        outcome, made = found
+        facts, _, content = made.partition(b"\n")
         content_type = next((told for start, told in kind.made.items() if content.startswith(start)), None)
         if outcome != MADE or content_type is None:
             raise no_preview(WHY.get(outcome, WHY[UNREADABLE]))
-        return Preview(content, content_type)
+        return Preview(content, content_type, facts.decode() if FACTS.fullmatch(facts) else "")
 
     async def close(self) -> None:
         """End the children. Call it when no request is left."""

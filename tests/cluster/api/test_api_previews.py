@@ -8,7 +8,7 @@ import struct
 from typing import Any
 from urllib.parse import urlsplit
 
-from PIL import Image
+from PIL import ExifTags, Image
 
 from tests.support.api_steps import put
 from tests.support.cluster_world import Answer, ClusterWorld
@@ -41,6 +41,27 @@ def test_a_preview_is_small_upright_and_without_metadata(cluster: ClusterWorld, 
     listed = cluster.json_of(f"/v1/buckets/{bucket}/objects")["objects"]
     assert [one["key"] for one in listed] == ["a.JPG"]
     assert preview(cluster, bucket, "a.JPG", "huge").status == 400
+
+
+def test_a_preview_tells_the_upright_pixels_and_the_time_taken(cluster: ClusterWorld, bucket: str) -> None:
+    times = {"2024:06:01 12:30:00": " 2024-06-01T12:30:00", "0000:00:00 00:00:00": "", "soon\r\nx: y": ""}
+    for written, told in times.items():
+        exif = Image.Exif()
+        exif[ExifTags.Base.Orientation] = 6
+        exif.get_ifd(ExifTags.IFD.Exif)[ExifTags.Base.DateTimeOriginal] = written
+        for ending in ("jpeg", "png", "webp", "avif", "tiff") if told else ("jpeg",):
+            put(
+                cluster,
+                bucket,
+                f"a.{ending}",
+                saved(Image.new("RGB", (400, 30)), ending, exif=exif.tobytes()),
+            )
+            assert preview(cluster, bucket, f"a.{ending}").headers["x-atoll-picture"] == f"30x400{told}", (
+                ending
+            )
+    link = cluster.call("POST", "/v1/shares", json.dumps({"bucket": bucket, "key": "a.png"}).encode()).json
+    guest = cluster.call("GET", urlsplit(link["url"]).path + "?preview=small", authorised=False)
+    assert guest.headers["content-type"] == "image/jpeg" and "x-atoll-picture" not in guest.headers
 
 
 def test_every_format_is_decoded_in_confinement(cluster: ClusterWorld, bucket: str) -> None:

@@ -73,7 +73,9 @@ def test_tenants_take_turns_and_queue_and_cache_are_bounded(monkeypatch: pytest.
     async def scenario() -> None:
         async with asking() as asker:
             made = await asker.get("first")
-            monkeypatch.setattr(service, "CACHE_BYTES", 2 * (len(made.content) + service.ENTRY_BYTES))
+            monkeypatch.setattr(
+                service, "CACHE_BYTES", 2 * (len(made.content) + len(made.facts) + 1 + service.ENTRY_BYTES)
+            )
             asked = [asker.get(f"a{number}", tenant="a", wanted=number != 2) for number in range(5)]
             asked += [asker.get("b", tenant="b"), asker.get("c", tenant="c")]
             ended = [type(one) for one in await asyncio.gather(*asked, return_exceptions=True)]
