@@ -48,7 +48,7 @@ def preview(page: Page, second: int, seen: str) -> str:
 
 
 def confirm(page: Page) -> None:
-    page.get_by_role("button", name="Go back", exact=True).click()
+    page.locator("dialog [type=submit]").click()
 
 
 def share(owner: Owner, **what: str) -> str:
@@ -71,7 +71,7 @@ def test_a_folder_goes_back_after_a_preview_and_that_is_undone(
         told = preview(page, second, "1 file comes back (4 B)")
         assert "1 file is set back" in told and "1 file goes" in told and "same.txt" not in told
         assert f"atoll rewind {owner.drive}/Trip/ --to " in told
-        assert files(owner) == today
+        assert files(owner) == today and "Restore 2 files, remove 1 file" in told
         confirm(page)
         until(page, "lost.txt", "virtual-list")
         until(page, "“Trip” is as it was", ".toasts")
@@ -135,6 +135,29 @@ def test_a_rename_is_undone_and_what_changes_after_the_preview_is_named_and_stay
 
 
 @pytest.mark.slow
+def test_a_renamed_folder_is_one_line_and_names_are_sorted_as_in_a_folder(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "rewind-fay")
+        owner.store(*(f"Photos/{number}.txt" for number in range(14)))
+        second = moment()
+        visit(page, owner, "", "Photos")
+        choose(page, "Photos")
+        page.keyboard.press("F2")
+        page.get_by_label("Name", exact=True).fill("Albums")
+        page.keyboard.press("Enter")
+        until(page, "is now called", ".toasts")
+        owner.store("1.txt", "10.txt", "2.txt")
+        visit(page, owner, "", "10.txt")
+        assert "14 files get their old names back" in preview(
+            page, second, "Restore 14 files, remove 3 files"
+        )
+        lines = [" ".join(one.split()) for one in page.locator(".rewound li").all_inner_texts()]
+        assert lines == ["14 files in Albums/ back to Photos/", "1.txt", "2.txt", "10.txt"]
+
+
+@pytest.mark.slow
 def test_a_stopped_rewind_is_finished_by_repeating_it(cluster: ClusterWorld, browser: Browser) -> None:
     with page_of(browser, cluster.api_url()) as page:
         owner = Owner(cluster, page, "rewind-dan")
@@ -167,7 +190,7 @@ def test_the_page_says_why_it_cannot_go_back(cluster: ClusterWorld, browser: Bro
 
         def refused(at: int, why: str) -> None:
             assert "Z is" not in preview(page, at, why)
-            expect(page.get_by_role("button", name="Go back", exact=True)).to_be_disabled()
+            expect(page.get_by_role("button", name="Restore", exact=True)).to_be_disabled()
             page.keyboard.press("Escape")
 
         refused(second, "Nothing in “My files” differs")

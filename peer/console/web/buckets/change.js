@@ -15,10 +15,10 @@ import { same } from "./plan.js";
 /** The bucket that is shown. `reload` reads all of it again.
  * @typedef {{known: import("../core/signal.js").Signal<Known>, reload: () => Promise<void>}} Shown */
 /** `also`: a further sentence, which takes time to find out. `below`: shown after the sentences.
- * @typedef {{title: string, form: Child[], does?: string, danger?: boolean, also?: () => string, below?: Child}} Look */
+ * @typedef {{title: string, form: Child[], does?: string | (() => string), danger?: boolean, also?: () => string, below?: Child}} Look */
 
 const NO_MASTER =
-  "Nothing was changed: the peers have no master key. Ask an operator to start them with --encryption-key-file.";
+  "Nothing was changed: the server has no master key. Ask an operator to start it with --encryption-key-file.";
 
 /** Shows a form, and below it what `plan` makes of it. Resolves to what `run` returned; undefined if it was closed.
  * @template T @param {Look} look @param {() => Plan} plan @param {(change: Change) => Promise<T>} run */

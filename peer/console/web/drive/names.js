@@ -9,9 +9,12 @@ import { kindOf } from "./kinds.js";
 
 const language = new Intl.Collator(undefined, { numeric: true, sensitivity: "base" });
 
-/** Sorts `a9` before `a10`, and capitals beside small letters. @param {Entry} a @param {Entry} b */
+/** Sorts `a9` before `a10`, and capitals beside small letters. */
+export const naturally = language.compare;
+
+/** @param {Entry} a @param {Entry} b */
 export function byName(a, b) {
-  return language.compare(a.name, b.name) || (a.name < b.name ? -1 : a.name > b.name ? 1 : 0);
+  return naturally(a.name, b.name) || (a.name < b.name ? -1 : a.name > b.name ? 1 : 0);
 }
 
 /** The index at which `one` belongs in a sorted list, not below `from`.

@@ -16,8 +16,9 @@ import { roomIn } from "../upload/room.js";
 import { changed } from "./changes.js";
 import { consequences } from "./following.js";
 import { learnDrive } from "./fresh.js";
+import { naturally } from "./names.js";
 import { Audience } from "./rewind-links.js";
-import { isInside, localOf, NAMED_MOST, Sum } from "./rewinding.js";
+import { briefly, isInside, localOf, NAMED_MOST, Sum } from "./rewinding.js";
 import { nameAt } from "./shared.js";
 import { askUsage, usage } from "./usage.js";
 
@@ -29,7 +30,7 @@ import { askUsage, usage } from "./usage.js";
 const TYPING_MS = 400;
 const PRESETS = { "10 minutes ago": 600_000, "An hour ago": 3_600_000, "A day ago": DAY_MS, "A week ago": 7 * DAY_MS };
 const SUSPENDED = "This drive keeps no old versions now. To go back, turn Versioning on in its Settings.";
-const ICONS = /** @type {const} */ ({ returns: "plus", changes: "undo", goes: "bin" });
+const ICONS = /** @type {const} */ ({ renamed: "edit", returns: "plus", changes: "undo", goes: "bin" });
 const zoned = new Intl.DateTimeFormat(undefined, { dateStyle: "full", timeStyle: "long" });
 /** The last rewind of this page, and the time just before it. */
 let last = { path: "", as_of: "" };
@@ -79,17 +80,26 @@ const shown = (range, name) =>
     ? name.key.slice(range.prefix.length) || `${nameAt(name.bucket, name.key)}/`
     : `${nameAt(name.bucket, "")}/${name.key}`;
 
-/** @param {Range} range @param {Change[]} changes @param {number} rest @param {string} label */
+/** @param {Range} range @param {(Change & {files?: number, folders?: number})[]} changes @param {number} rest @param {string} label */
 function names(range, changes, rest, label) {
   const note = (/** @type {Change} */ { change, renamed, error }) => {
-    if (error) return error.code === "ChangedMeanwhile" ? "It was changed after the preview." : sentence(error.message);
+    if (error) {
+      return error.code === "ChangedMeanwhile"
+        ? "It was changed after the preview."
+        : sentence(error.message, error.code);
+    }
     if (!renamed || change === "changes") return "";
     return `${change === "goes" ? "back to" : "now called"} ${shown(range, renamed)}`;
+  };
+  const line = (/** @type {typeof changes[0]} */ one) => {
+    const { files = 1, folders = 0 } = one;
+    const many = files + folders > 1 ? `${briefly({ files, folders, bytes: 0 })} in ` : "";
+    return h("li", {}, h("span", {}, many + shown(range, one)), h("span", { class: "soft" }, note(one)));
   };
   return h(
     "ul",
     { class: "rewound", tabindex: 0, "aria-label": label },
-    ...changes.map((one) => h("li", {}, h("span", {}, shown(range, one)), h("span", { class: "soft" }, note(one)))),
+    ...changes.toSorted((a, b) => naturally(shown(range, a), shown(range, b))).map(line),
     rest ? h("li", { class: "soft" }, `And ${count(rest)} more.`) : "",
   );
 }
@@ -199,7 +209,7 @@ async function agreed(range, undone) {
     title: `Go back in ${titleOf(range)}`,
     form: times(before, Boolean(undone), choose),
     below: show(h("div", { class: "findings" }), () => (found.value ? findings(found.value) : [])),
-    does: "Go back",
+    does: () => found.value?.sum.does() ?? "Restore",
   }));
   const plan = () => (found.value ? planOf(found.value) : { wrong: state.value });
   return await planned(look, plan, () => Promise.resolve(found.value)).finally(() => {

@@ -9,7 +9,7 @@ import { isFull, toStorage } from "./to-storage.js";
 /** @typedef {import("../core/dom.js").Child} Child */
 /** `does`: the label of the confirming button, which works only while `ready()`. `told`: the dialog only informs, so it
  * has no Cancel button. `stays`: it stays open after `run`.
- * @typedef {{does?: string, danger?: boolean, ready?: () => boolean, wide?: boolean, told?: boolean, stays?: boolean}} Look */
+ * @typedef {{does?: string | (() => string), danger?: boolean, ready?: () => boolean, wide?: boolean, told?: boolean, stays?: boolean}} Look */
 
 /** Shows a dialog, and calls `run` when it is confirmed. The dialog stays open while `run` works, and shows its error.
  * Resolves to what `run` returned; undefined if the dialog was closed.
@@ -68,7 +68,7 @@ export function dialog(
             h(
               "button",
               { type: "submit", class: danger ? "main danger" : "main", disabled: () => busy.value || !ready() },
-              () => (busy.value ? "One moment…" : does),
+              () => (busy.value ? "One moment…" : typeof does === "string" ? does : does()),
             ),
           ),
         ),
