@@ -17,6 +17,7 @@ from playwright.sync_api import Browser, Page, expect
 from tests.support.browser import CHROMIUM, MISSING, PATIENCE_S, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import Owner, choose, register, upload
+from tests.support.photos import photo
 from tests.support.s3_world import boto
 from tests.support.screens.content import picture
 
@@ -75,6 +76,9 @@ def test_the_details_show_what_an_s3_client_stored_and_copy_it(desk: Desk, clust
         ObjectLockLegalHoldStatus="ON",
     )  # fmt: skip
     desk.select(name)
+    folded = until(page, "Tromsø", "aside")
+    assert not any(words in folded for words in ("s3://", "URL", "Checksums"))
+    page.get_by_text("For developers").click()
     text = until(page, "Checksums", "aside")
     assert all(words in text for words in ("Tromsø", "<b>Ann</b>", "June 2099", "governance", "Legal hold"))
     assert "2019" in text and "mtime" not in text and "md5chksum" not in text
@@ -91,6 +95,12 @@ def test_the_details_show_what_an_s3_client_stored_and_copy_it(desk: Desk, clust
         button.locator(".icon-check").wait_for()
         assert page.evaluate("navigator.clipboard.readText()") == value
     assert not violations(page)
+
+
+def test_a_photo_tells_when_it_was_taken_and_its_pixels(desk: Desk) -> None:
+    desk.put("a.jpg", photo(400, 300, turned=True))
+    desk.select("a.jpg")
+    assert "1 June 2024 at 12:30:00" in until(desk.page, "300 × 400", "aside")
 
 
 def test_csv_is_a_table_in_any_usual_form_and_its_cells_stay_text(desk: Desk) -> None:
@@ -152,7 +162,8 @@ def test_the_panel_tells_of_the_open_folder_and_can_be_closed(desk: Desk) -> Non
     desk.put("b.zip", b"bb")
     desk.select("b.zip")
     page.keyboard.press("Escape")
-    assert f"s3://{BUCKET}/{desk.folder}/" in until(page, "1 archive", "aside")
+    until(page, "1 archive", "aside")
+    expect(page.locator("aside .developers")).to_contain_text(f"s3://{BUCKET}/{desk.folder}/")
     width = "one => one.clientWidth"
     before = page.locator("virtual-list").evaluate(width)
     page.get_by_role("button", name="Panel with details").click()
@@ -160,10 +171,10 @@ def test_the_panel_tells_of_the_open_folder_and_can_be_closed(desk: Desk) -> Non
     desk.select("b.zip")
     assert page.locator("virtual-list").evaluate(width) > before + 300
     page.get_by_role("button", name="Details", exact=True).click()
-    until(page, "Checksums", "dialog")
+    expect(page.locator("dialog")).to_contain_text("Checksums")
     page.keyboard.press("Escape")
     page.get_by_role("button", name="Panel with details").click()
-    until(page, "Checksums", "aside")
+    expect(page.locator("aside")).to_contain_text("Checksums")
     assert page.locator(".to-panel:focus").count()
 
 
@@ -210,7 +221,7 @@ def test_details_that_cannot_be_read_say_so_and_are_asked_for_again(desk: Desk) 
     until(page, "could not be read. It broke", "aside")
     page.unroute_all()
     page.get_by_role("button", name="Try again").click()
-    until(page, "Checksums", "aside")
+    expect(page.locator("aside")).to_contain_text("Checksums")
 
 
 @pytest.mark.slow

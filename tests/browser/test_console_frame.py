@@ -72,8 +72,8 @@ def test_a_folder_is_shown_by_the_scripts_whose_bytes_are_counted(cluster: Clust
 def test_only_a_silent_peer_has_stopped_answering_and_only_until_it_is_back(
     cluster: ClusterWorld, drive: Page
 ) -> None:
-    """Goal: peers that answer 503 are not called silent, and the page does not promise that nothing is lost. While all
-    is well a user reads nothing about peers."""
+    """Goal: peers that answer 503 are not called silent, and the page does not promise that nothing is lost. A user
+    reads nothing about peers."""
 
     def no_majority(route: Route) -> None:
         error = {"error": {"code": "Unavailable", "message": "no majority"}}
@@ -81,16 +81,16 @@ def test_only_a_silent_peer_has_stopped_answering_and_only_until_it_is_back(
 
     drive.route(LISTING, no_majority)
     drive.locator("virtual-list").get_by_text("Letters").dblclick()
-    said = until(drive, "Too few peers answer")
-    assert "peer-" not in said
+    said = until(drive, "The storage is not available")
+    assert "peer" not in said and "does not answer" not in said
     assert "Nothing is lost" not in said
     drive.unroute(LISTING)
     first = re.compile(re.escape(cluster.api_url()) + "/")
     drive.route(first, lambda route: route.abort())
     until(drive, "first.txt", "virtual-list")
-    until(drive, "peer-1 stopped answering", ".rail")
+    assert "peer" not in until(drive, "address does not answer", ".rail")
     drive.unroute(first)
-    expect(drive.locator(".rail")).not_to_contain_text("peer-", timeout=PATIENCE_MS)
+    expect(drive.locator(".rail")).not_to_contain_text("does not answer", timeout=PATIENCE_MS)
 
 
 def test_a_message_does_not_cover_the_uploads(drive: Page, tmp_path: Path) -> None:

@@ -60,13 +60,13 @@ def test_the_page_fails_over_to_another_host_whose_certificate_is_accepted(tmp_p
             page_of(browser, world.api_url(0)) as page,
         ):
             register(page, "ann")
-            until(page, "accept their certificates: peer-3", ".refused")
-            assert page.get_by_role("link", name="peer-3").get_attribute("href") == world.api_url(2)
+            until(page, "accept their certificates: ", ".refused")
+            assert page.locator(".rail .refused a").get_attribute("href") == world.api_url(2)
             upload(page, tmp_path / "before.txt")
             until(page, "1 file stored")
             world.kill(0)
             choose(page, "before.txt")
             until(page, "Stored before the death", "aside")
-            until(page, "peer-1 stopped answering. This page goes on through peer-2.")
+            until(page, "address does not answer, but you can go on working")
             upload(page, tmp_path / "after.txt")
             until(page, "after.txt", "virtual-list")

@@ -25,4 +25,4 @@ def test_the_page_goes_on_at_another_machine(tmp_path: Path) -> None:
         world.machines[0].kill()
         upload(page, letter)
         until(page, "1 file stored")
-        until(page, "m1 stopped answering", "aside")
+        until(page, "went on after an interruption", "aside")

@@ -108,6 +108,41 @@ def test_pictures_are_shown_in_a_grid_and_a_viewer_that_has_an_address(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("width", [1280, 390])
+def test_the_viewer_deletes_a_file_and_shows_the_next(
+    cluster: ClusterWorld, browser: Browser, width: int
+) -> None:
+    """Goal: also among the hits of a search with a star; on a phone the actions have their names."""
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, f"pictures-at-{width}")
+        for name in ("p/1.jpg", "p/2.jpg", "p/3.jpg", "p/3.jpg.txt"):
+            store(owner, name, photo(40, 30))
+        page.set_viewport_size({"width": width, "height": 800})
+        visit(page, owner, "p/2.jpg")
+        until(page, "2 of 4", ".viewer")
+        if width == 390:
+            page.get_by_role("button", name="Actions").click()
+            until(page, "Open in a new tab", ".menu")
+        page.locator(".viewer").get_by_role("menuitem" if width == 390 else "button", name="Delete").click()
+        assert "3.jpg\n2 of 3" in until(page, "“2.jpg” deleted", ".viewer")
+        page.get_by_role("button", name="Undo").click()
+        until(page, "3 of 4", ".viewer")
+        page.keyboard.press("ArrowRight")
+        until(page, "4 of 4", ".viewer")
+
+        page.goto(f"{cluster.api_url()}/#/~find/{owner.drive}/*.jpg")
+        expect(page.locator("virtual-list .row")).to_have_count(3)
+        choose(page, "3.jpg")
+        if width != 390:
+            page.keyboard.press("Enter")
+        for left in (3, 2, 1):
+            until(page, f"{left} of {left}", ".viewer")
+            page.keyboard.press("Delete")
+        expect(page.locator(".viewer")).to_have_count(0)
+        until(page, "“1.jpg” deleted", ".toasts")
+
+
+@pytest.mark.slow
 def test_the_viewer_returns_to_where_it_was_opened(cluster: ClusterWorld, browser: Browser) -> None:
     """Goal: also from Recent and from a search, and if a key follows Escape at once."""
     with page_of(browser, cluster.api_url()) as page:

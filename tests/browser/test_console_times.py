@@ -195,8 +195,8 @@ def test_files_wait_while_the_cluster_cannot_answer_and_are_counted_without_fold
         lambda route: route.fulfill(status=503, body=refusal, headers={"access-control-allow-origin": "*"}),
     )
     drop(page, tmp_path / "waits")
-    told = until(page, "Waiting for peers", ".tray")
-    assert "Uploading 2 files" in told and "0 of 2 files" in told and "stopped answering" not in told
+    told = until(page, "Waiting for the server", ".tray")
+    assert "Uploading 2 files" in told and "0 of 2 files" in told and "interruption" not in told
     page.context.unroute("**/v1/buckets/**")
     until(page, "This name exists already", ".tray")
     finished(page, "1 file not stored")
@@ -216,9 +216,9 @@ def test_a_file_that_is_dropped_while_two_of_three_peers_are_dead_is_stored_when
         show(page, ann, "other/", "cannot be reached at the moment")
         assert "Nothing is lost" not in page.inner_text("body")
         drop(page, tmp_path / "late.txt")
-        assert "No peer answers" not in until(page, "Waiting for peers", ".tray")
+        assert "peer" not in until(page, "Waiting for the server", ".tray")
         world.start(1)
         world.start(2)
-        assert "stopped answering" not in until(page, "1 file stored", ".tray")
+        assert "interruption" not in until(page, "1 file stored", ".tray")
         path = "/v1/buckets/<drive>/objects/other/late.txt"
         wait_until(lambda: ann.call("GET", path).body == b"late", "the file is stored")

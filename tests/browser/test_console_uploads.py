@@ -142,7 +142,7 @@ def test_an_upload_of_5_gib_survives_a_reload_and_the_death_of_its_peer(
         chooser.value.set_files(large_path / "film.bin")
         wait_until(lambda: sent_bytes(page) > 0.55 * size, "more than half is sent", LONG_S)
         world.kill(0)
-        until(page, "stopped answering", ".tray")
+        until(page, "went on after an interruption", ".tray")
         until(page, "1 file stored", ".tray", LONG_S)
         given = world.call("PATCH", f"/v1/buckets/{ann.drive}", b'{"tenant": "operators"}', peer=1)
         assert given.status == 200  # lets the client with the root key read the object
@@ -151,3 +151,17 @@ def test_an_upload_of_5_gib_survives_a_reload_and_the_death_of_its_peer(
             for block in client.get(ann.drive, "film.bin"):
                 received.update(block)
         assert received.digest() == sent
+
+
+@pytest.mark.slow
+def test_the_button_upload_takes_a_folder(cluster: ClusterWorld, browser: Browser, tmp_path: Path) -> None:
+    (tmp_path / "Trip/day").mkdir(parents=True)
+    (tmp_path / "Trip/day/a.txt").write_text("a")
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "uploads-folder")
+        page.locator(".empty").get_by_role("button", name="Upload").click()
+        with page.expect_file_chooser() as chooser:
+            page.get_by_role("menuitem", name="Upload a folder").click()
+        chooser.value.set_files(tmp_path / "Trip")
+        until(page, "1 file stored")
+        assert owner.call("GET", "/v1/buckets/<drive>/objects/Trip/day/a.txt").body == b"a"

@@ -224,8 +224,9 @@ def test_the_page_keeps_its_user_over_a_reload_and_follows_the_death_of_its_peer
         page.keyboard.press("Enter")
         until(page, "Drop files here")
         load_rest(page)
+        page.get_by_role("button", name="Upload", exact=True).first.click()
         with page.expect_file_chooser() as chooser:
-            page.get_by_role("button", name="Upload", exact=True).first.click()
+            page.get_by_role("menuitem", name="Upload files").click()
         chooser.value.set_files(file)
         until(page, "1 file stored")
         page.reload()

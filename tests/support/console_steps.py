@@ -36,8 +36,9 @@ def enter(page: Page, name: str) -> None:
 
 def upload(page: Page, *files: Path) -> None:
     """Choose files in the dialog of the button Upload."""
+    page.get_by_role("button", name="Upload", exact=True).first.click()
     with page.expect_file_chooser() as chooser:
-        page.get_by_role("button", name="Upload", exact=True).first.click()
+        page.get_by_role("menuitem", name="Upload files").click()
     chooser.value.set_files([str(file) for file in files])
 
 

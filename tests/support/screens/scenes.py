@@ -79,7 +79,7 @@ def inform(page: Page) -> None:
     if not page.get_by_role("button", name="Panel with details").is_visible():
         page.keyboard.press("Shift+F10")
         page.get_by_role("menuitem", name="Details").click()
-    until(page, "s3://")
+    until(page, "For developers")
 
 
 def _upload(page: Page) -> None:
@@ -87,11 +87,8 @@ def _upload(page: Page) -> None:
     button = page.get_by_role("button", name="Upload", exact=True)
     add = page.get_by_role("button", name="Add", exact=True)
     button.or_(add).first.wait_for()
-    if button.count():
-        button.first.click()
-    else:
-        add.click()
-        page.get_by_text("Upload files").click()
+    (button.first if button.count() else add).click()
+    page.get_by_text("Upload files").click()
 
 
 def upload(page: Page) -> None:

@@ -108,7 +108,7 @@ export function bucketList(all, href) {
           ? `${of}the first ${counted(buckets.length, "bucket")} by name`
           : `${of}${counted(buckets.length, "bucket")}`,
         tenant ? `, ${size(tenant.bytes)}${quota} used` : "",
-        buckets.some((one) => one.public === undefined) ? ". This peer cannot tell now which are public." : "",
+        buckets.some((one) => one.public === undefined) ? ". The server cannot tell now which are public." : "",
       ),
       hits > most.value ? more("Show more", () => (most.value += SHOWN)) : "",
       next ? more("Load the next buckets", () => load().catch(fail)) : "",

@@ -104,7 +104,7 @@ async function deleteTogether(bucket, objects, batch) {
     batch && isOlder(error) ? send({ objects }) : Promise.reject(error)
   );
   const wrong = results.find((/** @type {any} */ one) => one.error);
-  if (wrong) throw new Error(sentence(wrong.error.message));
+  if (wrong) throw new Error(sentence(wrong.error.message, wrong.error.code));
   return results;
 }
 

@@ -12,7 +12,8 @@ import { changed } from "./changes.js";
 import { Deletions, holds, isFolder } from "./deletions.js";
 import { drives } from "./drives.js";
 import { kindOf } from "./kinds.js";
-import { folderAround, plain } from "./names.js";
+import { matcher } from "./matcher.js";
+import { folderAround } from "./names.js";
 import { Pasts } from "./pasts.js";
 import { empty, forever, frees, pastsOf, removing } from "./purge.js";
 import { act, line, once, settled } from "./sized.js";
@@ -30,8 +31,7 @@ const TYPED_MS = 300;
 
 /** @param {string} words @returns {import("./survey.js").Reader<Found>} */
 function reader(words) {
-  const all = plain(words).split(/\s+/);
-  const wanted = (/** @type {string} */ key) => all.every((word) => plain(key).includes(word));
+  const wanted = matcher(words, false);
   /** @type {{drive: Drive, pasts: Pasts, deletions: Deletions}[]} */
   const read = [];
   /** @type {Promise<boolean> | undefined} */

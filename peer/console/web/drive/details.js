@@ -3,13 +3,14 @@
 import { h, show } from "../core/dom.js";
 import { counted, exactly, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
-import { ended } from "../core/signal.js";
+import { ended, signal } from "../core/signal.js";
 import { menuButton } from "../ui/menu.js";
 import { fail } from "../ui/toast.js";
 import { download } from "./download.js";
-import { address, factsOf } from "./facts.js";
+import { address, factsOf, forDevelopers } from "./facts.js";
 import { preview } from "./later.js";
 import { folderAround, folderOf } from "./names.js";
+import { isForeign } from "./received.js";
 import { share, sharedNote } from "./share.js";
 import { versions } from "./versions.js";
 import { weigh, weights } from "./weights.js";
@@ -31,6 +32,15 @@ const KINDS = {
 /** @param {string} name @param {import("../core/dom.js").Child} value */
 const fact = (name, value) => h("div", {}, h("dt", {}, name), h("dd", {}, value));
 
+/** The time is that of the camera's clock, in whatever zone that was. @param {string} told The header x-atoll-picture. */
+function pictureFacts(told) {
+  const [pixels, taken] = told.split(" ");
+  return [
+    taken ? fact("Taken", exactly(Date.parse(taken))) : "",
+    pixels ? fact("Pixels", pixels.replace("x", " × ")) : "",
+  ];
+}
+
 /** How much is in a folder. It is counted when the user asks for it. @param {string} bucket @param {string} key */
 function weight(bucket, key) {
   const stop = new AbortController();
@@ -49,7 +59,7 @@ const buttons = (bucket, entry, share, more = "") =>
     "div",
     { class: "acts" },
     h("button", { type: "button", onclick: () => void download(bucket, [entry]) }, icon("download"), "Download"),
-    h("button", { type: "button", onclick: share }, icon("link"), "Share"),
+    !isForeign(bucket) && h("button", { type: "button", onclick: share }, icon("link"), "Share"),
     more,
   );
 
@@ -57,12 +67,13 @@ const buttons = (bucket, entry, share, more = "") =>
 export function details(here, entry, { open, share, more }) {
   const { bucket } = here;
   const shows = !entry.folder && entry.shown && entry.size > 0;
+  const of_picture = signal("");
   const top = [
     shows
       ? h(
         "button",
         { type: "button", class: "bare to-viewer", "aria-label": `Open ${entry.name}`, onclick: open },
-        preview(bucket, entry),
+        preview(bucket, entry, (made) => (of_picture.value = made.dataset.facts ?? "")),
       )
       : "",
     h(
@@ -75,11 +86,12 @@ export function details(here, entry, { open, share, more }) {
   ];
   if (entry.folder) {
     const facts = h("dl", {}, fact("Size", weight(bucket, entry.key)), fact("Type", "Folder"));
-    return [...top, facts, sharedNote(bucket, entry), address(bucket, entry.key)];
+    return [...top, facts, sharedNote(bucket, entry), forDevelopers(address(bucket, entry.key))];
   }
   const { known, lock, rest } = factsOf(bucket, entry.key);
   const { stored = entry.modified } = entry;
   const facts = () => [
+    ...pictureFacts(of_picture.value),
     fact("Size", entry.size < 1000 ? size(entry.size) : `${size(entry.size)} (${counted(entry.size, "byte")})`),
     fact("Changed", exactly(entry.modified)),
     Math.abs(stored - entry.modified) < MINUTE_MS ? "" : fact("Added", exactly(stored)),
@@ -117,6 +129,6 @@ export function aboutFolder(bucket, prefix, reading) {
     { class: "soon" },
     prefix ? [buttons(bucket, entry, () => void share(bucket, entry).catch(fail)), sharedNote(bucket, entry)] : "",
     show(h("div", { class: "by-kind" }), listed),
-    address(bucket, prefix),
+    forDevelopers(address(bucket, prefix)),
   );
 }

@@ -66,7 +66,7 @@ const sure = (bucket, items, bytes) =>
   dialog(
     `Download ${size(bytes)} as one file?`,
     [
-      h("p", {}, "If its peer stops, a zip file must be downloaded again. These commands go on through another peer:"),
+      h("p", {}, "After an interruption, a zip file must be downloaded again. These commands go on by themselves:"),
       copyable("", commands(bucket, items)),
     ],
     () => true,

@@ -73,7 +73,22 @@ export function address(bucket, key) {
   const s3 = members.value.find((one) => one.url === home.value)?.s3_url;
   const names = key.split("/");
   const url = s3 && names.at(-1) ? [["URL", [s3, bucket, ...names.map(encodeURIComponent)].join("/")]] : [];
-  return group("Address", [["S3", `s3://${bucket}/${key}`], ...url], "codes");
+  const note = url.length ? "These are for programs with an access key. To send the file to someone, use Share." : "";
+  return group("Address", [["S3", `s3://${bucket}/${key}`], ...url], "codes", note);
+}
+
+/** Whether "For developers" is unfolded. It stays so for the next file. */
+let unfolded = false;
+
+/** @param {...Child} content */
+export function forDevelopers(...content) {
+  const ontoggle = (/** @type {Event} */ event) => (unfolded = /** @type {HTMLDetailsElement} */ (event.target).open);
+  return h(
+    "details",
+    { class: "developers", open: unfolded, ontoggle },
+    h("summary", {}, "For developers"),
+    ...content,
+  );
 }
 
 /** @param {string} base64 */
@@ -142,20 +157,25 @@ export function factsOf(bucket, key) {
     const where = address(bucket, key);
     if (found === undefined) return "";
     if (found === null) {
-      return [where, h("p", { class: "soft" }, cannot("tell tags, checksums and locks"))];
+      return [h("p", { class: "soft" }, cannot("tell tags, checksums and locks")), forDevelopers(where)];
     }
     if (found instanceof Error) {
       const again = h("button", { type: "button", class: "bare link", onclick: load }, "Try again");
-      return [where, h("p", { class: "soft" }, `Tags, checksums and lock could not be read. ${found.message} `, again)];
+      return [
+        h("p", { class: "soft" }, `Tags, checksums and lock could not be read. ${found.message} `, again),
+        forDevelopers(where),
+      ];
     }
     const hidden = listed(found.withheld.map((name) => WITHHELD[name] ?? name));
     return [
       group("Tags", Object.entries(found.tags)),
-      group("Metadata", otherMetadata(found)),
       hidden && h("p", { class: "soft" }, `You may not see its ${hidden}.`),
-      where,
-      checksums(found),
-      group("Version", found.version === "null" ? [] : [["Id", found.version]], "codes"),
+      forDevelopers(
+        where,
+        group("Metadata", otherMetadata(found)),
+        checksums(found),
+        group("Version", found.version === "null" ? [] : [["Id", found.version]], "codes"),
+      ),
     ];
   };
   const place = () => h("div", { class: "soon" });

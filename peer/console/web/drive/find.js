@@ -10,13 +10,14 @@ import { ended } from "../core/signal.js";
 import { joined } from "../core/visible.js";
 import { menu } from "../ui/menu.js";
 import { follow } from "./changes.js";
-import { drives } from "./drives.js";
-import { entryOf, folderAround, folderOf, plain } from "./names.js";
+import { entryOf, folderAround, folderOf } from "./names.js";
 import { order, sortItems } from "./columns.js";
 import { layoutButton } from "./layout.js";
 import { objectPage } from "./listing.js";
 import { listPage } from "./page.js";
 import { Reading } from "./reading.js";
+import { rootOf } from "./received.js";
+import { matcher } from "./matcher.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
 
@@ -25,17 +26,14 @@ const HITS_MOST = 10_000;
 
 /** The hits in one page of objects: files, and folders that no earlier page had. Every word must be in the path, and
  * one of them in the name itself.
- * @param {any[]} objects @param {string[]} words @param {Set<string>} known The folders of earlier pages; those of this page are added. @returns {Entry[]} */
-function hitsIn(objects, words, known) {
+ * @param {any[]} objects @param {string} root Its own path does not count. @param {string} text @param {Set<string>} known The folders of earlier pages; those of this page are added. @returns {Entry[]} */
+function hitsIn(objects, root, text, known) {
   /** @type {Entry[]} */
   const found = [];
-  const fits = (/** @type {string} */ path) => {
-    const low = plain(path);
-    const name = low.slice(folderAround(low).length);
-    return words.every((word) => low.includes(word)) && (!words.length || words.some((word) => name.includes(word)));
-  };
+  const matches = matcher(text, true);
+  const fits = (/** @type {string} */ key) => key.length > root.length && matches(key.slice(root.length));
   for (const object of objects) {
-    const parts = words.length ? object.key.split("/").slice(0, -1) : [];
+    const parts = text.trim() ? object.key.split("/").slice(0, -1) : [];
     for (let depth = 1; depth <= parts.length; depth += 1) {
       const folder = `${parts.slice(0, depth).join("/")}/`;
       if (known.has(folder)) continue;
@@ -48,16 +46,17 @@ function hitsIn(objects, words, known) {
 }
 
 /** The search field of a drive's pages. It searches while the user types.
- * @param {string} bucket @param {string} title @param {string} [text] */
-export function searchField(bucket, title, text = "") {
+ * @param {string} bucket @param {string} title @param {string} [text] @param {string} [root] The folder to search in. */
+export function searchField(bucket, title, text = "", root = "") {
   let timer = 0;
   ended(() => clearTimeout(timer));
   const search = () => {
     clearTimeout(timer);
     const wanted = input.value.trim();
     if (wanted === text) return;
-    if (text) location.replace(to("~find", bucket, wanted)); // replaces the address, so that one step back leaves the search
-    else if (wanted) go("~find", bucket, wanted);
+    const address = ["~find", bucket, wanted, ...(root ? ["", root] : [])];
+    if (text) location.replace(to(...address)); // replaces the address, so that one step back leaves the search
+    else if (wanted) go(...address);
   };
   const input = /** @type {HTMLInputElement} */ (
     h("input", {
@@ -99,18 +98,17 @@ export function searchField(bucket, title, text = "") {
 }
 
 /** The page with the hits of a search in one drive.
- * @param {string} bucket @param {string} text @param {string} by "size" for the largest first. */
-export function foundPage(bucket, text, by) {
-  const drive = drives.value?.find((one) => one.name === bucket);
-  const title = drive?.title ?? bucket;
-  const words = plain(text).split(/\s+/).filter(Boolean);
+ * @param {string} bucket @param {string} text @param {string} by "size" for the largest first. @param {string} [root] The folder to search in. */
+export function foundPage(bucket, text, by, root = "") {
+  const { title } = rootOf(bucket, root);
+  const href = to(bucket, ...root.split("/"));
   if (by === "size") order.value = { by: "size", down: true };
   const known = new Set();
   const reading = new Reading(
     async (after, stop) => {
       if (!after) known.clear();
-      const { objects, next } = await objectPage(bucket, "", after, stop);
-      return { entries: hitsIn(objects, words, known), next, looked: objects.length };
+      const { objects, next } = await objectPage(bucket, root, after, stop);
+      return { entries: hitsIn(objects, root, text, known), next, looked: objects.length };
     },
     order.value,
     text ? { most: HITS_MOST } : {},
@@ -128,29 +126,29 @@ export function foundPage(bucket, text, by) {
   return listPage({
     here: {
       bucket,
-      prefix: "",
+      prefix: root,
       changed: () => reading.again(),
     },
     reading,
     name,
     bar: () => [
-      h("a", { class: "up", href: to(bucket, ""), "aria-label": `To ${title}` }, icon("back")),
+      h("a", { class: "up", href, "aria-label": `To ${title}` }, icon("back")),
       h(
         "div",
         { class: "crumbs" },
-        h("a", { href: to(bucket, "") }, title),
+        h("a", { href }, title),
         h("h1", {}, name),
       ),
-      searchField(bucket, title, text),
+      searchField(bucket, title, text, root),
       layoutButton(),
     ],
-    where: (entry) => joined(folderAround(entry.key).split("/").slice(0, -1)),
+    where: (entry) => joined(folderAround(entry.key).slice(root.length).split("/").slice(0, -1)),
     nothing: () =>
       h(
         "div",
         { class: "empty" },
         icon("search"),
-        h("h2", {}, text ? `No name has “${text}” in it` : "Nothing is stored"),
+        h("h2", {}, text ? `No name matches “${text}”` : "Nothing is stored"),
       ),
     about: () => [
       h("h2", { class: "title" }, name),

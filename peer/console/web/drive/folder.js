@@ -122,7 +122,7 @@ function path({ bucket, prefix, title, name }) {
   ];
 }
 
-/** Shown in an empty folder. @param {string} bucket @param {() => void} pick */
+/** Shown in an empty folder. @param {string} bucket @param {(event: Event) => void} pick */
 function nothing(bucket, pick) {
   const why = () => whyFull(bucket);
   return h(
@@ -131,7 +131,7 @@ function nothing(bucket, pick) {
     icon("upload"),
     h("h2", {}, narrow.matches ? "Nothing here yet" : "Drop files here"),
     h("p", { class: "soft" }, narrow.matches ? "" : "Folders, too. Or paste, or choose them."),
-    h("button", { class: "main", disabled: () => Boolean(why()), onclick: pick }, "Upload"),
+    h("button", { class: "main", disabled: () => Boolean(why()), "aria-haspopup": "menu", onclick: pick }, "Upload"),
     h("p", { class: "wrong", hidden: () => !why() }, () => `${why()}. `, toStorage()),
   );
 }
@@ -214,12 +214,16 @@ export function folderPage(bucket, prefix) {
     void chosen(whole).then((picked) => upload(bucket, prefix, picked)).catch(fail);
   const make = () => void newFolder(here).catch(fail);
   /** @type {() => Item[]} */
+  const uploads = () => [
+    { name: "Upload files", icon: "upload", run: pick(false) },
+    { name: "Upload a folder", icon: "folder", run: pick(true) },
+  ];
+  /** @type {() => Item[]} */
   const more = () => [
     { name: "New folder", icon: "new_folder", run: make },
-    ...(whyFull(bucket) ? [{ name: "Free up space", icon: /** @type {const} */ ("pie"), run: () => go("~storage") }] : [
-      { name: "Upload files", icon: /** @type {const} */ ("upload"), run: pick(false) },
-      { name: "Upload a folder", icon: /** @type {const} */ ("folder"), run: pick(true) },
-    ]),
+    ...(whyFull(bucket)
+      ? [{ name: "Free up space", icon: /** @type {const} */ ("pie"), run: () => go("~storage") }]
+      : uploads()),
   ];
   const back = () => backItems(bucket, prefix);
   const all = async () => [...more(), ...sortItems(), ...(drive && !prefix ? await driveItems(drive) : back())];
@@ -254,7 +258,8 @@ export function folderPage(bucket, prefix) {
         class: "main upload-here",
         disabled: () => Boolean(whyFull(bucket)),
         title: () => whyFull(bucket) || null,
-        onclick: pick(false),
+        "aria-haspopup": "menu",
+        onclick: open(uploads),
       },
       icon("upload"),
       "Upload",
@@ -278,7 +283,7 @@ export function folderPage(bucket, prefix) {
       from,
       bar,
       button,
-      nothing: () => (isMissing.value ? missing(place) : nothing(bucket, pick(false))),
+      nothing: () => (isMissing.value ? missing(place) : nothing(bucket, open(uploads))),
       about: () => about(reading, place, isMissing, deleted),
       ground: async (at) => menu(at, await all()),
       area: dropTarget(place, put),

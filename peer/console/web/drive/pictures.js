@@ -13,6 +13,8 @@ const ORIGINAL_BYTES = { small: 2 ** 19, large: 40 * 2 ** 20 };
 /** The one that was used last is last. @type {Map<string, Blob>} */
 const kept = new Map();
 let kept_bytes = 0;
+/** The header x-atoll-picture of each preview. @type {WeakMap<Blob, string>} */
+const facts = new WeakMap();
 
 /** The path of a file's preview. @param {string} bucket @param {string} key @param {Size} size */
 export function previewOf(bucket, key, size) {
@@ -29,7 +31,12 @@ export const isKept = (bucket, entry, size) => kept.has(idOf(bucket, entry, size
 /** @param {string} bucket @param {Entry} entry @param {Size} size @param {AbortSignal} [signal] */
 async function fetched(bucket, entry, size, signal) {
   const id = idOf(bucket, entry, size);
-  const blob = kept.get(id) ?? await (await request(previewOf(bucket, entry.key, size), { signal })).blob();
+  let blob = kept.get(id);
+  if (!blob) {
+    const answer = await request(previewOf(bucket, entry.key, size), { signal });
+    blob = await answer.blob();
+    facts.set(blob, answer.headers.get("x-atoll-picture") ?? "");
+  }
   kept_bytes += blob.size - (kept.get(id)?.size ?? 0);
   kept.delete(id);
   kept.set(id, blob);
@@ -67,17 +74,21 @@ export async function original(bucket, entry) {
   return image(url, entry);
 }
 
-/** The preview of a picture, or else the picture itself if it is small enough.
+/** The preview of a picture, or else the picture itself if it is small enough. Its `dataset.facts` has the header
+ * x-atoll-picture.
  * @param {string} bucket @param {Entry} entry @param {Size} size @param {AbortSignal} [signal] */
 export async function picture(bucket, entry, size, signal) {
   if (coming.id === idOf(bucket, entry, size)) await coming.done;
-  let url;
+  let blob;
   try {
-    url = URL.createObjectURL(await fetched(bucket, entry, size, signal));
+    blob = await fetched(bucket, entry, size, signal);
   } catch (error) {
     const { status } = /** @type {{status?: number}} */ (error);
     if ((status !== 400 && status !== 415) || entry.size > ORIGINAL_BYTES[size]) throw error;
     return original(bucket, entry);
   }
-  return image(url, entry).finally(() => URL.revokeObjectURL(url));
+  const url = URL.createObjectURL(blob);
+  const made = await image(url, entry).finally(() => URL.revokeObjectURL(url));
+  made.dataset.facts = facts.get(blob);
+  return made;
 }

@@ -4,14 +4,18 @@
 import { h } from "../core/dom.js";
 import { count, exactly, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
+import { isTyping } from "../core/keys.js";
 import { back, inTurn, isAt, to } from "../core/route.js";
-import { derived, scope, signal } from "../core/signal.js";
-import { fail } from "../ui/toast.js";
+import { derived, effect, scope, signal } from "../core/signal.js";
+import { menuButton } from "../ui/menu.js";
+import { fail, messages } from "../ui/toast.js";
+import { follow } from "./changes.js";
 import { glimpse, reader } from "./document.js";
 import { download, signed } from "./download.js";
 import { UNKNOWN } from "./kinds.js";
 import { folderAround } from "./names.js";
 import { isKept, original, picture, prefetch } from "./pictures.js";
+import { isForeign } from "./received.js";
 import { share } from "./share.js";
 
 /** @typedef {import("./listing.js").Entry} Entry */
@@ -35,8 +39,8 @@ function asItIs({ name, type, size }) {
 }
 
 /** A small preview for the details of a file; its icon if there is no preview.
- * @param {string} bucket @param {Entry} entry */
-export function preview(bucket, entry) {
+ * @param {string} bucket @param {Entry} entry @param {(made: HTMLElement) => void} [shown] */
+export function preview(bucket, entry, shown) {
   const nothing = () => h("div", { class: `preview ${entry.kind}` }, icon(entry.kind));
   if (!can(entry)) return nothing();
   const box = h("div", { class: "preview shown", "aria-busy": "true" });
@@ -49,6 +53,7 @@ export function preview(bucket, entry) {
   fill.then(
     (made) => {
       box.append(made);
+      shown?.(made);
       box.removeAttribute("aria-busy");
     },
     () => box.replaceWith(nothing()),
@@ -205,8 +210,9 @@ function swipes(turn) {
 
 /** Opens the viewer: one file, large. Arrow keys and buttons go to the other files, and Back closes it.
  * @param {string} bucket @param {Entry[] | (() => Entry[])} entries @param {Entry} first
- * @param {{seen?: (last: Entry) => void, acts?: (entries: Entry[]) => import("./acts.js").Act[]}} [list] `seen` is called at the end. */
-export function viewer(bucket, entries, first, { seen } = {}) {
+ * @param {{seen?: (last: Entry) => void, acts?: (entries: Entry[]) => import("./acts.js").Act[]}} [list] `seen` is called at the end.
+ * `acts`: what the list offers for a file. */
+export function viewer(bucket, entries, first, { seen, acts } = {}) {
   const now = signal(first);
   const entry = () => now.value;
   const [files, end] = scope(() =>
@@ -233,12 +239,14 @@ export function viewer(bucket, entries, first, { seen } = {}) {
     if (place.contains(document.activeElement)) place.focus();
     place.replaceChildren(stage(bucket, entry(), { again: draw, shown: ahead, left: left.signal }));
   };
-  const turn = (/** @type {number} */ step) => () => {
-    now.value = beside(last_step = step) ?? entry();
-    past.turn(addressOf(entry().key));
+  const goTo = (/** @type {Entry} */ next) => {
+    now.value = next;
+    past.turn(addressOf(next.key));
     draw();
   };
+  const turn = (/** @type {number} */ step) => () => goTo(beside(last_step = step) ?? entry());
   const keys = (/** @type {KeyboardEvent} */ event) => {
+    if (event.key === "Delete" && !event.repeat && !isTyping(event.target)) return deletion()?.run();
     const step = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
     const taken = /** @type {Element} */ (event.target).matches("video, audio, input"); // these use the arrow keys
     if (!step || taken || event.altKey || event.metaKey) return;
@@ -250,11 +258,28 @@ export function viewer(bucket, entries, first, { seen } = {}) {
     const [url] = await signed(bucket, [{ key: entry().key }]);
     globalThis.open(url, "_blank", "noopener");
   };
-  const button = (
-    /** @type {import("../core/icons.js").IconName} */ sign,
-    /** @type {string} */ name,
-    /** @type {() => void} */ run,
-  ) => h("button", { class: "bare", onclick: run, "aria-label": name, title: name }, icon(sign), h("span", {}, name));
+  const deletion = () => acts?.([entry()]).find((one) => one.key === "Delete");
+  /** @returns {import("../ui/menu.js").Item[]} */
+  const items = () => {
+    const sharing = {
+      name: "Share",
+      icon: /** @type {const} */ ("link"),
+      run: () => share(bucket, entry()).catch(fail),
+    };
+    return [
+      { name: "Download", icon: /** @type {const} */ ("download"), run: () => void download(bucket, [entry()]) },
+      isForeign(bucket) ? undefined : sharing,
+      { name: "Open in a new tab", icon: /** @type {const} */ ("new_tab"), run: () => void open().catch(fail) },
+      deletion(),
+    ].filter((one) => one !== undefined);
+  };
+  const actions = items().map((item) => ({
+    ...item,
+    run: () => items().find((one) => one.name === item.name)?.run(), // for the file that is shown by then
+  }));
+  const button = (/** @type {import("../ui/menu.js").Item} */ { icon: sign = "more", name, run }) =>
+    h("button", { class: "bare act", onclick: run }, icon(sign), name);
+  const refocus = () => box.contains(document.activeElement) || place.focus(); // the button Undo vanishes with the focus
   const arrow = (/** @type {string} */ side, /** @type {string} */ name, /** @type {number} */ step) =>
     h(
       "button",
@@ -264,7 +289,7 @@ export function viewer(bucket, entries, first, { seen } = {}) {
   const box = /** @type {HTMLDialogElement} */ (
     h(
       "dialog",
-      { class: "viewer", "aria-label": "Preview", onkeydown: keys, ...touch },
+      { class: "viewer", "aria-label": "Preview", onkeydown: keys, onclick: () => void refocus(), ...touch },
       h(
         "div",
         { class: "head" },
@@ -274,9 +299,8 @@ export function viewer(bucket, entries, first, { seen } = {}) {
           { class: "soft" },
           () => (index() < 0 ? "" : `${count(index() + 1)} of ${count(files.value.length)}`),
         ),
-        button("download", "Download", () => void download(bucket, [entry()])),
-        button("link", "Share", () => void share(bucket, entry()).catch(fail)),
-        button("new_tab", "Open in a new tab", () => void open().catch(fail)),
+        ...actions.map(button),
+        menuButton("Actions", () => actions),
         h("button", { class: "bare only-icon", "aria-label": "Close", onclick: () => box.close() }, icon("close")),
       ),
       place,
@@ -284,18 +308,33 @@ export function viewer(bucket, entries, first, { seen } = {}) {
       arrow("after", "Next file", 1),
     )
   );
+  // When the file is deleted, the one that takes its place is shown.
+  const [, unfollow] = scope(() => {
+    let at = 0;
+    effect(() => void (at = index() < 0 ? at : index()));
+    follow((name, { gone = [] }) => {
+      if (name !== bucket || !gone.includes(entry().key)) return;
+      const others = files.value.filter((one) => !gone.includes(one.key));
+      const next = others[at] ?? others.at(-1);
+      if (next) goTo(next);
+      else box.close();
+    });
+  });
   const finish = () => {
     if (!box.isConnected) return;
     box.close();
     left.abort();
     end();
+    unfollow();
     past.close();
+    messages(document.body);
     box.remove();
     if (entry().key !== first.key || addressed) seen?.(entry());
   };
   // `close` comes late: after Escape, the next key may have opened another viewer by then.
   for (const event of ["cancel", "close"]) box.addEventListener(event, finish);
   document.body.append(box);
+  messages(box); // what lies outside a modal dialog is covered, and cannot be clicked
   draw();
   box.showModal();
 }

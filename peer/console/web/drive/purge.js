@@ -81,10 +81,10 @@ export class Removal {
       const results = await removeVersions(bucket, some);
       for (const [index, { key, size }] of some.entries()) {
         const { error } = results[index];
-        if (error?.retry) throw new Error(`“${key}”: ${sentence(error.message)}`);
+        if (error?.retry) throw new Error(`“${key}”: ${sentence(error.message, error.code)}`);
         if (error) staying.set(key, error.code === "PreconditionFailed" || Boolean(staying.get(key)));
         if (error?.code === "PreconditionFailed") this.spared += 1;
-        else if (error) this.refuse(key, sentence(error.message));
+        else if (error) this.refuse(key, sentence(error.message, error.code));
         else if (size !== undefined) this.count(size);
       }
     }

@@ -5,11 +5,11 @@ import { counted } from "../core/format.js";
 import { driveNamed } from "./drives.js";
 import { follow } from "./following.js";
 import { everything } from "./listing.js";
-import { targetOf } from "./reach.js";
+import { audience, called, targetOf } from "./reach.js";
 import { nameAt, reload } from "./shared.js";
 
 /** A shared file or folder, and how many objects come and go there.
- * @typedef {{bucket: string, key: string, makers: Set<string | undefined>, come: number, go: number, ends: boolean}} Shared */
+ * @typedef {{bucket: string, key: string, links: import("./reach.js").Link[], come: number, go: number, ends: boolean}} Shared */
 
 /** The key itself, and all folders around it. @param {string} key */
 const around = (key) => new Set(["", key, ...[...key.matchAll(/\//g)].map(({ index }) => key.slice(0, index + 1))]);
@@ -38,8 +38,8 @@ export class Audience {
     const found = new Map();
     for (const link of (await reload(bucket)).filter((one) => !one.version)) {
       const key = targetOf(link);
-      const one = found.get(key) ?? { bucket, key, makers: new Set(), come: 0, go: 0, ends: false };
-      one.makers.add(link.user ?? undefined);
+      const one = found.get(key) ?? { bucket, key, links: [], come: 0, go: 0, ends: false };
+      one.links.push(link);
       found.set(key, one);
     }
     this.#shared.set(bucket, found);
@@ -68,13 +68,13 @@ export class Audience {
     /** @type {import("./following.js").Line[]} */
     const lines = [];
     if (this.#public) lines.push(["globe", `Anyone can read ${counted(this.#public, "earlier file")} afterwards.`]);
-    for (const { bucket, key, makers, come, ends } of this.#all.sort((a, b) => +b.ends - +a.ends)) {
+    for (const { bucket, key, links, come, ends } of this.#all.sort((a, b) => +b.ends - +a.ends)) {
       const name = `“${nameAt(bucket, key)}”`;
-      for (const maker of ends ? makers : []) {
-        const whose = maker ? `The link of ${maker}` : "Your link";
-        lines.push(["link", `${whose} to ${name} ends. Undo does not bring it back.`]);
-      }
-      if (come) lines.push(["link", `Whoever has the link to ${name} will see it as it was then.`]);
+      const texts = [
+        ...(ends ? links.map((link) => `${called(link, name)} ends. Undo does not bring it back.`) : []),
+        ...(come ? links.map((link) => `${audience(link, name)} will see it as it was then.`) : []),
+      ];
+      for (const text of new Set(texts)) lines.push(["link", text]);
     }
     return lines;
   }

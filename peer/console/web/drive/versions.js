@@ -45,7 +45,7 @@ async function remove(here, entry, one) {
     [h("p", {}, `“${entry.name}” as it was on ${exactly(Date.parse(one.modified))}. Nothing can bring it back.`)],
     async () => {
       const [{ error }] = await removeVersions(one.bucket, [one]);
-      if (error) throw new Error(sentence(error.message));
+      if (error) throw new Error(sentence(error.message, error.code));
       return true;
     },
     { does: "Delete forever", danger: true },

@@ -7,7 +7,7 @@ import { random } from "../core/random.js";
 import { signal } from "../core/signal.js";
 import { answers } from "./health.js";
 import { addresses, home, setMembers, stranded, switchTo } from "./members.js";
-import { sentence } from "./words.js";
+import { sentence, silence } from "./words.js";
 
 /** `looks`: may see the control room. `limited`: is under a policy. `sso`: signs in through a provider.
  * @typedef {{name: string, operator: boolean, looks?: boolean, tenant: string, email: string | null, phone: string | null, factors: string[], limited?: boolean, sso?: boolean}} User */
@@ -24,6 +24,9 @@ const AGAIN_MS = 20_000;
 /** The header Date has whole seconds, and an answer takes time. */
 const SKEW_MS = 5_000;
 const VIEWED = /^\/v1\/(cluster|events)/;
+/** Paths at which the message of an error helps a user, by code: a mail was not sent; a policy has an unknown part.
+ * @type {Record<string, RegExp>} */
+const TELLING = { ServiceUnavailable: /^\/v1\/auth\//, NotImplemented: /\/policy$/ };
 
 /** The signed-in user; null if there is none, undefined while that is not known.
  * @type {import("../core/signal.js").Signal<User | null | undefined>} */
@@ -66,6 +69,10 @@ export class Problem extends Error {
     this.more = more;
   }
 }
+
+/** `explain` may put a refusal in better words.
+ * @type {{explain: (error: Problem, path: string, json: any) => Promise<Problem>}} */
+export const refusals = { explain: (error) => Promise.resolve(error) };
 
 /** Sends one request to one peer. Resolves to the whole answer; if it is a stream, as soon as it begins. Aborts if the
  * peer is silent and does not answer `/health` either, or if another request has moved the page to another peer.
@@ -128,7 +135,7 @@ export async function request(
     sent.set("content-type", "application/json");
     options.body = JSON.stringify(json);
   }
-  let last = new Problem("No peer answers.", "", 0);
+  let last = new Problem(silence(), "", 0);
   for (const [round, first_ms] of SILENT_MS.entries()) {
     const silent_ms = single ? Math.max(...SILENT_MS) : first_ms;
     const from = home.value;
@@ -147,7 +154,7 @@ export async function request(
       if (silent || answer.status !== 503) switchTo(from, url, silent);
       if (answer.ok) return answer;
       last = await problem(answer, path);
-      if (answer.status !== 503) throw last;
+      if (answer.status !== 503) throw await refusals.explain(last, path, json);
     }
     if (round + 1 < SILENT_MS.length) await new Promise((go) => setTimeout(go, pause_ms));
   }
@@ -161,9 +168,11 @@ async function problem(answer, path) {
     (body) => body.error ?? {},
     () => ({}),
   );
-  const text = sentence(String(told.message || `the peer answers ${answer.status}`));
+  const code = String(told.code ?? "");
+  const message = String(told.message || `the server answers ${answer.status}`);
+  const text = sentence(message, TELLING[code]?.test(path) ? "" : code);
   if (answer.status === 401 && path !== "/v1/console") user.value = null; // there, 401 may only mean that the pass has expired
-  return new Problem(text, String(told.code ?? ""), answer.status, told);
+  return new Problem(text, code, answer.status, told);
 }
 
 /** Like `request`; resolves to the JSON of the answer, null if it has none.

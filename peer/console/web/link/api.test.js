@@ -77,7 +77,7 @@ Deno.test("a request that no peer answers does not promise another try", async (
   globalThis.fetch = () => Promise.reject(new TypeError("refused"));
   try {
     const told = await ask("/v1/keys", { method: "POST", json: {}, pause_ms: 0 }).catch((error) => error.message);
-    if (told !== "No peer answers.") throw new Error(told);
+    if (told !== "The server does not answer.") throw new Error(told);
   } finally {
     globalThis.fetch = real;
   }

@@ -2,6 +2,7 @@
 
 import { Problem } from "./api.js";
 import { UNKNOWN_ARGUMENT } from "./uncoded.js";
+import { inControlRoom } from "./words.js";
 
 /** Whether a peer refused a request because it is older than the route or the option. Peers before 0.8.0 say so only in
  * words. @param {unknown} error */
@@ -11,4 +12,5 @@ export const isOlder = (error) =>
     (error.status === 400 && UNKNOWN_ARGUMENT.test(error.message)));
 
 /** The sentence for it. @param {string} what What the peer cannot do. */
-export const cannot = (what) => `This peer runs an earlier version, which cannot ${what}.`;
+export const cannot = (what) =>
+  `This ${inControlRoom() ? "peer" : "server"} runs an earlier version, which cannot ${what}.`;

@@ -1,8 +1,27 @@
 /** How the page words errors. */
 
-import { sentence } from "./words.js";
+import { sentence, silence } from "./words.js";
 
-Deno.test("a quorum error names the unreachable peers, without their addresses", () => {
+const at = (/** @type {string} */ place) =>
+  Object.defineProperty(globalThis, "location", {
+    value: new URL(`http://127.0.0.1:1/#/${place}`),
+    configurable: true,
+  });
+
+Deno.test("the drive does not speak of peers", () => {
+  at("home/");
+  const codes = ["ServiceUnavailable", "SlowDown", "OutcomeUnknown", "InsufficientStorage", "Corrupt", "InternalError"];
+  const seen = [
+    ...codes.map((code) => sentence("ask another peer", code)),
+    sentence("no majority (peer-2: x)"),
+    silence(),
+  ];
+  if (/peer/i.test(seen.join())) throw new Error(seen.join());
+  if (sentence("the name is taken", "Conflict") !== "The name is taken.") throw new Error("a message was lost");
+});
+
+Deno.test("in the control room a quorum error names the unreachable peers, without their addresses", () => {
+  at("~control");
   const told =
     "no majority of the owners of this key answered (peer-3: cannot reach the peer at 10.0.0.3:7402: Connect" +
     " call failed ('10.0.0.3', 7402); peer-2: cannot reach the peer at 10.0.0.2:7402); try again";

@@ -42,8 +42,19 @@ const line = (sign, ...words) =>
 /** A link to the place that is shown, at another peer. @param {string} url @param {string} words */
 const there = (url, words) => h("a", { href: () => (place.value, `${url}/${location.hash}`) }, words);
 
-/** Where the page is served from, if there is something to say. @param {boolean} reassure */
-function whereabouts(reassure) {
+/** For the drive: another address, if the page's own one does not answer. That requests go elsewhere needs no word. */
+function otherAddress() {
+  if (stranded.value) {
+    const fresh = newcomers.value.find((one) => one.alive);
+    return fresh ? line("warn", "The server does not answer. ", there(fresh.url, "Try its other address.")) : "";
+  }
+  if (!gone.value.includes(HERE)) return "";
+  const words = "This page's address does not answer, but you can go on working. ";
+  return line("check", words, there(home.value, "Use this one before you reload."));
+}
+
+/** For the control room: where the page is served from, and how many peers could take over. */
+function whereabouts() {
   if (stranded.value) {
     const fresh = newcomers.value.find((one) => one.alive);
     return fresh ? line("warn", "No peer answers. ", there(fresh.url, `Open this page at ${fresh.name}.`)) : "";
@@ -54,18 +65,25 @@ function whereabouts(reassure) {
     const reload = gone.value.includes(HERE) ? there(home.value, "Open it there before you reload.") : "";
     return line("check", `${lost()} stopped answering. This page goes on through ${name}. `, reload);
   }
-  return reassure && spare ? line("check", `If ${name} fails, this page can use ${counted(spare, "other peer")}.`) : "";
+  return spare ? line("check", `If ${name} fails, this page can use ${counted(spare, "other peer")}.`) : "";
 }
 
-function refused() {
+/** @param {boolean} named Whether peers are shown by their names, and not by their addresses. */
+function refused(named) {
+  const link = (/** @type {Member} */ { url, name }) =>
+    h("a", { href: url, target: "_blank", rel: "noopener" }, named ? name : new URL(url).host);
   const links = others.value.closed
     .filter((one) => one.url.startsWith("https:"))
-    .flatMap((one, at) => [at ? ", " : "", h("a", { href: one.url, target: "_blank", rel: "noopener" }, one.name)]);
+    .flatMap((one, at) => [at ? ", " : "", link(one)]);
+  const what = named ? "these peers" : "the server's spare addresses";
   return links.length
-    ? line("warn", "The browser refuses these peers. Open them and accept their certificates: ", ...links)
+    ? line("warn", `The browser refuses ${what}. Open them and accept their certificates: `, ...links)
     : "";
 }
 
-/** These lines, for the foot of a page. `reassure`: also tell how many peers could take over, while all is well. */
+/** These lines, for the foot of a page. `reassure`: those of the control room, which name peers. */
 export const elsewhere = ({ reassure = false } = {}) =>
-  show(h("div", { class: "elsewhere", role: "status" }), () => [whereabouts(reassure), refused()]);
+  show(
+    h("div", { class: "elsewhere", role: "status" }),
+    () => [reassure ? whereabouts() : otherAddress(), refused(reassure)],
+  );

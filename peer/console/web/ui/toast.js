@@ -17,9 +17,9 @@ const place = h("div", { class: "messages" }, tasks, shelf);
 const backs = [];
 let timer = 0;
 
-/** Adds the place for messages to the page. */
-export function messages() {
-  if (!place.isConnected) document.body.append(place);
+/** Adds the place for messages to the page, or moves it into an element. @param {Element} [into] */
+export function messages(into) {
+  if (into || !place.isConnected) (into ?? document.body).append(place);
 }
 
 /** Shows a message in place of the last one. `undo` adds a button that calls it, and Ctrl+Z does so, too. `full` adds

@@ -3,6 +3,7 @@
 import { h, show } from "../core/dom.js";
 import { ended, signal } from "../core/signal.js";
 import { home, nameOf } from "../link/members.js";
+import { inControlRoom } from "../link/words.js";
 
 const ROWS_MS = 150;
 const WORDS_MS = 2_000;
@@ -12,7 +13,7 @@ let shown = 0;
 export const isWaiting = () => shown > 0;
 
 /** @param {() => string} [words] @param {number} [rows] */
-export function waiting(words = () => `Waiting for ${nameOf(home.value)}…`, rows = 8) {
+export function waiting(words = () => `Waiting for ${inControlRoom() ? nameOf(home.value) : "the server"}…`, rows = 8) {
   const stage = signal(0);
   const timers = [ROWS_MS, WORDS_MS].map((ms, at) => setTimeout(() => (stage.value = at + 1), ms));
   shown += 1;

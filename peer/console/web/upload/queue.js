@@ -6,7 +6,6 @@ import { random } from "../core/random.js";
 import { effect, signal, untracked } from "../core/signal.js";
 import { credentials, renewPass, uploading, user } from "../link/api.js";
 import { forget, keep } from "../link/kept.js";
-import { nameOf } from "../link/members.js";
 import { handlesOf } from "./pick.js";
 import { LARGE } from "./sizes.js";
 
@@ -88,7 +87,7 @@ export function uploadWorker() {
     worker?.terminate();
     worker = null;
     for (const row of rows.value.filter(isBusy)) {
-      end(row, "The page could not load its upload program. Open the page at another peer.");
+      end(row, "The page could not load its upload program. Reload the page, and try again.");
     }
   };
   return worker;
@@ -120,9 +119,8 @@ effect(() => {
 
 /** Takes in a message of the worker. @param {any} news */
 function hear(news) {
-  if (news.kind === "moved") {
-    moved.value = `${nameOf(news.from)} stopped answering. The upload went on through ${nameOf(news.to)}.`;
-  } else if (news.kind === "waits") [stalled.value, moved.value] = [news.why, ""];
+  if (news.kind === "moved") moved.value = "The upload went on after an interruption.";
+  else if (news.kind === "waits") [stalled.value, moved.value] = [news.why, ""];
   else if (news.kind === "goes on") stalled.value = "";
   else if (news.kind === "locked") renew();
   const row = rows.value.find((one) => one.id === news.row);

@@ -6,6 +6,7 @@ import { count, counted, size, when } from "../core/format.js";
 import { go } from "../core/route.js";
 import { signal } from "../core/signal.js";
 import { beside, clash } from "../drive/clash.js";
+import { isForeign } from "../drive/received.js";
 import { ask, at, Problem, query } from "../link/api.js";
 import { forget } from "../link/kept.js";
 import { dialog } from "../ui/dialog.js";
@@ -50,7 +51,7 @@ export async function upload(bucket, prefix, picked, { resumed = false, replace 
     if (way === "skip") wanted = wanted.filter((one) => !found(one));
     else if (way === "both") wanted = wanted.map((one) => (found(one) ? renamed(one, beside(one.path)) : one));
   }
-  if (usage && wanted.length) {
+  if (usage && wanted.length && !isForeign(bucket)) { // there the owner's quota counts
     const room = roomIn(usage, bucket, underWay(bucket));
     for (const one of wanted) room.bytes += arrived.get(`${bucket}/${prefix}${one.path}`) ?? 0;
     wanted = await fit(wanted, room);

@@ -5,6 +5,7 @@ import { count, counted, duration, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { place } from "../core/route.js";
 import { derived, effect, untracked } from "../core/signal.js";
+import { isForeign } from "../drive/received.js";
 import { dialog } from "../ui/dialog.js";
 import { toStorage } from "../ui/to-storage.js";
 import { fail } from "../ui/toast.js";
@@ -101,7 +102,7 @@ function notes(row) {
   return [
     row.note.value ? h("p", { class: "soft" }, row.note.value) : "",
     why ? h("p", { class: "wrong" }, why) : "",
-    why && row.full ? h("p", {}, toStorage()) : "",
+    why && row.full && !isForeign(row.bucket) ? h("p", {}, toStorage()) : "",
     ...failed.slice(0, 3).map((one) => h("p", { class: "wrong" }, row.folder ? `${one.path}: ${one.why}` : one.why)),
     failed.length > 3 ? h("p", { class: "wrong" }, `and ${counted(failed.length - 3, "more file")}`) : "",
     taken.length && !isBusy(row)
@@ -209,7 +210,7 @@ export function tray() {
       : "");
   const told = () => [
     stalled.value
-      ? h("p", { class: "saved waits" }, icon("clock"), `Waiting for peers; continues by itself. ${stalled.value}`)
+      ? h("p", { class: "saved waits" }, icon("clock"), `Waiting for the server; continues by itself. ${stalled.value}`)
       : "",
     moved.value ? h("p", { class: "saved" }, icon("check"), moved.value) : "",
   ];

@@ -5,7 +5,7 @@
 
 import { answers } from "../link/health.js";
 import { STORED_BEFORE } from "../link/uncoded.js";
-import { sentence } from "../link/words.js";
+import { sentence, silence } from "../link/words.js";
 import { Batch, CHANGED } from "./batch.js";
 import { partSize } from "./engine.js";
 import { Md5 } from "./md5.js";
@@ -40,9 +40,9 @@ const peers = new Peers([location.origin], { wait, alive }, (news) => self.postM
 /** The error for an answer other than 2xx. @param {number} status 0 without an answer. @param {any} body */
 function failure(status, body) {
   const told = body?.error ?? {};
-  const text = String(told.message || `the peer answers ${status}`).replace(STORED_BEFORE, "");
-  const why = sentence(text);
-  if (!status) return new Silent("No peer answers.");
+  const text = String(told.message || `the server answers ${status}`).replace(STORED_BEFORE, "");
+  const why = sentence(text, told.code);
+  if (!status) return new Silent(silence());
   if (status === 401) return new Locked(why);
   if (told.retry || status === 503 || told.code === "BadDigest" || told.code === "IncompleteBody") {
     return new Busy(why);

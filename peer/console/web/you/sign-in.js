@@ -20,7 +20,7 @@ const HOW = /** @type {const} */ ({
 
 /** The error as a sentence that tells what to do. @param {unknown} error */
 function sentence(error) {
-  if (error instanceof Problem && !error.status) return "No peer answers. Check your network, and try again.";
+  if (error instanceof Problem && !error.status) return `${error.message} Check your network, and try again.`;
   return error instanceof Error ? error.message : String(error);
 }
 
