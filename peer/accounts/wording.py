@@ -9,6 +9,7 @@ from urllib.parse import unquote
 
 from peer.accounts.audit import OK
 from peer.accounts.records import CONFINED, DISABLED, Limits, User, value_of
+from peer.accounts.signin.flow import UNKNOWN
 from peer.accounts.tenants import Tenants
 from peer.base.words import size_text
 from peer.errors import AtollError
@@ -19,7 +20,7 @@ DEEDS: Final = {
     "session.end": "end the session {}",
     "user.register": "make an account",
     "user.confirm": "confirm an e-mail address",
-    "user.reset": "ask for a new password",
+    "user.reset": "ask for a new password for {}",
     "user.password": "set a password for {}",
     "user.email": "ask for another e-mail address",
     "user.create": "create the user {}",
@@ -90,6 +91,8 @@ _SIGN_INS: Final = {
 
 def sentence(kind: str, who: str, about: str, detail: str = "", result: str = OK) -> str:
     """Who did what, as in "ann created the user ben"."""
+    if kind == "user.reset":  # anybody can ask, for any name
+        who, about = "Somebody", "an unknown name" if who == UNKNOWN else who
     if result == OK:
         verb, _, rest = _deed(kind, about, detail).partition(" ")
         return f"{_name(kind, who)} {_PAST.get(verb) or verb.removesuffix('e') + 'ed'} {rest}"
@@ -101,11 +104,11 @@ def sentence(kind: str, who: str, about: str, detail: str = "", result: str = OK
 
 def attempt(kind: str, who: str, about: str, detail: str) -> str:
     """Who tried what, as in "ann tried to create the user ben"."""
-    return f"{_name(kind, who)} tried to {_deed(kind, about, detail)}"
+    return f"{_name(kind, who)} tried to {_deed(kind, about, detail).removeprefix('begin to ')}"
 
 
 def _name(kind: str, who: str) -> str:
-    return "Somebody unknown" if who == "(nobody)" else "Somebody" if kind == "root.recover" else who
+    return "Somebody unknown" if who == UNKNOWN else "Somebody" if kind == "root.recover" else who
 
 
 def _deed(kind: str, about: str, detail: str) -> str:

@@ -21,6 +21,7 @@ from peer.accounts.wording import DEEDS, sentence
             "Somebody unknown tried to sign in, but it failed: too many tries",
         ),
         (("session.end", "ann", "all"), "ann signed out everywhere"),
+        (("user.reset", "ann", ""), "Somebody asked for a new password for ann"),
         (("root.off", "ann", "root"), "ann switched off the root key"),
         (("root.recover", "root", "AK1"), "Somebody used cluster.key to set a new root key AK1"),
         (("factor.confirm", "ann", "totp"), "ann switched on codes by authenticator app"),
