@@ -138,6 +138,8 @@ class Console(Struct):
     pass_: str | None = field(default=None, name="pass")
     """What the page sends as its credentials; null without a valid session."""
     pass_for_s: int = PASS_S
+    encrypts: bool | UnsetType = UNSET
+    """For those who have signed in: whether this peer has a master key, without which no bucket can be encrypted."""
     view: str | UnsetType = UNSET
     """For operators and viewers: sent as x-atoll-view beside their credentials it shows /v1/cluster and /v1/events also
     while no majority of the peers can be asked about a session. As long-lived as the pass."""
@@ -187,6 +189,8 @@ async def enter_console(call: Call, body: Visit) -> web.StreamResponse:
     if principal is not None and principal.session and not ends:
         call.act_for(principal)
         answer.user, answer.pass_ = await me(call), accounts.passes.issue(principal)
+        permit = await call.need(Action.Authenticated)
+        answer.encrypts = bool(permit.objects.keys.masters.fingerprints)
         if principal.sees_cluster:
             answer.view = accounts.passes.issue(principal, VIEWS)
     response = as_json(answer, headers={"Cache-Control": "no-store"})

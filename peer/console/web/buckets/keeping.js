@@ -3,6 +3,7 @@
 import { counted, size } from "../core/format.js";
 import { signal } from "../core/signal.js";
 import { howLong } from "../drive/retention.js";
+import { encrypts } from "../link/api.js";
 import { field } from "../ui/dialog.js";
 import { oneOf, only, pair, PLAIN } from "../ui/fields.js";
 import { choice } from "../you/choice.js";
@@ -111,7 +112,6 @@ function encrypt(shown) {
   const { held } = shown.known.value.bucket;
   const there = held ? `Its ${counted(held.objects, "object")} (${size(held.bytes)})` : "Its objects";
   const says = [
-    "This works only if the operators have given the cluster a master key.",
     "What is stored from now on is encrypted on the disks. Users and clients notice no difference.",
     held?.objects === 0 ? "" : `${there} will be encrypted in the background.`,
     "A bucket cannot be decrypted. Its files are lost if the operators lose that key.",
@@ -142,7 +142,12 @@ export const ENCRYPTION = {
   title: "Encryption",
   settings: ["encryption"],
   listed: true,
-  state: ({ bucket }) => (bucket.encrypted ? "On. What is stored is encrypted on the disks." : "Off."),
-  does: ({ bucket }) => (bucket.encrypted ? "" : "Encrypt"),
+  state: ({ bucket }) =>
+    bucket.encrypted
+      ? "On. What is stored is encrypted on the disks."
+      : encrypts.value
+      ? "Off."
+      : "Off. To offer it, an operator must first give the cluster a master key.",
+  does: ({ bucket }) => (bucket.encrypted || !encrypts.value ? "" : "Encrypt"),
   edit: encrypt,
 };

@@ -146,10 +146,11 @@ const STATES = /** @type {Record<string, [string, string]>} */ ({
   new: ["not confirmed", "mind"],
   disabled: ["disabled", "act"],
   deleting: ["being deleted", "mind"],
+  lapsed: ["lapsed", "mind"],
 });
 
 /** A mark for accounts that are not active. @param {One} one */
 export const stateOf = (one) => {
-  const [word, look] = STATES[one.state] ?? ["", ""];
+  const [word, look] = STATES[one.lapsed && one.state === "active" ? "lapsed" : one.state] ?? ["", ""];
   return word ? h("b", { class: look }, word) : "";
 };

@@ -14,6 +14,7 @@ import { oneOf, only, pair, PLAIN } from "../ui/fields.js";
 import { menuButton } from "../ui/menu.js";
 import { fail, toast } from "../ui/toast.js";
 import { choice } from "../you/choice.js";
+import { keysOf } from "../you/keys.js";
 import { newPasswordField } from "../you/secret.js";
 import { paged, setQuota, stateOf, table } from "./accounts.js";
 import { setPolicies } from "./policies.js";
@@ -193,6 +194,7 @@ function userActs(one, changed) {
       changed(now);
       tell(now, `The policies of ${one.name} are saved`);
     }],
+    ["Access keys…", "key", () => keysOf(one.name, () => changed(one))],
     ...(one.sso ? [] : [
       ...(one.password ? [] : [["Invite by link", "link", () => invite(one).finally(() => changed(one))]]),
       ["New password…", "key", newPassword],
@@ -217,7 +219,7 @@ function userActs(one, changed) {
       "out",
       asked(
         `Sign ${one.name} out everywhere?`,
-        "All sessions end within 5 seconds. Access keys keep working.",
+        "All sessions end within 5 seconds. Access keys keep working; revoke them under “Access keys”.",
         { end_sessions: true },
         "Sign out",
         `${one.name} is signed out everywhere`,
@@ -283,6 +285,7 @@ export function users(who, changed) {
         one.role === "user" ? "" : ROLES.find(([name]) => name === one.role)?.[1] ?? one.role,
         " ",
         stateOf(one),
+        one.lapsed ? h("small", { class: "soft limits" }, "until the next sign-in") : "",
         h("small", { class: "soft limits" }, limitsOf(one)),
       ),
       h("td", { class: "wide soft" }, one.tenant === one.name ? "" : one.tenant),

@@ -5,7 +5,7 @@ import { DAY_MS, listed, when } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { signal } from "../core/signal.js";
 import { drives, loadDrives } from "../drive/drives.js";
-import { ask, request } from "../link/api.js";
+import { ask, query, request } from "../link/api.js";
 import { home, members } from "../link/members.js";
 import { allOf, BUILT_IN, explained } from "../link/policies.js";
 import { copyable, dialog, field } from "../ui/dialog.js";
@@ -130,14 +130,14 @@ async function newKey(changed) {
   await tell(made);
 }
 
-/** What a key may do, in short. @param {any} one */
-function rights(one) {
+/** What a key may do, in short. @param {any} one @param {string} [user] */
+function rights(one, user = "you") {
   const limits = [
     ...(one.policies ?? []).map((/** @type {string} */ name) => `the policy ${name}`),
     ...(one.policy ? ["a policy of its own"] : []),
     ...(one.made_by ? [`the key ${one.made_by} that made it`] : []),
   ];
-  if (!limits.length) return one.grants ? granted(one) : "everything that you may do";
+  if (!limits.length) return one.grants ? granted(one) : `everything that ${user} may do`;
   return `${one.grants ? `${granted(one)}; ` : ""}limited by ${listed(limits)}`;
 }
 
@@ -150,43 +150,64 @@ function granted(one) {
   return `${does} ${place}${more.length ? ` and ${more.length} more` : ""}${one.unlock ? "; may unlock files" : ""}`;
 }
 
+/** @param {any} one @param {() => void} changed */
+async function revoke(one, changed) {
+  const name = one.label || one.access_key;
+  const done = await dialog(
+    `Revoke “${name}”?`,
+    [h("p", {}, "What uses it stops working within 5 seconds. This cannot be undone.")],
+    () => request(`/v1/keys/${encodeURIComponent(one.access_key)}`, { method: "DELETE" }),
+    { does: "Revoke", danger: true },
+  );
+  if (done) toast(`“${name}” no longer works`);
+  changed();
+}
+
+/** @param {any[]} found @param {() => void} changed @param {string} [user] Whose keys, if not the reader's. */
+function table(found, changed, user) {
+  const row = (/** @type {any} */ one) => {
+    const over = one.expires && Date.parse(one.expires) < Date.now();
+    const life = one.expires ? `${over ? "expired" : "until"} ${when(Date.parse(one.expires))}` : "";
+    const name = one.label || (user ? one.access_key : "Without a name");
+    return h(
+      "tr",
+      {},
+      h("th", { scope: "row" }, name, h("small", { class: "soft" }, rights(one, user))),
+      h("td", { class: "wide" }, h("code", {}, one.access_key)),
+      h(
+        "td",
+        { class: over ? "mind number" : "soft number" },
+        life || h("span", { class: "wide" }, `since ${when(Date.parse(one.created))}`),
+      ),
+      h(
+        "td",
+        { class: "number" },
+        over || user ? "" : h("button", { onclick: () => check(one) }, "Check"),
+        h("button", { type: "button", onclick: () => revoke(one, changed).catch(fail) }, over ? "Remove" : "Revoke"),
+      ),
+    );
+  };
+  return h("table", {}, h("tbody", {}, ...found.map(row)));
+}
+
+/** Shows an operator the keys of a user. @param {string} user @param {() => void} changed */
+export async function keysOf(user, changed) {
+  const read = async () => /** @type {any[]} */ ((await ask(`/v1/keys${query({ user })}`)).keys);
+  const found = signal(await read());
+  const load = () => read().then((now) => (found.value = now), fail).finally(changed);
+  const shown = () => found.value.length ? table(found.value, load, user) : h("p", {}, `${user} has no access keys.`);
+  await dialog(`Access keys of ${user}`, [show(h("div", { class: "keys-of" }), shown)], () => true, {
+    does: "Done",
+    told: true,
+    wide: true,
+  });
+}
+
 /** This section of the account page. */
 export function keys() {
   const found = signal(/** @type {any[] | null} */ (null));
   const load = () => ask("/v1/keys").then((told) => (found.value = told.keys), fail);
   load();
-  const revoke = async (/** @type {any} */ one) => {
-    const name = one.label || one.access_key;
-    const done = await dialog(
-      `Revoke “${name}”?`,
-      [h("p", {}, "What uses it stops working within 5 seconds. This cannot be undone.")],
-      () => request(`/v1/keys/${encodeURIComponent(one.access_key)}`, { method: "DELETE" }),
-      { does: "Revoke", danger: true },
-    );
-    if (done) toast(`“${name}” no longer works`);
-    load();
-  };
-  const row = (/** @type {any} */ one) => {
-    const over = one.expires && Date.parse(one.expires) < Date.now();
-    const life = one.expires ? `${over ? "expired" : "until"} ${when(Date.parse(one.expires))}` : "";
-    return h(
-      "tr",
-      {},
-      h("th", { scope: "row" }, one.label || "Without a name", h("small", { class: "soft" }, rights(one))),
-      h("td", { class: "wide" }, h("code", {}, one.access_key)),
-      h(
-        "td",
-        { class: over ? "mind number" : life ? "soft number" : "soft number wide" },
-        life || `since ${when(Date.parse(one.created))}`,
-      ),
-      h(
-        "td",
-        { class: "number" },
-        over ? "" : h("button", { onclick: () => check(one) }, "Check"),
-        h("button", { onclick: () => revoke(one).catch(fail) }, over ? "Remove" : "Revoke"),
-      ),
-    );
-  };
   return h(
     "section",
     {},
@@ -197,6 +218,6 @@ export function keys() {
       h("button", { onclick: () => newKey(load).catch(fail) }, icon("plus"), "New key"),
     ),
     h("p", { class: "soft" }, "With a key, programs use your drives: atoll, aws, rclone, restic and others."),
-    show(h("div", {}), () => (found.value?.length ? h("table", {}, h("tbody", {}, ...found.value.map(row))) : "")),
+    show(h("div", {}), () => (found.value?.length ? table(found.value, load) : "")),
   );
 }

@@ -18,6 +18,9 @@ const HOW = /** @type {const} */ ({
   hook: "We sent you a code. It expires within 5 minutes.",
 });
 
+/** Everybody reads the same, so that nobody learns which accounts exist, or have an address. */
+const OTHER_WAY = "ask the person who runs this Atoll for a new password.";
+
 /** The error as a sentence that tells what to do. @param {unknown} error */
 function sentence(error) {
   if (error instanceof Problem && !error.status) return `${error.message} Check your network, and try again.`;
@@ -107,7 +110,7 @@ export function signIn({ wrong: first = "", refused: reason = "", challenge = ""
     },
     forgotten: async () => {
       await ask("/v1/auth/reset", { method: "POST", json: { user: name.value } });
-      turn("reset", "If there is such an account, a mail with a code is on its way to its address.");
+      turn("reset", "If this account exists and has an e-mail address, a code is on its way there.");
     },
     reset: async () => {
       await ask("/v1/auth/reset", { method: "POST", json: { code: code.value.trim(), password: password.value } });
@@ -288,12 +291,13 @@ export function signIn({ wrong: first = "", refused: reason = "", challenge = ""
       h("h1", {}, "Password forgotten"),
       ...(mails.value
         ? [
+          h("p", { class: "soft" }, `A code can be mailed if your account has an e-mail address. If not, ${OTHER_WAY}`),
           nameField("Name or e-mail"),
           ...end("Mail me a code"),
           others(way("I have a code", "reset"), way("Back", "in")),
         ]
         : [
-          h("p", { class: "soft" }, "This cluster sends no mails. Ask an operator for a new password."),
+          h("p", { class: "soft" }, `No mails are sent from here, so ${OTHER_WAY}`),
           others(way("Back", "in")),
         ]),
     ],
@@ -310,6 +314,7 @@ export function signIn({ wrong: first = "", refused: reason = "", challenge = ""
       codeField("letters"),
       newPasswordField("New password", password, "You are signed out everywhere else.", { name: "password" }),
       ...end("Save password"),
+      link ? "" : h("p", { class: "soft" }, `If no mail comes, ${OTHER_WAY}`),
       others(way("Ask for another code", "forgotten"), way("Back", "in")),
     ],
   };
