@@ -17,7 +17,7 @@ pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 
 @pytest.mark.slow
 def test_an_operator_sets_a_code_and_follows_the_coding(tmp_path: Path) -> None:
-    """Goal: a code that does not fit shows its reason and cannot be confirmed; `auto` shows its choice with the plan.
+    """Goal: only codes that fit are offered; `auto` shows its choice with the plan.
     Then the page shows space and progress, an object's fragments, and what a dead peer means."""
     with ClusterWorld(tmp_path, 3, environment={"ATOLL_CAPACITY": "1GB"}) as world, world.client() as client:
         operator = {"name": "olga", "password": PASSWORD, "role": "operator"}
@@ -31,14 +31,13 @@ def test_an_operator_sets_a_code_and_follows_the_coding(tmp_path: Path) -> None:
             page.keyboard.press("3")
             page.get_by_role("button", name="Erasure code").click()
             field, confirm = (
-                page.get_by_role("textbox", name="Code"),
+                page.get_by_role("combobox", name="Code"),
                 page.get_by_role("button", name="Apply"),
             )
-            for typed, cause in (("4+2", "needs 6 active peers"), ("EC:2", "names only the parity")):
-                field.fill(typed)
-                until(page, cause, "dialog")
-                assert confirm.is_disabled()
-            field.fill("auto")
+            assert field.evaluate("one => [...one.options].map(one => one.value)") == ["auto", "off", "2+1"]
+            field.select_option("off")
+            assert confirm.is_disabled()
+            field.select_option("auto")
             plan = until(page, "Usable space", "dialog")
             assert "3 copies\t2+1" in plan and "1.0 GB\t2.0 GB" in plan and "1 disk\t1 disk" in plan
             assert "The loss of 2 disks can then destroy" in plan and "set-replicas" not in plan
@@ -75,7 +74,7 @@ def test_the_page_says_one_disk_and_offers_five_replicas_until_they_are_set(tmp_
             enter(page, "olga")
             page.keyboard.press("3")
             page.get_by_role("button", name="Erasure code").click()
-            page.get_by_role("textbox", name="Code").fill("3+2")
+            page.get_by_role("combobox", name="Code").select_option("3+2")
             plan = until(page, "a put needs all 5 fragments", "dialog")
             assert "1 disk\t1 disk" in plan and "atoll ring set-replicas 5" in plan and "`" not in plan
             page.get_by_role("button", name="Apply").click()

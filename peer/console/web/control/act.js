@@ -9,6 +9,8 @@ import { ask, user } from "../link/api.js";
 import { states } from "../link/events.js";
 import { copyable, dialog, field } from "../ui/dialog.js";
 import { fail, toast } from "../ui/toast.js";
+import { choice } from "../you/choice.js";
+import { codes } from "./coding.js";
 import { isDown } from "./judged.js";
 import { bytesIn } from "./quota.js";
 import { withCommands } from "./standing.js";
@@ -150,23 +152,15 @@ export function setReplicas() {
 export function setCode() {
   const before = states.value.cluster?.coding?.code ?? "off";
   const wanted = signal(before === "off" ? "auto" : before);
-  const code = () => wanted.value.trim();
   let set = "";
   return change({
     title: "Erasure code",
     says: "Large chunks are stored as fragments, which take less space than copies. People go on working meanwhile.",
     path: "/v1/cluster/ring/code",
-    json: () => (code() && code() !== before ? { code: code() } : null),
+    json: () => (wanted.value !== before ? { code: wanted.value } : null),
     final: (plan) => ({ code: set = plan.outlook.after.code ?? "off" }), // what `auto` has shown
-    content: [
-      field(
-        "Code",
-        wanted,
-        { autofocus: true, autocomplete: "off", autocapitalize: "off", spellcheck: "false", onfocus: choose },
-        "auto, off, or data+parity fragments, such as 4+2.",
-      ),
-    ],
-    command: () => `atoll ring set-code ${quoted(code() || "CODE")}`,
+    content: [choice("Code", wanted, codes(states.value.cluster?.nodes ?? [], before))],
+    command: () => `atoll ring set-code ${quoted(wanted.value)}`,
     does: "Apply",
     get done() {
       return set === "off" ? "Large chunks are stored as copies" : `Large chunks are stored as ${set}`;

@@ -1,13 +1,32 @@
 /** The erasure code of the cluster: its space, which losses it survives, and how far the stored data has its form. */
 
 import { h, show } from "../core/dom.js";
-import { counted, duration, size } from "../core/format.js";
+import { count, counted, duration, size } from "../core/format.js";
 import { derived } from "../core/signal.js";
 import { states } from "../link/events.js";
 
 /** @typedef {Record<string, any>} Told */
 /** `part`: the filled part of its meter, if it has one.
  * @typedef {{title: string, value: string, more: string, look?: string, part?: number}} Fact */
+
+/** The limits of `ring/code.py`. */
+const [MAX_DATA, MAX_PARITY] = [8, 4];
+
+/** What may be chosen: the codes that these peers are enough for, and the present one.
+ * @param {Told[]} nodes @param {string} present @returns {[string, string][]} */
+export function codes(nodes, present) {
+  const active = nodes.filter((one) => one.ring === "active").length;
+  /** @type {[string, string][]} */
+  const found = [["auto", "Automatic: the best for these disks"], ["off", "Off: copies only"]];
+  for (let m = 1; m <= MAX_PARITY; m++) {
+    for (let k = Math.max(2, m); k <= MAX_DATA; k++) {
+      const code = `${k}+${m}`;
+      const words = `${code}: takes ${count(Math.round((100 * (k + m)) / k) / 100)} times the data's size`;
+      if (k + m <= active || code === present) found.push([code, words]);
+    }
+  }
+  return found;
+}
 
 /** @param {Told} coding @returns {Fact} */
 function form({ code }) {

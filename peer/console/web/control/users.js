@@ -135,6 +135,8 @@ function userActs(one, changed) {
   };
   const move = async () => {
     const tenant = signal(one.tenant);
+    const { tenants, next } = await ask("/v1/tenants");
+    const names = tenants.map((/** @type {One} */ { name }) => name).sort();
     const policies = (one.policies ?? []).filter((/** @type {string} */ name) => Object.hasOwn(BUILT_IN, name));
     const loses = policies.length < (one.policies?.length ?? 0) || one.groups?.length;
     const rights = () => loses && tenant.value.trim() !== one.tenant ? { policies, groups: [], confined: true } : {};
@@ -149,10 +151,12 @@ function userActs(one, changed) {
             "Its groups and its own policies stay, too: what they allowed is refused until you give new ones.",
           )
           : "",
-        field("Tenant", tenant, { autofocus: true, required: true, autocomplete: "off" }),
+        next // too many to choose from
+          ? field("Tenant", tenant, { autofocus: true, required: true, autocomplete: "off" })
+          : choice("Tenant", tenant, names.map((/** @type {string} */ name) => [name, name])),
       ],
       () => change({ tenant: tenant.value.trim(), ...rights() }),
-      { does: "Move" },
+      { does: "Move", ready: () => tenant.value.trim() !== one.tenant },
     );
     if (now) changed(now);
   };
