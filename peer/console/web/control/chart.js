@@ -10,8 +10,9 @@ import { atOf, decades, marks, newest, placed, roundUp, runs, spanOf, ticks } fr
 /** @typedef {import("./hour.js").Cause} Cause */
 /** @typedef {{samples: Sample[], causes: Cause[], every_ms: number}} Data */
 
-/** Heights in pixels, from the top: the marks' texts, the requests, a gap, the latencies, the axis of time. */
-const [LABELS, RATES, GAP, TIMES, AXIS] = [20, 108, 36, 72, 20];
+/** Heights in pixels, from the top: the marks' texts and below them that of the scale, the requests, a gap, the latencies, the axis
+ * of time. */
+const [LABELS, RATES, GAP, TIMES, AXIS] = [36, 108, 36, 72, 20];
 const HEIGHT = LABELS + RATES + GAP + TIMES + AXIS;
 const ERRORS_LEAST_PX = 3;
 const TICK_PX = 90;
@@ -113,13 +114,10 @@ function drawing(data, width) {
     level(at.rate(at.top)),
     ...levels.map((ms) => level(at.took(ms))),
     s("path", { class: "level base", d: `M0 ${base}H${width}` }),
-    legend(data.samples, width),
     line(found, (one) => [at.x(atOf(one)), at.rate(one.requests)], "line"),
     s("path", { class: "errors", d: errors.join("") }),
     line(found, (one) => (one.put.p99_ms === null ? null : [at.x(atOf(one)), at.took(one.put.p99_ms)]), "line second"),
     line(found, (one) => (one.get.p99_ms === null ? null : [at.x(atOf(one)), at.took(one.get.p99_ms)]), "line"),
-    scale(at.rate(at.top), `${rateOf(at.top)} a second`),
-    ...levels.map((ms) => scale(at.took(ms), latency(ms).replace(".0", ""))),
     ...placed(marks(data.causes, at.x), width).flatMap((mark) => [
       s("path", {
         class: `mark ${mark.look}`,
@@ -133,6 +131,10 @@ function drawing(data, width) {
         )
         : "",
     ]),
+    // After the marks, so that none crosses out a text.
+    legend(data.samples, width),
+    scale(at.rate(at.top), `${rateOf(at.top)} a second`),
+    ...levels.map((ms) => scale(at.took(ms), latency(ms).replace(".0", ""))),
     ...ticks(at.from, at.to, width / TICK_PX).filter((tick) => at.x(tick) > 18 && at.x(tick) < width - 18).map((tick) =>
       s("text", { class: "axis", x: at.x(tick).toFixed(1), y: HEIGHT - 5 }, when(tick))
     ),

@@ -57,6 +57,11 @@ export const WORK = {
     what: "object",
   },
   backup: { title: "Copying to backups", says: "Sends new and changed files to each backup.", what: "object" },
+  notifications: {
+    title: "Sending notifications",
+    says: "Tells webhooks about new and deleted files.",
+    what: "event",
+  },
   sweep: { title: "Ending old sessions and links", says: "", what: "record" },
   usage: { title: "Counting used space", says: "For quotas, and for the page People.", what: "object" },
 };
