@@ -52,6 +52,7 @@ _WHAT = {
     b"damage/walked": "whether its objects were checked after an override",
     b"garbage/walk": "how far garbage was looked for",
     b"upkeep/walk": "how far its buckets were looked after",
+    b"growth": "the used space of the last days",
     b"alerts": "what the operator was last told",
     b"access/widened": "which policies to point out after an upgrade",
 }

@@ -513,6 +513,12 @@ class Room(TypedDict):
     bytes: Count
     """Large objects of about this size in all would fill the first disk."""
     message: str
+    daily_bytes: NotRequired[list[Count]]
+    """The stored data, without copies and parity, at the end of up to 30 days (UTC), and last that of today."""
+    growth_bytes: NotRequired[Positive]
+    """By how much it usually grows in a day. Absent without growth, and in the first week."""
+    full_in_days: NotRequired[Positive]
+    """When that growth fills the first disk. Absent if that is over a year away, and while data moves or is recoded."""
 
 
 class Named(TypedDict):

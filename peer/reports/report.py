@@ -7,6 +7,9 @@ from typing import TypedDict
 from peer.reports.backups import BackupReport
 from peer.reports.records import Certificate, Condition, Doubt, Named, Network, Pool, Process, WorkerFigures
 
+Sample = tuple[int, int]
+"""Seconds since 1970, and the bytes of data in the cluster then."""
+
 
 class WorkerReport(WorkerFigures):
     name: str
@@ -184,6 +187,8 @@ class Report(TypedDict, total=False):
     """What is wrong with the structure of its database."""
     failing: list[Fault]
     """The newest first."""
+    growth: list[Sample]
+    """One for each recent day with a change, oldest first."""
     used_bytes: int
     disk_bytes: int
     """The size of the file system of its chunks."""

@@ -75,6 +75,7 @@ from peer.status.about import about
 from peer.status.cluster import ClusterView
 from peer.status.endpoints import Endpoints
 from peer.status.events import Events
+from peer.status.growth import Sampler
 from peer.status.health_journal import HealthJournal
 from peer.status.history import History
 from peer.status.journal import WARNING, ClusterJournal, Journal
@@ -281,6 +282,8 @@ class Assembly:
         notes, receivers = meta.Notes(self.env, self.rows), receivers_of(config, self.journal)
         self.alerts = Alerts(self.env, notes, self.cluster, self.journal, receivers, self.sources.board)
         self.running.alerts = self.alerts.report
+        self.sampler = Sampler(self.env, notes, lambda: self.rows.sequence, self.cluster.polled)
+        self.running.growth = lambda: self.sampler.samples
         self.changes.connect(self.sources, self.book, self.peers, self.events, self.reporter)
 
     def _fitness(self) -> Fitness:

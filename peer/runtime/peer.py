@@ -249,6 +249,7 @@ class Peer:
         spawn_loop(partial(parts.reporter.watch, parts.env, partial(watched, parts.sources)), "journal")
         spawn_loop(parts.health_journal.watch, "health journal")
         spawn_loop(parts.history.watch, "history")
+        spawn_loop(parts.sampler.watch, "growth")
         if parts.alerts.receivers:
             spawn_loop(parts.alerts.watch, "alerts")
         spawn_loop(self._watch_address, "own address")

@@ -18,7 +18,8 @@ opinions         whether the peers agree on who is alive
 work             how the background workers are doing, and what holds them back
 plans            what a change of the ring means: how full the peers get, and what may fail afterwards
 room             how much more the disks and the cluster can take
-forecast         what such a change writes, and the space and safety that a code gives
+growth           the stored data of the last 30 days, and when the cluster is full
+forecast         what a change of the ring writes, and the space and safety that a code gives
 backups          how each backup stands, and the warnings about it
 reasons          a sentence for each fault of a peer
 service          whether clients' requests keep failing by Atoll's own fault

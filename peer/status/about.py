@@ -60,6 +60,7 @@ def about(sources: Sources) -> Report:
         "old_seals": running.old_seals(),
         "damage": running.damage,
         "failing": FAILURES.latest(),
+        "growth": running.growth(),
         "used_bytes": files.get("live_bytes", 0),
         "disk_bytes": sources.directory.total_bytes,
         "file_system": file_system(sources.directory.segments_path),

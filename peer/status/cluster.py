@@ -15,7 +15,7 @@ from peer.replication.messages import OK
 from peer.replication.replica import Replica
 from peer.reports import records
 from peer.reports.report import Report
-from peer.status import answers, coding, machines, opinions, room, standing
+from peer.status import answers, coding, growth, machines, opinions, room, standing
 from peer.status.health import Partitions, moves, verdict
 from peer.status.infos import Infos
 from peer.status.losses import all_answer, losses
@@ -85,6 +85,11 @@ class ClusterView:
         views = {view.id: view for view in members.members()} if members is not None else {}
         told = {member.id: infos.of(member.id) for member in epoch.everybody}
         return Snapshot(epoch, self._replica.me, views, told, infos.answered, infos.silent, infos.offsets)
+
+    async def polled(self) -> Snapshot:
+        """A `snapshot` after a `refresh`."""
+        await self._infos.refresh()
+        return self.snapshot()
 
     async def infos(self, anew: bool = False) -> dict[str, Report]:
         """Poll the living peers. Return member id -> what that peer reports about itself, for those that answered, this
@@ -284,7 +289,7 @@ class ClusterView:
             }
         left = room.of_cluster(epoch, room.free_bytes(epoch, snapshot.infos))
         if left and health["verdict"] != "unavailable":
-            facts["room"] = left
+            facts["room"] = growth.judged(left, snapshot, self._replica.env.wall_us() // 1_000_000)
         if joining := machines.joining(snapshot):
             facts["joining"] = joining
         if leaving := machines.leaving(snapshot):

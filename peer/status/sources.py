@@ -15,7 +15,7 @@ from peer.replication.chunks.coordinator import Chunks
 from peer.replication.healing.service import Healing
 from peer.replication.replica import Replica
 from peer.reports.backups import BackupReport
-from peer.reports.report import AlertReport, Backlog, LossReport
+from peer.reports.report import AlertReport, Backlog, LossReport, Sample
 from peer.status.journal import Journal
 from peer.status.service import Service
 from peer.status.vitals import Vitals
@@ -59,6 +59,7 @@ class Running:
     alerts: Callable[[], dict[str, AlertReport]] = dict
     backups: Callable[[], list[BackupReport]] = list
     losses: Callable[[], LossReport] = LossReport
+    growth: Callable[[], list[Sample]] = list
     old_seals: Callable[[], bool] = bool
     forgetful: set[str] = field(default_factory=set)
     """Members that lost their databases and asked to be admitted anew."""

@@ -13,6 +13,7 @@ import { mayAct, remove } from "./act.js";
 import { backups } from "./backups.js";
 import { coding } from "./coding.js";
 import { byMachine, folded, LOOKS, sentence, told } from "./folding.js";
+import { growth } from "./growth.js";
 import { addButton, backButtons, dev } from "./lab.js";
 import { whole } from "./machines.js";
 import { peerTable } from "./peers.js";
@@ -197,6 +198,7 @@ export function overview() {
       h("section", { class: "peers", "aria-label": "Peers" }, peerTable(lit)),
       requests(),
       happened(),
+      growth(),
     ),
   ];
 }
