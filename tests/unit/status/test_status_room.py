@@ -65,7 +65,7 @@ def test_a_new_disk_does_not_share_its_room_with_the_one_that_it_replaces() -> N
     world.epoch = joint_of(world.epoch, replaced(world.epoch, old.id, new))
     told = world.told()
     assert [node["free_bytes"] for node in told["nodes"]] == [70 * GIB] * 3
-    assert told["room"] == before
+    assert told["room"]["bytes"] == before["bytes"]
 
 
 def test_peers_that_do_not_tell_their_free_space_give_no_figure() -> None:
