@@ -94,6 +94,7 @@ def test_a_user_stores_organises_and_shares_files_that_another_user_does_not_see
         organise(page)
         choose(page, "<b>letter<b>.txt")
         page.get_by_role("button", name="Share").click()
+        page.get_by_role("button", name="Share by link").click()
         page.get_by_role("button", name="Make a link").click()
         link = re.findall(r"http\S+/s/\S+", until(page, "/s/", "dialog"))[0]
         page.get_by_role("button", name="Done").click()
@@ -260,6 +261,7 @@ def test_files_are_zipped_previewed_and_shared_without_running_their_scripts(
         until(page, "<script", ".stage")
         assert not [url for url in asked if url.endswith("/ran")]
         page.get_by_role("button", name="Share").last.click()
+        page.get_by_role("button", name="Share by link").click()
         page.get_by_label("Password").fill(PASSWORD)
         page.get_by_role("button", name="Make a link").click()
         link = re.findall(r"http\S+/s/\S+", until(page, "/s/", "dialog:has(.copyable)"))[0]

@@ -51,6 +51,7 @@ def test_a_link_gets_any_last_day_and_another_password_and_guests_walk_through_i
         show(page, "Photos")
         row(page, "Photos").click()
         page.get_by_role("button", name="Share").first.click()
+        press(page, "Share by link…")
         page.get_by_label("Until…").check()
         page.get_by_label("Last day").fill("2090-02-03")
         press(page, "Make a link")
@@ -66,7 +67,7 @@ def test_a_link_gets_any_last_day_and_another_password_and_guests_walk_through_i
         press(page, "Save")
         until(page, "with a password", ".toasts")
         assert links(owner) == [made | {"password": True}]
-        page.get_by_role("link", name="Shared").first.click()
+        page.get_by_role("link", name="Shared by me").click()
         page.get_by_role("button", name="Change").click()
         page.get_by_label("Remove").check()
         page.get_by_label("Last day").fill("2091-06-15")

@@ -1,87 +1,251 @@
-"""An account in a real browser, from registration to a sign-in with a mailed code, and an access key for a program."""
+"""Shares with people in the page, with real peers: the owner's dialog and list, and what recipients see and do."""
 
 from __future__ import annotations
 
-import os
-import re
-import secrets
-import subprocess
-import sys
+import json
+import zipfile
 from pathlib import Path
+from typing import Any
 
 import pytest
+from playwright.sync_api import Browser, Page, expect
 
-from tests.support.api_steps import mailed
-from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
+from tests.support.console_steps import PASSWORD, Owner, choose, upload
+from tests.support.earlier import BEFORE_ROTATION, earlier_code, replace_code
+from tests.support.photos import photo
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
-PASSWORD = "correct horse battery"
-SIX = r"(?<=Your code is )\d{6}"
+LIST = "virtual-list"
 
 
-def test_a_new_user_signs_in_with_a_mailed_code_and_makes_a_key_that_works(
-    cluster: ClusterWorld, tmp_path: Path
+def give(owner: Owner, **what: Any) -> str:
+    made = owner.call("POST", "/v1/shares", json.dumps({"bucket": owner.drive, **what}).encode())
+    assert made.status == 201, made.json
+    return str(made.json["id"])
+
+
+def keys(owner: Owner) -> list[str]:
+    return [one["key"] for one in owner.call("GET", "/v1/buckets/<drive>/objects").json["objects"]]
+
+
+def show(page: Page, address: str, words: str) -> None:
+    page.evaluate("address => history.replaceState(null, '', address)", f"#/{address}")
+    page.reload()
+    until(page, words)
+    load_rest(page)
+
+
+def press(page: Page, name: str) -> None:
+    page.locator("dialog").last.get_by_role("button", name=name, exact=True).click()
+
+
+def menu_of(page: Page, name: str) -> list[str]:
+    page.get_by_label(f"More for {name}").dispatch_event("click")
+    page.get_by_role("menuitem").first.wait_for()
+    return [text.split("\n")[0] for text in page.get_by_role("menuitem").all_inner_texts()]
+
+
+def act(page: Page, name: str, action: str) -> None:
+    menu_of(page, name)
+    page.get_by_role("menuitem", name=action).click()
+
+
+def add(page: Page, name: str) -> None:
+    page.get_by_label("User name or e-mail").fill(name)
+    page.keyboard.press("Enter")
+
+
+def refusals(page: Page) -> list[str]:
+    """Collects the requests of the page that are refused from now on."""
+    found: list[str] = []
+    page.on("response", lambda one: found.append(f"{one.status} {one.url}") if one.status >= 400 else None)
+    return found
+
+
+def test_a_folder_is_shared_viewed_edited_and_taken_back(
+    cluster: ClusterWorld, browser: Browser, tmp_path: Path
 ) -> None:
-    """Goal: a user registers, confirms the e-mail address, turns on mailed codes, and signs in after mistyping one. The
-    first drive keeps old versions for 30 days. The command line shown for `atoll` works as it is."""
-    name = f"ann-{secrets.token_hex(4)}"
-    email = f"{name}@example.org"
-    with browsers() as browser, page_of(browser, cluster.api_url()) as page:
-        until(page, "Sign in")
-        page.get_by_role("button", name="Create an account").click()
-        for label, text in (("Name", name), ("E-mail", email), ("Password", PASSWORD)):
-            page.get_by_label(label, exact=True).fill(text)
-        page.keyboard.press("Enter")
-        until(page, "Drop files here")
-        page.goto(mailed(cluster, email, r"http\S+/#/~confirm/\w+"))
-        until(page, "Confirm your address")
-        assert "~confirm" not in page.url, "the code stays in no history"
-        page.keyboard.press("Enter")
-        until(page, "The address is confirmed")
+    with page_of(browser, cluster.api_url()) as hers, page_of(browser, cluster.api_url(1)) as his:
+        ann, _ = Owner(cluster, hers, "people-ann"), Owner(cluster, his, "people-bob")
+        ann.store("Home/Trip/Day 1/sea.jpg", "Home/sea-tax.jpg", body=photo(40, 30))
+        ann.store("Home/Trip/plan.txt")
+        show(hers, f"{ann.drive}/Home/", "Trip")
+        act(hers, "Trip", "Share")
+        add(hers, "people-bob")
+        until(hers, "people-bob", ".holders")
 
-        page.get_by_role("link", name=name).click()
-        until(page, email)
-        page.get_by_role("row", name="A code is mailed").get_by_role("button").click()
-        page.get_by_label("Your password").fill(PASSWORD)
-        page.keyboard.press("Enter")
-        until(page, "on its way to")
-        page.get_by_role("textbox", name="Code").fill(mailed(cluster, email, SIX))
-        page.keyboard.press("Enter")
-        until(page, "Your recovery codes")
-        page.get_by_role("button", name="I have them").click()
-        page.get_by_role("button", name="New key").click()
-        page.get_by_label("What is it for?").fill("Laptop")
-        page.get_by_role("button", name="Create", exact=True).click()
-        shown = until(page, "atoll ls", "dialog")
-        line = re.findall(r"export ATOLL\S+ .*?atoll ls", " ".join(shown.split()))[0]
-        page.get_by_role("button", name="I have it").click()
-        until(page, "Laptop")
-        found = violations(page)
-        assert not found, found
+        refused = refusals(his)
+        his.get_by_role("link", name="Shared with me").click()
+        his.get_by_role("link", name="Trip").click()
+        until(his, "plan.txt", LIST)
+        assert his.inner_text(".crumbs").strip() == "Trip"
+        assert menu_of(his, "plan.txt") == ["Open", "Download", "Copy to…"]
+        his.keyboard.press("Escape")
+        choose(his, "plan.txt")
+        until(his, "people-ann shares this with you", "aside")
+        expect(his.get_by_role("button", name="Upload")).to_have_count(0)
+        expect(his.get_by_role("button", name="Share", exact=True)).to_have_count(0)
+        his.get_by_role("searchbox").fill("sea")
+        assert "tax" not in until(his, "sea.jpg", LIST)
 
-        page.get_by_role("button", name="Sign out").click()
-        until(page, "Password forgotten?")
-        page.get_by_label("Name or e-mail").fill(email)
-        page.get_by_label("Password", exact=True).fill(PASSWORD)
-        page.keyboard.press("Enter")
-        until(page, "We mailed you a code")
-        code = mailed(cluster, email, SIX, 2)
-        page.get_by_role("textbox", name="Code").fill(f"{(int(code) + 1) % 1_000_000:06d}")
-        page.keyboard.press("Enter")
-        until(page, "This code is wrong")
-        page.get_by_role("textbox", name="Code").fill(code)
-        page.keyboard.press("Enter")
-        until(page, "Drop files here")
+        with hers.expect_response(lambda one: one.request.method == "PATCH"):
+            hers.get_by_label("What people-bob can do").select_option("edit")
+        his.get_by_role("link", name="Shared with me").click()
+        until(his, "you can edit")
+        his.get_by_role("link", name="Trip").click()
+        (tmp_path / "mine.txt").write_text("mine")
+        upload(his, tmp_path / "mine.txt")
+        until(his, "mine.txt", LIST)
+        act(his, "plan.txt", "Delete")
+        press(his, "Delete")
+        assert "Undo" not in until(his, "deleted", ".toasts")
+        assert keys(ann) == ["Home/Trip/Day 1/sea.jpg", "Home/Trip/mine.txt", "Home/sea-tax.jpg"]
+        assert not refused
 
-    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    environment = {"PATH": path, "HOME": str(tmp_path), "ATOLL_OUTPUT": "name"}
-    (drive,) = subprocess.run(
-        ["sh", "-c", f"{line} -o name"], env=environment, capture_output=True, text=True, check=True
-    ).stdout.split()
-    access, secret = re.findall(r"_KEY=(\S+?);? ", line)
-    by = {"Authorization": f"Bearer {access}:{secret}"}
-    known = cluster.call("GET", f"/v1/buckets/{drive}", headers=by).json
-    assert (known["title"], known["versioning"]) == ("My files", "enabled")
-    (rule,) = cluster.call("GET", f"/v1/buckets/{drive}/lifecycle", headers=by).json["rules"]
-    assert rule["enabled"] and rule["expire_old"]["days"] == 30
+        press(hers, "Stop sharing with people-bob")
+        expect(hers.locator(".holders li")).to_have_count(0)
+        his.evaluate("location.hash += 'Day 1/'")  # not a click: the page may have noticed already
+        until(his, "“Trip” is no longer shared with you", "main")
+
+
+@pytest.mark.slow
+def test_an_editor_organises_and_the_owner_is_warned(
+    cluster: ClusterWorld, browser: Browser, tmp_path: Path
+) -> None:
+    with page_of(browser, cluster.api_url()) as hers, page_of(browser, cluster.api_url(1)) as his:
+        ann, bob = Owner(cluster, hers, "people-cat"), Owner(cluster, his, "people-dan")
+        ann.store("Home/Trip/a.txt", "Home/Trip/b.txt", "Home/diary.txt", "Home/list.txt")
+        trip = give(ann, prefix="Home/Trip/", user=bob.name, edit=True)
+        give(ann, key="Home/list.txt", user=bob.name, edit=True)
+
+        refused = refusals(his)
+        show(his, f"{ann.drive}/Home/Trip/", "a.txt")
+        his.get_by_role("button", name="New folder").click()
+        his.get_by_label("Name", exact=True).fill("Inner")
+        press(his, "Create")
+        act(his, "a.txt", "Rename")
+        his.get_by_label("Name", exact=True).fill("c.txt")
+        press(his, "Rename")
+        until(his, "is now called", ".toasts")
+        act(his, "b.txt", "Move to…")
+        assert until(his, "Inner", ".tree").split() == ["Trip", "Inner"]
+        his.get_by_role("treeitem", name="Inner").click()
+        press(his, "Move")
+        until(his, "moved", ".toasts")
+        act(his, "c.txt", "Copy to…")
+        his.get_by_role("treeitem", name="My files").click()
+        press(his, "Copy")
+        until(his, "copied", ".toasts")
+        assert keys(bob) == ["c.txt"]
+        (tmp_path / "large.bin").write_bytes(bytes(40 * 2**20))
+        upload(his, tmp_path / "large.bin")
+        wait_until(lambda: "Home/Trip/large.bin" in keys(ann), "the large file is stored")
+
+        his.get_by_role("link", name="Shared with me").click()
+        with his.expect_download() as saved:
+            his.get_by_role("button", name="Download Trip").click()
+        assert "Trip/Inner/b.txt" in zipfile.ZipFile(saved.value.path()).namelist()
+        (tmp_path / "new.txt").write_text("milk and bread")
+        with his.expect_file_chooser() as chooser:
+            his.get_by_role("button", name="Replace list.txt").click()
+        chooser.value.set_files(tmp_path / "new.txt")
+        press(his, "Replace")
+        path = "/v1/buckets/<drive>/objects/Home/list.txt"
+        wait_until(lambda: ann.call("GET", path).body == b"milk and bread", "the file is replaced")
+        his.get_by_role("button", name="list.txt", exact=True).click()
+        until(his, "milk and bread", ".viewer")
+        his.reload()
+        his.wait_for_selector(".viewer")
+        until(his, "milk and bread", ".viewer")
+        assert not refused
+
+        show(his, f"{ann.drive}/Home/Trip/Inner/", "b.txt")
+        show(hers, f"{ann.drive}/Home/", "Shared")
+        hers.locator(".row", has_text="diary.txt").drag_to(hers.locator(".row", has_text="Trip"))
+        until(hers, "people-dan, with whom “Trip” is shared, will see “diary.txt”.")
+        press(hers, "Cancel")
+        act(hers, "Trip", "Delete")
+        until(hers, "Sharing “Trip” with people-dan ends.")
+        press(hers, "Cancel")
+        act(hers, "Trip", "Rename")
+        hers.get_by_label("Name", exact=True).fill("Norway")
+        press(hers, "Rename")
+        until(hers, "is now called", ".toasts")
+        until(his, "Norway", "main")
+        until(his, "b.txt", LIST)
+
+        act(his, "b.txt", "Delete")
+        assert ann.call("PATCH", f"/v1/shares/{trip}", b'{"edit": false}').status == 200
+        press(his, "Delete")
+        until(his, "You can now only view “Norway”.", ".toasts")
+
+
+@pytest.mark.slow
+def test_a_group_sees_pictures_on_a_phone_while_a_peer_dies(browser: Browser, tmp_path: Path) -> None:
+    with (
+        ClusterWorld(tmp_path / "peers") as world,
+        page_of(browser, world.api_url()) as hers,
+        page_of(browser, world.api_url()) as his,
+    ):
+        ann, _ = Owner(world, hers, "ann"), Owner(world, his, "bob")
+        assert world.call("PUT", "/v1/groups/family?tenant=bob", b'{"policies": []}').status == 200
+        assert world.call("PATCH", "/v1/users/bob", b'{"groups": ["family"]}').status == 200
+        ann.store(*(f"Trip/{number}.jpg" for number in range(6)), body=photo(400, 300))
+        for page in (hers, his):
+            page.set_viewport_size({"width": 390, "height": 844})
+        show(hers, f"{ann.drive}/", "Trip")
+        world.kill(0)
+
+        act(hers, "Trip", "Share")
+        add(hers, "nobody")
+        expect(hers.get_by_role("alert")).to_contain_text("nobody")
+        hers.get_by_label("Share with", exact=True).select_option("group")
+        hers.get_by_label("Name of the group").fill("bob/family")
+        press(hers, "Add")
+        until(hers, "Group family", ".holders")
+        assert not violations(hers)
+        press(hers, "Done")
+
+        his.get_by_role("link", name="Shared", exact=True).click()
+        until(his, "From ann")
+        assert not violations(his)
+        his.get_by_role("link", name="Trip").click()
+        wait_until(lambda: his.locator(".thumbnail img").count() == 6, "thumbnails")
+        his.locator(LIST).get_by_text("1.jpg").click()
+        his.wait_for_selector(".viewer img")
+        assert not violations(his)
+
+        hers.get_by_role("link", name="Drives").click()
+        hers.get_by_role("link", name="Shared by me").click()
+        until(hers, "Group family")
+        assert not violations(hers)
+        hers.get_by_role("button", name="Stop sharing with Group family").click()
+        until(his, "“Trip” is no longer shared with you", "main")
+        expect(his.locator(".viewer")).to_have_count(0)
+
+
+@pytest.mark.slow
+def test_with_earlier_peers_the_page_says_why_it_cannot_share_and_makes_no_link(
+    browser: Browser, tmp_path: Path
+) -> None:
+    with ClusterWorld(tmp_path / "peers", code=earlier_code(tmp_path / "earlier", BEFORE_ROTATION)) as world:
+        replace_code(world, 0, None)
+        with page_of(browser, world.api_url()) as page:
+            ann = Owner(world, page, "ann")
+            other = json.dumps({"name": "bob", "password": PASSWORD}).encode()
+            assert world.call("POST", "/v1/users", other).status < 300
+            ann.store("Trip/a.txt")
+            show(page, f"{ann.drive}/", "Trip")
+            act(page, "Trip", "Share")
+            add(page, "bob")
+            until(page, "upgrade", "dialog")
+            world.kill(0)
+            press(page, "Add")
+            until(page, "earlier version, which cannot share with people", "dialog")
+            assert ann.call("GET", "/v1/shares").json["shares"] == []
+            press(page, "Done")
+            page.get_by_role("link", name="Shared with me").click()
+            until(page, "cannot show what is shared with you")

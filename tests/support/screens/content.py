@@ -146,6 +146,8 @@ def fill(world: ClusterWorld, mark: str = "", *, small: bool = False) -> Content
         made = content.call("POST", "/v1/shares", shared | what, USER).json
         content.drives[name] = made["url"].partition("/s/")[2]
     _papers(content)
+    if not small:
+        _share_with_people(content)
     content.call("POST", "/v1/keys", {"label": "laptop, restic"}, USER)
     _set_up(content)
     _policies(content)
@@ -156,6 +158,16 @@ def fill(world: ClusterWorld, mark: str = "", *, small: bool = False) -> Content
             content.call("PUT", "/v1/providers/keycloak", provider.settings(label="Keycloak"))
         content.call("PUT", "/v1/backups/usb", {"to": str(folder), "encrypt_to": recipient})
     return content
+
+
+def _share_with_people(content: Content) -> None:
+    first, second = (content.name(name) for name in OTHERS[:2])
+    for drive, what in (
+        ("photos", {"key": f"{FOLDER}hamnoy-sunrise-01.jpg", "user": first, "edit": True}),
+        ("photos", {"prefix": FOLDER, "user": second}),
+        ("family", {"prefix": ALBUM, "user": first}),
+    ):
+        content.call("POST", "/v1/shares", {"bucket": content.drives[drive]} | what, USER)
 
 
 def _set_up(content: Content) -> None:

@@ -204,7 +204,15 @@ SCENES: Final = (
         "reader-markdown", USER, "{papers}/", "plan.md", choose("plan.md", keys("Enter", seen="Formatted"))
     ),
     Scene("drive-rename", USER, LOFOTEN, SUNRISE, choose(SUNRISE, keys("F2", seen="Name")), costly=True),
-    Scene("drive-share", USER, LOFOTEN, SUNRISE, choose(SUNRISE, click("Share", "Make a link"))),
+    Scene("drive-share", USER, LOFOTEN, SUNRISE, choose(SUNRISE, click("Share", "Share by link"))),
+    Scene(
+        "drive-share-link",
+        USER,
+        LOFOTEN,
+        SUNRISE,
+        choose(SUNRISE, click("Share", "Share by link"), click("Share by link", "Make a link")),
+        costly=True,
+    ),
     Scene(
         "drive-menu", USER, LOFOTEN, SUNRISE, choose(SUNRISE, keys("Shift+F10", seen="Move to")), costly=True
     ),
@@ -223,6 +231,8 @@ SCENES: Final = (
     Scene("drive-search", USER, "~find/{photos}/sunrise", SUNRISE),
     Scene("recent", USER, "~recent", SUNRISE),
     Scene("links", USER, "~links", "Prints for Grandma"),
+    Scene("with-me", OTHER, "~shared", "you can edit", costly=True),
+    Scene("with-me-folder", OTHER, "{family}/" + ALBUM, "IMG_2.jpg", costly=True),
     Scene("deleted", USER, "~deleted", "blurred.jpg"),
     Scene("deleted-folder", USER, "~deleted", "blurred.jpg", click("Taxes", "receipts.zip"), costly=True),
     Scene("deleted-empty", USER, "~deleted", "blurred.jpg", click("Empty", "cannot be undone"), costly=True),

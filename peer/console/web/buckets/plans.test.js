@@ -89,3 +89,11 @@ Deno.test("an old version's age counts from its successor, and the newest are sp
   same(due({ expire_old: { days: 10, keep: 2 }, expire: { days: 10 } }), "1 file (10 B) and 1 old version (10 B).");
   same(due({ expire: { days: 1 }, filter: { larger_than: 10 } }), "Nothing is that old yet.");
 });
+
+Deno.test("a policy that names someone says that it holds only for S3 programs", () => {
+  const warns = (/** @type {unknown} */ Principal) => {
+    const Statement = { Effect: "Allow", Principal, Action: "s3:GetObject", Resource: "arn:aws:s3:::b/*" };
+    return JSON.stringify(planPolicy(known({}), JSON.stringify({ Statement }), null)).includes("only for S3 programs");
+  };
+  same([warns({ AWS: "arn:aws:iam::bob:root" }), warns("*")], [true, false]);
+});

@@ -166,6 +166,12 @@ export function planPolicy(known, text, opened) {
       ? statements.map((one) => statementWords(one, name))
       : ["The policy is removed, with all that it allows and denies. ACLs and share links still apply."]),
     ...(statements.some(opens) ? ["“Everybody” needs no account: this can make the bucket public."] : []),
+    ...(statements.some((one) => one.Effect === "Allow" && !opens(one))
+      ? [
+        "What a policy allows to users of other tenants holds only for S3 programs: they see nothing on this page. " +
+        "To show them a folder here, select it and choose Share.",
+      ]
+      : []),
     ...(statements.some((one) => one.Effect === "Deny")
       ? ["What is denied to everybody is also denied to you, and to this page. You can always change the policy."]
       : []),

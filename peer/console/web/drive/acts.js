@@ -3,6 +3,8 @@
 import { fail } from "../ui/toast.js";
 import { driveNamed } from "./drives.js";
 import { bring, download, remove, rename, rewind, share } from "./later.js";
+import { folderAround } from "./names.js";
+import { isForeign, mayEdit } from "./received.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
 /** `first`: shown even where there is little room. @typedef {import("../ui/menu.js").Item & {first?: boolean}} Act */
@@ -20,18 +22,21 @@ export function actsOf(here, entries, { open, details }) {
   const [one] = entries;
   if (!one) return [];
   const alone = entries.length === 1;
+  const edits = entries.every((entry) => mayEdit(here.bucket, folderAround(entry.key)));
   /** @param {() => Promise<unknown>} work */
   const run = (work) => () => void work().catch(fail);
   /** @type {(Act | false)[]} */
   const all = [
     alone && { name: "Open", icon: one.folder ? "folder" : "eye", key: "Enter", run: () => open(one) },
     { name: "Download", icon: "download", first: true, run: run(() => download(here.bucket, entries)) },
-    alone && { name: "Share", icon: "link", first: true, run: run(() => share(here.bucket, one)) },
-    alone && { name: "Rename", icon: "edit", key: "F2", run: run(() => rename(here, one)) },
-    { name: "Move to…", icon: "move", run: run(() => bring(here, entries, "move")) },
+    alone && !isForeign(here.bucket) &&
+    { name: "Share", icon: "link", first: true, run: run(() => share(here.bucket, one)) },
+    alone && edits && { name: "Rename", icon: "edit", key: "F2", run: run(() => rename(here, one)) },
+    edits && { name: "Move to…", icon: "move", run: run(() => bring(here, entries, "move")) },
     { name: "Copy to…", icon: "copy", run: run(() => bring(here, entries, "copy")) },
     ...(alone && one.folder ? backItems(here.bucket, one.key) : []),
     alone && details !== undefined && { name: "Details", icon: "text", run: () => details(one) },
+    edits &&
     { name: "Delete", icon: "bin", key: "Delete", danger: true, first: true, run: run(() => remove(here, entries)) },
   ];
   return all.filter((act) => act !== false);

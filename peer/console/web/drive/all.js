@@ -35,6 +35,7 @@ export function allDrives(make) {
     h(
       "ul",
       {},
+      row(to("~links"), "link", "Shared by me"),
       row(to("~deleted"), "bin", "Deleted"),
       row(to("~storage"), "pie", "Storage"),
       row(to("~buckets"), "settings", "Buckets"),

@@ -6,6 +6,7 @@ import { fail } from "../ui/toast.js";
 import { droppedFiles } from "../upload/pick.js";
 import { upload } from "./later.js";
 import { folderAround } from "./names.js";
+import { mayEdit } from "./received.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
 /** `way` is "move" after a cut or a drag.
@@ -48,7 +49,8 @@ export function dropTarget(to, place, able = () => true) {
   const over = signal(false);
   const wanted = (/** @type {DragEvent} */ event) => {
     const types = event.dataTransfer?.types ?? [];
-    if (event.defaultPrevented || !able()) return false; // an element inside has taken the files
+    if (event.defaultPrevented) return false; // an element inside has taken the files
+    if (!able() || !mayEdit(to.bucket, to.prefix)) return false;
     return types.includes("Files") ||
       (types.includes(TYPE) && (event.ctrlKey || source !== `${to.bucket}/${to.prefix}`));
   };

@@ -1,9 +1,8 @@
-/** A tree of all drives and their folders, in which the user chooses a target. */
+/** A tree of drives and their folders, in which the user chooses a target. */
 
 import { h, show } from "../core/dom.js";
 import { icon } from "../core/icons.js";
 import { signal, untracked } from "../core/signal.js";
-import { drives } from "./drives.js";
 import { folderPages } from "./listing.js";
 import { marks } from "./marks.js";
 import { byName } from "./names.js";
@@ -43,9 +42,9 @@ async function unfold(one) {
 }
 
 /** `chosen`: at first the folder that is proposed, then the one that the user chooses.
- * @param {import("../core/signal.js").Signal<Target>} chosen @param {(error: unknown) => void} fail @param {(one: Target) => boolean} isLeftOut */
-export function folderTree(chosen, fail, isLeftOut) {
-  const roots = (drives.value ?? []).map((one) => node(one.name, "", one.title, 1));
+ * @param {import("../core/signal.js").Signal<Target>} chosen @param {(error: unknown) => void} fail @param {(one: Target) => boolean} isLeftOut @param {(Target & {title: string})[]} tops */
+export function folderTree(chosen, fail, isLeftOut, tops) {
+  const roots = tops.map((one) => node(one.bucket, one.prefix, one.title, 1));
   const here = (/** @type {Node} */ one) => one.bucket === chosen.value.bucket && one.prefix === chosen.value.prefix;
   /** @param {Node[]} nodes @returns {Node[]} */
   const shown = (nodes) =>
@@ -104,7 +103,7 @@ export function folderTree(chosen, fail, isLeftOut) {
         },
         icon("back"),
       ),
-      icon(one.level === 1 ? "drive" : "folder"),
+      icon(one.prefix ? "folder" : "drive"),
       h("span", { class: "name" }, one.name),
       marks(one.bucket, one.prefix),
     );
@@ -127,7 +126,7 @@ export function folderTree(chosen, fail, isLeftOut) {
   /** Opens the tree down to the proposed folder. */
   const begin = async () => {
     const { bucket, prefix } = untracked(() => chosen.value);
-    let one = roots.find((each) => each.name && each.bucket === bucket);
+    let one = roots.find((each) => each.bucket === bucket && prefix.startsWith(each.prefix));
     while (one) {
       await unfold(one);
       one = one.inside.value?.find((each) => prefix.startsWith(each.prefix));

@@ -10,6 +10,8 @@ import { renameDrive } from "../you/drives.js";
 import { backItems } from "./acts.js";
 import { removeDrive } from "./carry.js";
 import { loadDrives } from "./drives.js";
+import { share } from "./later.js";
+import { folderOf } from "./names.js";
 
 /** @typedef {import("./drives.js").Drive} Drive */
 
@@ -34,6 +36,11 @@ export async function askAndRemove({ name, title }) {
 
 /** @param {Drive} drive @returns {import("../ui/menu.js").Item[]} */
 export const driveItems = (drive) => [
+  {
+    name: "Share the drive",
+    icon: "link",
+    run: () => void share(drive.name, { ...folderOf("", ""), name: drive.title }).catch(fail),
+  },
   ...backItems(drive.name, ""),
   { name: "Settings", icon: "settings", run: () => go("~buckets", drive.name) },
   { name: "Rename the drive", icon: "edit", run: () => void renameDrive(drive).catch(fail) },

@@ -4,7 +4,7 @@ import { addCommands } from "../core/commands.js";
 import { h } from "../core/dom.js";
 import { icon } from "../core/icons.js";
 import { go, place, to } from "../core/route.js";
-import { effect, signal, untracked } from "../core/signal.js";
+import { derived, effect, signal, untracked } from "../core/signal.js";
 import { seesCluster, signOut, user } from "../link/api.js";
 import { lost, stranded } from "../link/members.js";
 import { dialog, field } from "../ui/dialog.js";
@@ -16,6 +16,7 @@ import { waiting } from "../ui/waiting.js";
 import { stored, uploadWorker } from "../upload/queue.js";
 import { dropTarget } from "./carried.js";
 import { drives, KEPT_DAYS, loadDrives, make } from "./drives.js";
+import { outside } from "./ended.js";
 import { narrow } from "./files.js";
 import { foundPage } from "./find.js";
 import { folderPage } from "./folder.js";
@@ -32,14 +33,17 @@ import {
   rest as others,
   storage,
   tray,
+  withMe,
 } from "./later.js";
+import { isForeign, mayEdit, received, shareAt } from "./received.js";
 import { learnUsage, usageBar } from "./usage.js";
 
 /** Pages other than folders. Their names in the address begin with `~`, which no bucket name contains. */
 const PAGES = /** @type {const} */ ({
   "~drives": { name: "Drives", icon: "drive", make: () => allDrives(newDrive) },
   "~recent": { name: "Recent", icon: "clock", make: () => recent() },
-  "~links": { name: "Shared links", icon: "link", make: () => links() },
+  "~shared": { name: "Shared with me", icon: "people", make: () => withMe() },
+  "~links": { name: "Shared by me", icon: "link", make: () => links() },
   "~deleted": { name: "Deleted", icon: "bin", make: () => deleted() },
   "~storage": { name: "Storage", icon: "pie", make: () => storage() },
   "~buckets": { name: "Buckets", icon: "settings", make: () => buckets(place.value[1] ?? "") },
@@ -97,12 +101,28 @@ effect(() => {
   });
 });
 
+/** The drive and the folder that the address names; of a search, the folder in which it searches. */
+function addressed() {
+  const [first = "", ...rest] = place.value;
+  if (first === "~find") return { bucket: rest[0] ?? "", prefix: rest[3] ?? "" };
+  return { bucket: first, prefix: rest.slice(0, -1).map((part) => `${part}/`).join("") };
+}
+
+/** A shared folder is built anew when this changes. */
+const rights = derived(() => {
+  const { bucket, prefix } = addressed();
+  void received.value;
+  return isForeign(bucket) && `${shareAt(bucket, prefix)?.prefix} ${mayEdit(bucket, prefix)}`;
+});
+
 function sheet() {
   const [first = "", ...rest] = place.value;
   const known = builtWith.value && untracked(() => drives.value);
   if (first === "~control") return ""; // the control room is shown instead
   if (!known) return untracked(() => waiting());
-  if (first === "~find") return untracked(() => foundPage(rest[0] ?? "", rest[1] ?? "", rest[2] ?? ""));
+  const { bucket, prefix } = addressed();
+  if (rights.value && !untracked(() => shareAt(bucket, prefix))) return untracked(() => outside(bucket, prefix));
+  if (first === "~find") return untracked(() => foundPage(bucket, rest[1] ?? "", rest[2] ?? "", prefix));
   if (first in PAGES) {
     const page = PAGES[/** @type {keyof typeof PAGES} */ (first)];
     const bar = () => h("header", { class: "bar" }, h("div", { class: "crumbs" }, h("h1", {}, page.name)));
@@ -140,10 +160,6 @@ function sheet() {
       h("button", { class: "main", onclick: newDrive }, "Create a drive"),
     );
   }
-  const prefix = rest
-    .slice(0, -1)
-    .map((part) => `${part}/`)
-    .join("");
   return untracked(() => folderPage(first, prefix));
 }
 
@@ -165,7 +181,8 @@ export function room() {
     icon: PAGES[name].icon,
     here: here(name),
   });
-  const bucket = () => (place.value[0] === "~find" ? place.value[1] : place.value[0]) ?? "";
+  const bucket = () => addressed().bucket;
+  const shared = () => ({ ...page("~shared"), here: here("~shared") || Boolean(rights.value) });
   /** Files can be dropped on a drive in the rail, and it has a menu. @param {import("./drives.js").Drive} drive */
   const more = (drive) => ({
     ...dropTarget({ bucket: drive.name, prefix: "" }, (carried, target) => put(carried, target).catch(fail)),
@@ -175,7 +192,7 @@ export function room() {
     },
   });
   const groups = () => [
-    { places: [page("~recent"), page("~links"), page("~deleted"), page("~storage"), page("~buckets")] },
+    { places: [page("~recent"), shared(), page("~links"), page("~deleted"), page("~storage"), page("~buckets")] },
     {
       title: "Drives",
       places: (drives.value ?? []).map((one) => ({
@@ -198,15 +215,15 @@ export function room() {
       : []),
   ];
   const foot = () => [
-    usageBar(bucket()),
+    usageBar(rights.value ? "" : bucket()),
     elsewhere(),
     h("a", { href: to("~you"), "aria-current": here("~you") && "page" }, icon("person"), user.value?.name ?? ""),
     lastLine(() => signOut().catch(fail)),
   ];
   const tabs = () => [
-    { ...page("~drives"), here: here("~drives") || here("~find") || !place.value[0]?.startsWith("~") },
+    { ...page("~drives"), here: here("~drives") || !(bucket().startsWith("~") || rights.value) },
     { ...page("~recent") },
-    { ...page("~links"), name: "Links" },
+    { ...shared(), name: "Shared" },
     page("~you"),
   ];
   return shell({ groups, tabs, foot, sheet, home: to(), line: () => (lost() || stranded.value ? elsewhere() : "") });

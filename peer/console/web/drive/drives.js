@@ -5,6 +5,7 @@ import { random } from "../core/random.js";
 import { signal } from "../core/signal.js";
 import { ask, at, Problem, user } from "../link/api.js";
 import { setSetting } from "../link/settings.js";
+import { loadReceived } from "./received.js";
 
 /** `versions`: it keeps what is deleted or replaced. `suspended`: it did so earlier, and still has those versions.
  * `folders`: a policy lets the user list only these.
@@ -29,6 +30,7 @@ export const driveOf = (bucket) => ({
 export async function loadDrives(looks = false) {
   /** @type {Drive[]} */
   const found = [];
+  const shares = loadReceived(); // an address may name a drive of someone else
   let after = "";
   do {
     const page = await ask(`/v1/buckets?limit=1000${after ? `&after=${encodeURIComponent(after)}` : ""}`).catch((
@@ -40,6 +42,7 @@ export async function loadDrives(looks = false) {
   if (!looks && !found.length && user.value && !user.value.operator && !user.value.limited) {
     found.push(await first(user.value.tenant));
   }
+  await shares;
   found.sort((a, b) => a.title.localeCompare(b.title));
   if (JSON.stringify(found) !== JSON.stringify(drives.value)) drives.value = found;
 }

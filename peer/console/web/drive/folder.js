@@ -13,7 +13,7 @@ import { toStorage } from "../ui/to-storage.js";
 import { fail } from "../ui/toast.js";
 import { chosen, droppedFiles } from "../upload/pick.js";
 import { stored } from "../upload/queue.js";
-import { backItems } from "./acts.js";
+import { actsOf, backItems } from "./acts.js";
 import { cut, dropTarget, filesIn } from "./carried.js";
 import { follow } from "./changes.js";
 import { order, sortItems } from "./columns.js";
@@ -26,6 +26,7 @@ import { layoutButton } from "./layout.js";
 import { openFolder } from "./listing.js";
 import { entryOf, folderAround, folderOf } from "./names.js";
 import { listPage } from "./page.js";
+import { isForeign, mayEdit, rootOf } from "./received.js";
 import { stays } from "./retention.js";
 import { usage, whyFull } from "./usage.js";
 
@@ -33,7 +34,8 @@ import { usage, whyFull } from "./usage.js";
 /** @typedef {import("./reading.js").Reading} Reading */
 /** @typedef {import("./carried.js").Target} Target */
 /** @typedef {import("../ui/menu.js").Item} Item */
-/** `title`: of the drive, `name`: of the folder. @typedef {Target & {title: string, name: string}} Place */
+/** `root`: the prefix of the shared folder; "" in a drive. `title`: of that folder or the drive. `name`: of this folder.
+ * @typedef {Target & {root: string, title: string, name: string}} Place */
 
 const GATHER_MS = 250;
 /** The folder that was left last, as "bucket/key". */
@@ -100,16 +102,18 @@ function takePasted({ bucket, prefix }) {
 }
 
 /** The path of the folder. Each folder above is a link on which files can be dropped. @param {Place} here */
-function path({ bucket, prefix, title, name }) {
-  const parts = prefix.split("/").slice(0, -1);
+function path({ bucket, prefix, root, title, name }) {
+  const parts = prefix.slice(root.length).split("/").slice(0, -1);
   const above = [title, ...parts].slice(0, -1).map((one, at) => ({
     name: one,
-    prefix: parts.slice(0, at).map((part) => `${part}/`).join(""),
+    prefix: root + parts.slice(0, at).map((part) => `${part}/`).join(""),
   }));
   const href = (/** @type {string} */ around) => to(bucket, ...around.split("/"));
   const last = above.at(-1);
+  const list = isForeign(bucket) && { name: "Shared with me", href: to("~shared") };
+  const up = last ? { name: last.name, href: href(last.prefix) } : list;
   return [
-    last ? h("a", { class: "up", href: href(last.prefix), "aria-label": `Up to ${last.name}` }, icon("back")) : "",
+    up ? h("a", { class: "up", href: up.href, "aria-label": `Up to ${up.name}` }, icon("back")) : "",
     h(
       "nav",
       { class: "crumbs", "aria-label": "Folder" },
@@ -136,15 +140,23 @@ function nothing(bucket, pick) {
   );
 }
 
+/** Shown in an empty folder that the user can only view. */
+const bare = () => h("div", { class: "empty" }, icon("folder"), h("h2", {}, "Nothing here yet"));
+
 /** Shown if the cluster has no key that begins with the folder's path. @param {Place} here */
-const missing = ({ bucket, title, name }) =>
+const missing = ({ bucket, prefix, root, title, name }) =>
   h(
     "div",
     { class: "empty", role: "status" },
     icon("search"),
     h("h2", {}, `There is no folder “${name}”`),
-    h("p", { class: "soft" }, "It may have been renamed, moved or deleted. An upload here creates it."),
-    h("button", { onclick: () => go(bucket, "") }, `To ${title}`),
+    h(
+      "p",
+      { class: "soft" },
+      "It may have been renamed, moved or deleted.",
+      mayEdit(bucket, prefix) && " An upload here creates it.",
+    ),
+    h("button", { onclick: () => go(bucket, ...root.split("/")) }, `To ${title}`),
   );
 
 /** What becomes of a deleted file, in words. For a drive that keeps versions they are "…" until its rules are read.
@@ -179,7 +191,7 @@ function about(reading, { bucket, prefix, name }, isMissing, deleted) {
     h("div", {}, h("dt", {}, term), h("dd", {}, value));
   return [
     h("h2", { class: "title" }, name),
-    h("dl", {}, fact("Here", inside), fact("Drive", held)),
+    h("dl", {}, fact("Here", inside), !isForeign(bucket) && fact("Drive", held)),
     deleted ? h("p", { class: "soft" }, deleted) : "",
     show(
       h("div", { class: "soon" }),
@@ -191,15 +203,16 @@ function about(reading, { bucket, prefix, name }, isMissing, deleted) {
 /** @param {string} bucket @param {string} prefix */
 export function folderPage(bucket, prefix) {
   const drive = drives.value?.find((one) => one.name === bucket);
-  const title = drive?.title ?? bucket;
+  const { prefix: root, title } = rootOf(bucket, prefix);
+  const edits = mayEdit(bucket, prefix);
   const name = prefix ? (prefix.split("/").at(-2) || "(no name)") : title;
-  const place = { bucket, prefix, title, name };
+  const place = { bucket, prefix, root, title, name };
   const here = { bucket, prefix, changed: () => reading.again() };
   const deleted = drive && fate(drive);
   const { reading, close } = openFolder(bucket, prefix, order.value);
   const isMissing = derived(() => {
     const { as_of, looked, entries } = reading.state.value;
-    return Boolean(prefix && as_of) && !drive?.folders?.includes(prefix) && !looked && !entries.length;
+    return Boolean(prefix !== root && as_of) && !drive?.folders?.includes(prefix) && !looked && !entries.length;
   });
   const from = left.startsWith(`${bucket}/`) ? left.slice(bucket.length + 1) : "";
   ended(() => {
@@ -208,7 +221,7 @@ export function folderPage(bucket, prefix) {
   });
   showUploads(reading, place);
   showChanges(reading, place);
-  takePasted(place);
+  if (edits) takePasted(place);
 
   const pick = (/** @type {boolean} */ whole) => () =>
     void chosen(whole).then((picked) => upload(bucket, prefix, picked)).catch(fail);
@@ -219,23 +232,30 @@ export function folderPage(bucket, prefix) {
     { name: "Upload a folder", icon: "folder", run: pick(true) },
   ];
   /** @type {() => Item[]} */
-  const more = () => [
-    { name: "New folder", icon: "new_folder", run: make },
-    ...(whyFull(bucket)
-      ? [{ name: "Free up space", icon: /** @type {const} */ ("pie"), run: () => go("~storage") }]
-      : uploads()),
-  ];
+  const more = () =>
+    !edits ? [] : [
+      { name: "New folder", icon: "new_folder", run: make },
+      ...(whyFull(bucket)
+        ? [{ name: "Free up space", icon: /** @type {const} */ ("pie"), run: () => go("~storage") }]
+        : uploads()),
+    ];
   const back = () => backItems(bucket, prefix);
-  const all = async () => [...more(), ...sortItems(), ...(drive && !prefix ? await driveItems(drive) : back())];
+  /** The details offer these, too, but narrow pages have none. @returns {Item[]} */
+  const whole = () => {
+    const acts = prefix ? actsOf(here, [folderOf(prefix, folderAround(prefix))], { open: () => {} }) : [];
+    return acts.filter((one) => one.icon === "download" || one.icon === "link");
+  };
+  const all =
+    async () => [...more(), ...whole(), ...sortItems(), ...(drive && !prefix ? await driveItems(drive) : back())];
   const open = (/** @type {() => Item[] | Promise<Item[]>} */ items) => async (/** @type {Event} */ event) =>
     menu(/** @type {Element} */ (event.currentTarget), await items());
   for (
     const end of [
-      shortcut("Escape", "Back", () => prefix && go(bucket, ...folderAround(prefix).split("/"))),
+      shortcut("Escape", "Back", () => prefix !== root && go(bucket, ...folderAround(prefix).split("/"))),
       addCommands(() => more().map((one) => ({ ...one, group: "Do", told: name }))),
       addCommands(() => back().map((one) => ({ ...one, group: "Do", told: name, words: "rewind restore time" }))),
       addCommands((text) => {
-        const run = () => go("~find", bucket, text);
+        const run = () => go("~find", bucket, text, ...(root ? ["", root] : []));
         return text ? [{ name: `Find “${text}” in ${title}`, icon: "search", group: "Find", run }] : [];
       }),
     ]
@@ -243,16 +263,16 @@ export function folderPage(bucket, prefix) {
 
   const bar = () => [
     ...path(place),
-    searchField(bucket, title),
+    searchField(bucket, title, "", root),
     h("button", { class: "bare only-icon narrow", "aria-label": "Find", onclick: palette }, icon("search")),
-    h(
+    edits && h(
       "button",
       { class: "bare only-icon wide", "aria-label": "New folder", title: "New folder", onclick: make },
       icon("new_folder"),
     ),
     layoutButton(),
     h("button", { class: "bare only-icon", "aria-label": "More of this folder", onclick: open(all) }, icon("more")),
-    h(
+    edits && h(
       "button",
       {
         class: "main upload-here",
@@ -265,7 +285,7 @@ export function folderPage(bucket, prefix) {
       "Upload",
     ),
   ];
-  const button = h(
+  const button = edits && h(
     "button",
     {
       class: "main float",
@@ -283,7 +303,7 @@ export function folderPage(bucket, prefix) {
       from,
       bar,
       button,
-      nothing: () => (isMissing.value ? missing(place) : nothing(bucket, open(uploads))),
+      nothing: () => (isMissing.value ? missing(place) : !edits ? bare() : nothing(bucket, open(uploads))),
       about: () => about(reading, place, isMissing, deleted),
       ground: async (at) => menu(at, await all()),
       area: dropTarget(place, put),

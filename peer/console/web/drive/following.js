@@ -1,4 +1,4 @@
-/** Share links through a move or deletion: what the user is asked before, and what the peers are told. The peers decide
+/** Links and shares through a move or deletion: what the user is asked before, and what the peers are told. The peers decide
  * where each link leads (GUEST-5). */
 
 import { publicPart } from "../buckets/public.js";
@@ -9,12 +9,12 @@ import { ask, Problem } from "../link/api.js";
 import { cannot, isOlder } from "../link/older.js";
 import { dialog } from "../ui/dialog.js";
 import { driveNamed } from "./drives.js";
-import { opens, targetOf } from "./reach.js";
+import { audience, called, opens, targetOf } from "./reach.js";
 import { nameAt, reload } from "./shared.js";
 
 /** Without `to`, it is deleted. `public`: by its own ACL.
  * @typedef {{key: string, to?: string, public?: boolean}} Step */
-/** @typedef {{id: string, user: string | null, key: string, obstacle: keyof typeof OBSTACLES | null, old?: boolean}} Concerned */
+/** @typedef {{id: string, user: string | null, to?: import("./reach.js").Recipient, key: string, obstacle: keyof typeof OBSTACLES | null, old?: boolean}} Concerned */
 /** @typedef {[import("../core/icons.js").IconName, string]} Line */
 
 const STEPS_MOST = 200;
@@ -29,6 +29,10 @@ const OBSTACLES = {
 
 /** @param {string} bucket @param {string} key */
 const named = (bucket, key) => `“${nameAt(bucket, key)}”`;
+/** @param {{to?: object}} link @returns {Line[0]} */
+const signOf = (link) => (link.to ? "people" : "link");
+/** What these are called in general. @param {Concerned[]} links */
+const kindOf = (links) => (links.some((one) => one.to) ? "share" : "link");
 /** Whether a step takes all that has this key or prefix. @param {Step} step @param {string} key */
 const takes = (step, key) => step.key === key || (step.key.endsWith("/") && key.startsWith(step.key));
 
@@ -60,10 +64,9 @@ async function announce(bucket, to_bucket, steps, stage) {
 
 /** @param {string} bucket @param {Concerned[]} links @returns {Line[]} */
 const endings = (bucket, links) =>
-  links.flatMap(({ user: maker, key, obstacle }) => {
-    const whose = maker ? `The link of ${maker}` : "Your link";
-    return obstacle ? [["link", `${whose} to ${named(bucket, key)} ends${OBSTACLES[obstacle]}.`]] : [];
-  });
+  links.flatMap((one) =>
+    one.obstacle ? [[signOf(one), `${called(one, named(bucket, one.key))} ends${OBSTACLES[one.obstacle]}.`]] : []
+  );
 
 /** Who gains or loses sight of the files, because they enter or leave a shared or public folder.
  * @param {string} bucket @param {string} to_bucket @param {Step[]} steps @returns {Promise<Line[]>} */
@@ -81,10 +84,10 @@ async function crossings(bucket, to_bucket, steps) {
       opens(link, to) || (!link.version && takes({ key: to }, targetOf(link)))
     );
     for (const link of after.filter((one) => !before.includes(one))) {
-      lines.set(`Whoever has the link to ${named(to_bucket, targetOf(link))} will see ${what}.`, "link");
+      lines.set(`${audience(link, named(to_bucket, targetOf(link)))} will see ${what}.`, signOf(link));
     }
     for (const link of before.filter((one) => !after.includes(one))) {
-      lines.set(`Whoever has the link to ${named(bucket, targetOf(link))} will no longer see ${what}.`, "link");
+      lines.set(`${audience(link, named(bucket, targetOf(link)))} will no longer see ${what}.`, signOf(link));
     }
     const [was, will] = [
       publicPart(driveNamed(bucket)?.public, step.key),
@@ -119,11 +122,12 @@ async function agreed(title, lines, more, look) {
 /** Asks whether to move, if a link cannot follow, or others will see more or less than before.
  * @param {string} bucket @param {string} to_bucket @param {Step[]} steps */
 export async function beforeMove(bucket, to_bucket, steps) {
-  const ending = endings(bucket, await announce(bucket, to_bucket, steps, "plan"));
+  const stopped = (await announce(bucket, to_bucket, steps, "plan")).filter((one) => one.obstacle);
+  const [ending, kind] = [endings(bucket, stopped), kindOf(stopped)];
   const crossed = await crossings(bucket, to_bucket, steps); // second: the plan makes the peer look for new links
   if (!ending.length && !crossed.length) return true;
-  const title = ending.length ? `${counted(ending.length, "link")} cannot follow` : "This changes who can see it";
-  const more = ending.length ? "Moving the files back does not bring a link back." : "";
+  const title = ending.length ? `${counted(ending.length, kind)} cannot follow` : "This changes who can see it";
+  const more = ending.length ? `Moving the files back does not bring a ${kind} back.` : "";
   return await agreed(title, [...ending, ...crossed], more, { does: "Continue" });
 }
 
@@ -132,7 +136,7 @@ export async function beforeDelete(bucket, items) {
   const links = await announce(bucket, null, items, "plan");
   if (!links.length) return true;
   const returns = driveNamed(bucket)?.versions && !links.some((one) => one.old);
-  const more = returns ? "A link works again if you restore its files within 30 days." : "";
+  const more = returns ? `A ${kindOf(links)} works again if you restore its files within 30 days.` : "";
   const lines = endings(bucket, links);
   return await agreed("Delete what is shared?", lines, more, { does: "Delete", danger: true });
 }

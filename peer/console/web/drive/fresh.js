@@ -2,6 +2,7 @@
 
 import { ask, at, user } from "../link/api.js";
 import { driveNamed, driveOf, drives, loadDrives } from "./drives.js";
+import { isForeign } from "./received.js";
 
 const EVERY_MS = 60_000;
 
@@ -17,7 +18,10 @@ export function learnDrive(bucket) {
 /** The drive as it is now, for a step that cannot be undone unless it keeps versions. If no peer can tell, it counts as
  * one that may keep none.
  * @param {string} name @returns {Promise<{versions: boolean, suspended: boolean}>} */
-export const freshDrive = (name) => ask(at(name)).then(learnDrive, () => ({ versions: false, suspended: true }));
+export async function freshDrive(name) {
+  if (isForeign(name)) return { versions: true, suspended: false }; // otherwise the peers let no recipient edit
+  return await ask(at(name)).then(learnDrive, () => ({ versions: false, suspended: true }));
+}
 
 const look = () => void (user.value && drives.value && !document.hidden && loadDrives(true).catch(() => {}));
 addEventListener("focus", look);

@@ -42,6 +42,7 @@ const you = part(() => import("../you/account.js"));
 const start = part(() => import("../upload/start.js"));
 const uploads = part(() => import("../upload/tray.js"));
 const sharing = part(() => import("./share.js"));
+const lent = part(() => import("./with-me.js"));
 const marking = part(() => import("./marks.js"));
 const facts = part(() => import("./details.js"));
 const saving = part(() => import("./download.js"));
@@ -84,6 +85,8 @@ export function preview(...given) {
 
 /** @type {typeof import("./share.js").share} */
 export const share = (...given) => sharing.run((its) => its.share(...given));
+/** @type {typeof import("./with-me.js").openShared} */
+export const openShared = (...given) => lent.run((its) => its.openShared(...given));
 /** @type {typeof import("./download.js").download} */
 export const download = (...given) => saving.run((its) => its.download(...given));
 /** @type {typeof import("./rewind.js").rewind} */
@@ -107,4 +110,5 @@ export const storage = () => space.view((its) => its.storage());
 /** @param {string} name */
 export const buckets = (name) => settings.view((its) => its.bucketsPage(name));
 export const links = () => sharing.view((its) => its.links());
+export const withMe = () => lent.view((its) => its.withMe());
 export const account = () => you.view((its) => its.account());

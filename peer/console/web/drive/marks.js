@@ -2,21 +2,22 @@
 
 import { publicPart } from "../buckets/public.js";
 import { h, show } from "../core/dom.js";
+import { listed } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { driveNamed, drives } from "./drives.js";
 import { folderAround } from "./names.js";
-import { opens, targetOf } from "./reach.js";
+import { opens, recipient, targetOf } from "./reach.js";
 import { linksInto } from "./shared.js";
 
 /** With more drives, the links into one are not asked for until it is opened. */
 export const DRIVES_MOST = 12;
 
-/** @param {"shared" | "public"} kind @param {boolean} own @param {string} word @param {string} title */
-const mark = (kind, own, word, title) =>
+/** @param {"shared" | "public"} kind @param {boolean} own @param {string} word @param {string} title @param {import("../core/icons.js").IconName} [sign] */
+const mark = (kind, own, word, title, sign = "globe") =>
   h(
     "span",
     { class: own ? kind : `${kind} inherited`, title },
-    icon(kind === "shared" ? "link" : "globe"),
+    icon(sign),
     h("span", {}, word),
   );
 
@@ -26,12 +27,15 @@ export function marks(bucket, key, by_acl) {
   return show(h("span", { class: "access" }), () => {
     const asks = Boolean(key) || (drives.value?.length ?? 0) <= DRIVES_MOST;
     const links = linksInto(bucket, asks).filter((link) => targetOf(link) === key || opens(link, key));
-    const own = links.some((link) => targetOf(link) === key);
+    const own = links.filter((link) => targetOf(link) === key);
+    const whom = new Set(own.map((link) => (link.to ? `with ${recipient(link.to)}` : "by a link")));
+    const title = own.length ? `Shared ${listed([...whom])}` : "In a shared folder";
+    const sign = links.every((link) => link.to) ? "people" : "link";
     const rules = driveNamed(bucket)?.public;
     const open = by_acl ? "all" : publicPart(rules, key);
     const is_top = !key || publicPart(rules, folderAround(key)) !== "all";
     return [
-      links.length ? mark("shared", own, "Shared", own ? "Shared by a link" : "In a shared folder") : "",
+      links.length ? mark("shared", own.length > 0, "Shared", title, sign) : "",
       open === "all" && mark("public", is_top, "Public", "Anyone can read this"),
       open === "some" && mark("public", true, "Partly public", "Anyone can use some of this"),
     ];

@@ -14,6 +14,7 @@ import { choose } from "./clash.js";
 import { described } from "./described.js";
 import { drives } from "./drives.js";
 import { follow } from "./following.js";
+import { isForeign } from "./received.js";
 
 /** `what` names the files for people.
  * @typedef {{what: string, bucket: string, to_bucket: string, steps: import("./carry.js").Step[]}} Move */
@@ -37,7 +38,7 @@ export const reversed = ({ what, bucket, to_bucket, steps }) =>
 
 /** Throws if a file of the move is locked, so that no folder is left half moved. @param {Move} move */
 export async function checkLocks({ bucket, steps }) {
-  if (!(await ask(at(bucket))).lock) return;
+  if (isForeign(bucket) || !(await ask(at(bucket))).lock) return;
   await progress("Looking for locked files", async (tell, ended) => {
     let done = 0;
     for await (const page of sources(bucket, steps, ended)) {

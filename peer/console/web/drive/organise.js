@@ -19,6 +19,7 @@ import { beforeDelete, beforeMove, follow } from "./following.js";
 import { freshDrive } from "./fresh.js";
 import { checkLocks, reversed, run } from "./moves.js";
 import { checked, folderAround, folderOf } from "./names.js";
+import { editShareAt, isForeign, mayEdit, nameOfShare, received, rootOf, shareAt } from "./received.js";
 import { stays } from "./retention.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
@@ -33,8 +34,25 @@ const told = (entries) => (entries.length === 1 ? `“${entries[0]?.name}”` : 
 
 /** "Home / Papers". @param {Target} to */
 function pathOf({ bucket, prefix }) {
-  const title = drives.value?.find((one) => one.name === bucket)?.title ?? bucket;
-  return joined([title, ...prefix.split("/").slice(0, -1)]);
+  const root = rootOf(bucket, prefix);
+  return joined([root.title, ...prefix.slice(root.prefix.length).split("/").slice(0, -1)]);
+}
+
+/** Files move among the user's own drives, or within one shared folder.
+ * @param {Target} from @param {Target} to */
+function mayMove(from, to) {
+  if (!isForeign(from.bucket) && !isForeign(to.bucket)) return true;
+  const share = editShareAt(from.bucket, from.prefix);
+  return Boolean(share) && share === editShareAt(to.bucket, to.prefix);
+}
+
+/** The drives and shared folders to which files can go. @param {Target} from @param {"move" | "copy"} way */
+function destinations(from, way) {
+  const own = (drives.value ?? []).map(({ name, title }) => ({ bucket: name, prefix: "", title }));
+  const shared = received.value
+    .filter((one) => isForeign(one.bucket) && !one.key && editShareAt(one.bucket, one.prefix ?? "") === one)
+    .map((one) => ({ bucket: one.bucket, prefix: one.prefix ?? "", title: nameOfShare(one) }));
+  return [...own, ...shared].filter((to) => way === "copy" || mayMove(from, to));
 }
 
 /** The entry as it will be in another folder or under another name.
@@ -121,7 +139,11 @@ async function move(bucket, to_bucket, pairs, done) {
 /** Asks for a folder, and moves or copies entries into it.
  * @param {Here} here @param {Entry[]} entries @param {"move" | "copy"} way */
 export async function bring(here, entries, way) {
-  const to = signal({ bucket: here.bucket, prefix: folderAround(entries[0]?.key ?? "") });
+  const from = { bucket: here.bucket, prefix: folderAround(entries[0]?.key ?? "") };
+  const tops = destinations(from, way);
+  const first = mayEdit(from.bucket, from.prefix) ? from : tops[0];
+  if (!first) throw new Error("You have no drive to copy to. Create one first.");
+  const to = signal(first);
   const wrong = signal("");
   const name = signal("");
   const does = way === "move" ? "Move" : "Copy";
@@ -130,7 +152,12 @@ export async function bring(here, entries, way) {
   const chosen = await dialog(
     `${does} ${told(entries)}`,
     [
-      folderTree(to, (error) => (wrong.value = error instanceof Error ? error.message : String(error)), isBrought),
+      folderTree(
+        to,
+        (error) => (wrong.value = error instanceof Error ? error.message : String(error)),
+        isBrought,
+        tops,
+      ),
       h("p", { class: "wrong", hidden: () => !wrong.value }, () => wrong.value),
       h("p", { class: "soft", role: "status" }, () => `Into ${pathOf(to.value)}`),
       field("New folder in it", name, { autocomplete: "off", placeholder: "None" }),
@@ -148,6 +175,9 @@ export async function bring(here, entries, way) {
 
 /** Throws if the entries cannot go there. @param {Carried} carried @param {Target} to */
 function check({ way, bucket, entries }, to) {
+  if (way === "move" && !entries.every((one) => mayMove({ bucket, prefix: folderAround(one.key) }, to))) {
+    throw new Error("Files move only within a folder that you may edit. Copy them instead.");
+  }
   if (bucket !== to.bucket) return;
   if (way === "move" && entries.every((one) => folderAround(one.key) === to.prefix)) {
     throw new Error("They are in this folder already.");
@@ -237,7 +267,7 @@ async function whileSuspended(bucket, [first, second]) {
     : "It was stored while this drive kept old versions, so you can restore it from Deleted.";
 }
 
-/** Deletes entries. Asks first only if the drive keeps no old versions, because then the page cannot undo it.
+/** Deletes entries. Asks first only if the user cannot undo it: the drive keeps no old versions, or is another's.
  * @param {Here} here @param {Entry[]} entries */
 export async function remove(here, entries) {
   const what = told(entries);
@@ -252,6 +282,11 @@ export async function remove(here, entries) {
     const sure = await dialog(title, [h("p", {}, text + folders)], () => true, { does: "Delete", danger: true });
     if (!sure) return;
   }
+  const owner = shareAt(here.bucket, entries[0]?.key ?? "")?.user;
+  if (owner) {
+    const text = h("p", {}, `This deletes for everyone. Only ${owner} can restore it.`);
+    if (!(await dialog(`Delete ${what}?`, [text], () => true, { does: "Delete", danger: true }))) return;
+  }
   if (!(await beforeDelete(here.bucket, entries))) return;
   const keys = entries.map((one) => one.key);
   const work = progress(
@@ -260,7 +295,7 @@ export async function remove(here, entries) {
   );
   changed(here.bucket, { gone: keys }, work);
   const markers = await work;
-  if (!drive.versions) toast(`${what} deleted`);
+  if (owner || !drive.versions) toast(`${what} deleted`);
   else if (!markers) toast(`${what} deleted. Everything stays in Deleted ${await stays(here.bucket)}.`);
   else toast(`${what} deleted`, { undo: () => restore(here, markers, entries).catch(fail) });
 }

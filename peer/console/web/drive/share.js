@@ -1,8 +1,8 @@
-/** Share links: everyone who has the link can open the file or folder. */
+/** Sharing: links, which everyone who has them can open, and the list of all that the user shares. */
 
 import { publicPart } from "../buckets/public.js";
 import { h, show } from "../core/dom.js";
-import { count, counted, DAY_MS, when } from "../core/format.js";
+import { count, counted, DAY_MS, listed, when } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { to } from "../core/route.js";
 import { signal, untracked } from "../core/signal.js";
@@ -13,8 +13,10 @@ import { copyable, dialog, field } from "../ui/dialog.js";
 import { fail, toast } from "../ui/toast.js";
 import { driveNamed } from "./drives.js";
 import { kindOf } from "./kinds.js";
-import { opens, reachOf, targetOf, whyEnded } from "./reach.js";
-import { linksInto, nameAt, reload } from "./shared.js";
+import { shareControls, shareWithPeople, whoOf } from "./people.js";
+import { opens, reachOf, recipient, targetOf, whyEnded } from "./reach.js";
+import { editShareAt, shareAt } from "./received.js";
+import { linksInto, loadOwn, nameAt, noted, own } from "./shared.js";
 
 /** @typedef {import("./listing.js").Entry} Entry */
 /** @typedef {import("./reach.js").Link} Link */
@@ -23,26 +25,12 @@ const [ALWAYS, DATE] = [0, -1];
 /** For how many days a link works. */
 const LIVES = /** @type {const} */ ([["7 days", 7], ["30 days", 30], ["Until…", DATE], ["Always", ALWAYS]]);
 
-/** The user's links, including those that ended lately; null if not read yet. */
-const known = signal(/** @type {Link[] | null} */ (null));
-const load = async () => {
-  known.value = (await ask("/v1/shares")).shares;
-};
-
 /** @param {Link} link */
 const nameOf = (link) => nameAt(link.bucket, targetOf(link));
 
 /** The working links of all users to a file or folder. @param {string} bucket @param {Entry} entry */
 const linksTo = (bucket, entry) =>
-  linksInto(bucket).filter((one) => (entry.folder ? one.prefix : one.key) === entry.key);
-
-/** Shows everywhere that a link was made or changed, or with null as `now` revoked. @param {Link} link @param {Link | null} now */
-function noted(link, now) {
-  const all = known.value;
-  const is_new = !all?.some((one) => one.id === link.id);
-  if (all) known.value = is_new && now ? [now, ...all] : all.flatMap((one) => (one.id === link.id ? now ?? [] : one));
-  reload(link.bucket).catch(() => {});
-}
+  linksInto(bucket).filter((one) => !one.to && (entry.folder ? one.prefix : one.key) === entry.key);
 
 /** Asks, and ends a link for everyone. Resolves to whether it did. @param {Link} link */
 async function stop(link) {
@@ -162,11 +150,8 @@ const secret = (label, password, required) =>
     `${required ? "" : "Optional. "}At least 8 characters. Send it separately from the link.`,
   );
 
-/** Asks for the limits of a new link, makes it, and shows it. @param {string} bucket @param {Entry} entry */
-export async function share(bucket, entry) {
-  const [password, most] = [signal(""), signal("")];
-  const end = ending(7, Date.now() + 7 * DAY_MS);
-  reload(bucket).catch(() => {}); // only needed to show the existing links
+/** The Share dialog: the people who have a file or folder, and its links. @param {string} bucket @param {Entry} entry */
+export function share(bucket, entry) {
   const there = show(
     h("ul", { class: "links-there" }),
     () =>
@@ -174,6 +159,24 @@ export async function share(bucket, entry) {
         h("li", {}, h("span", {}, `${one.user ? `The link of ${one.user} works` : "Works"} ${limits(one)}`), acts(one))
       ),
   );
+  const onclick = () => {
+    there.closest("dialog")?.close();
+    shareByLink(bucket, entry).catch(fail);
+  };
+  const links = h(
+    "section",
+    { class: "by-link" },
+    h("h3", {}, "For people without an account"),
+    there,
+    h("button", { type: "button", onclick }, icon("link"), "Share by link…"),
+  );
+  return shareWithPeople(bucket, entry, links);
+}
+
+/** Asks for the limits of a new link, makes it, and shows it. @param {string} bucket @param {Entry} entry */
+async function shareByLink(bucket, entry) {
+  const [password, most] = [signal(""), signal("")];
+  const end = ending(7, Date.now() + 7 * DAY_MS);
   const make = () => {
     const expires = end.expires();
     const json = {
@@ -187,9 +190,8 @@ export async function share(bucket, entry) {
   };
   const what = entry.folder ? "what is in the folder" : "the file";
   const made = await dialog(
-    `Share “${entry.name}”`,
+    `Share “${entry.name}” by link`,
     [
-      there,
       h("p", { class: "soft" }, `Whoever has the link can see ${what} and your user name, without an account.`),
       ...end.fields,
       secret("Password", password, false),
@@ -259,8 +261,8 @@ function told(link) {
           h(
             "p",
             {},
-            `Its address is that of this peer, ${new URL(url).host}. If people reach the cluster at another one, an`,
-            " operator starts the peers with --public-url and that address.",
+            `Its address is that of this server, ${new URL(url).host}. If people reach Atoll at another one, an`,
+            " operator starts Atoll with --public-url and that address.",
           ),
         )
         : "",
@@ -271,7 +273,7 @@ function told(link) {
   );
 }
 
-/** Notes beside a file or folder on who can see it without an account. @param {string} bucket @param {Entry} entry */
+/** Notes beside a file or folder on who else can see it. @param {string} bucket @param {Entry} entry */
 export function sharedNote(bucket, entry) {
   /** @param {import("../core/icons.js").IconName} sign @param {...import("../core/dom.js").Child} words */
   const note = (sign, ...words) => h("p", { class: "shared-note" }, icon(sign), h("span", {}, ...words));
@@ -280,7 +282,7 @@ export function sharedNote(bucket, entry) {
   const byLink = () => {
     const [one, ...more] = linksTo(bucket, entry);
     if (!one) {
-      const above = linksInto(bucket).find((link) => opens(link, entry.key));
+      const above = linksInto(bucket).find((link) => !link.to && opens(link, entry.key));
       return above && note("link", `Whoever has the link to “${nameOf(above)}” can see this.`);
     }
     if (more.length) {
@@ -290,16 +292,32 @@ export function sharedNote(bucket, entry) {
     const until = one.expires ? ` until ${endOf(one.expires)}` : "";
     return note("link", `${who} can see this${until}. `, !one.user && button("Change", () => change(one)));
   };
+  const withPeople = () => {
+    const from = shareAt(bucket, entry.key);
+    const edits = editShareAt(bucket, entry.key);
+    if (from) return note("people", `${from.user} shares this with you. You can ${edits ? "edit" : "view"} it.`);
+    const names = new Set(
+      linksInto(bucket).flatMap((one) => (one.to && opens(one, entry.key) ? recipient(one.to) : [])),
+    );
+    return names.size > 0 &&
+      note("people", `Shared with ${listed([...names])}. `, button("Who can do what", () => share(bucket, entry)));
+  };
   return show(h("div", { class: "shared-notes" }), () => {
     const open = publicPart(driveNamed(bucket)?.public, entry.key);
     const settings = h("a", { href: to("~buckets", bucket) }, "Settings");
-    return [byLink(), open && note("globe", `Anyone can read ${open === "all" ? "" : "some of "}this. `, settings)];
+    return [
+      withPeople(),
+      byLink(),
+      open && note("globe", `Anyone can read ${open === "all" ? "" : "some of "}this. `, settings),
+    ];
   });
 }
 
-/** The page of all links of the user. */
+/** The page of all that the user shares. */
 export function links() {
-  load().catch(fail);
+  loadOwn().catch(fail);
+  const withWhom = (/** @type {Link} */ one) =>
+    `${whoOf(one)}${whyEnded(one) || one.expires ? `: ${limits(one)}` : ""}`;
   const row = (/** @type {Link} */ one) => {
     const path = targetOf(one);
     const drive = nameAt(one.bucket, "");
@@ -312,18 +330,18 @@ export function links() {
       icon(is_folder ? "folder" : kindOf(name, "").kind),
       h("a", { class: "name", href: to(one.bucket, ...folders, "") }, name),
       h("span", { class: "soft where" }, path ? joined([drive, ...folders]) : ""),
-      h("span", { class: "limits" }, limits(one)),
-      h("span", { class: "acts" }, ...acts(one)),
+      h("span", { class: "limits" }, one.to ? withWhom(one) : `Link: ${limits(one)}`),
+      h("span", { class: "acts" }, ...(one.to ? shareControls(one, fail) : acts(one))),
     );
   };
   return show(h("section", { class: "table-page all-links" }), () => {
-    if (!known.value) return h("p", { class: "soft" }, "");
-    if (!known.value.length) {
+    if (!own.value) return h("p", { class: "soft" }, "");
+    if (!own.value.length) {
       return h("p", { class: "none soft" }, "Nothing is shared. Select a file or folder and choose Share.");
     }
-    const ended = known.value.filter((one) => whyEnded(one));
+    const ended = own.value.filter((one) => whyEnded(one));
     return [
-      h("ul", { class: "listing" }, ...known.value.filter((one) => !whyEnded(one)).map(row)),
+      h("ul", { class: "listing" }, ...own.value.filter((one) => !whyEnded(one)).map(row)),
       ended.length ? h("h2", { class: "ended-links" }, "Ended in the last 30 days") : "",
       h("ul", { class: "listing" }, ...ended.map(row)),
     ];

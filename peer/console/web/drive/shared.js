@@ -1,4 +1,4 @@
-/** The links of all users into each drive, as far as the page has asked for them. */
+/** The links and shares of all users into each drive, and the user's own, as far as the page has asked for them. */
 
 import { signal, untracked } from "../core/signal.js";
 import { ask, peersNow, query, user } from "../link/api.js";
@@ -6,6 +6,7 @@ import { isOlder } from "../link/older.js";
 import { follow } from "./changes.js";
 import { driveNamed } from "./drives.js";
 import { whyEnded } from "./reach.js";
+import { isForeign } from "./received.js";
 
 /** @typedef {import("./reach.js").Link} Link */
 /** `sleeps`: a link has ended with its files, and wakes if they are restored.
@@ -26,16 +27,37 @@ function of(bucket) {
   return its;
 }
 
-/** Reads the working links into a drive. Peers before 0.11.0 tell only the user's own. @param {string} bucket */
+/** Earlier peers know only links; those before 0.11.0 tell only the user's own.
+ * @param {string} [bucket] @returns {Promise<{shares: Link[]}>} */
+function list(bucket) {
+  const otherwise = (/** @type {string} */ path) => (/** @type {unknown} */ error) =>
+    isOlder(error) ? ask(path) : Promise.reject(error);
+  return ask("/v1/shares" + query({ bucket, people: "true" }))
+    .catch(otherwise("/v1/shares" + query({ bucket })))
+    .catch(otherwise("/v1/shares"));
+}
+
+/** The user's links and shares, including those that ended lately; null if not read yet. */
+export const own = signal(/** @type {Link[] | null} */ (null));
+export const loadOwn = async () => {
+  own.value = (await list()).shares;
+};
+
+/** Shows everywhere that a link or share was made or changed, or with null as `now` revoked. @param {Link} link @param {Link | null} now */
+export function noted(link, now) {
+  const all = own.value;
+  const is_new = !all?.some((one) => one.id === link.id);
+  if (all) own.value = is_new && now ? [now, ...all] : all.flatMap((one) => (one.id === link.id ? now ?? [] : one));
+  reload(link.bucket).catch(() => {});
+}
+
+/** Reads the working links and shares into a drive. A recipient is told none. @param {string} bucket */
 export async function reload(bucket) {
+  if (isForeign(bucket)) return [];
   const its = of(bucket);
   const turn = its.turn += 1;
   its.asked_ms = Date.now();
-  /** @type {{shares: Link[]}} */
-  const { shares } = await ask("/v1/shares" + query({ bucket })).catch((error) => {
-    if (isOlder(error)) return ask("/v1/shares");
-    throw error;
-  });
+  const { shares } = await list(bucket);
   const links = shares.filter((one) => one.bucket === bucket && !whyEnded(one, peersNow()));
   its.sleeps = shares.some((one) => one.files_gone);
   if (turn === its.turn && JSON.stringify(links) !== JSON.stringify(its.links.value)) its.links.value = links;

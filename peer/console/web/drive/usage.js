@@ -6,6 +6,7 @@ import { icon } from "../core/icons.js";
 import { signal } from "../core/signal.js";
 import { ask } from "../link/api.js";
 import { toStorage } from "../ui/to-storage.js";
+import { isForeign } from "./received.js";
 
 /** @typedef {{name: string, bytes: number, objects: number, max_bytes: number | null, max_objects: number | null,
  *   old_bytes?: number, old_objects?: number, part_bytes?: number}} Line */
@@ -62,7 +63,7 @@ export function quotas(...drives) {
 }
 
 /** The usage in words if a quota leaves no room in a drive; otherwise "". @param {string} name */
-export const whyFull = (name) => quotas({ name }).find((one) => one.part >= 1)?.told ?? "";
+export const whyFull = (name) => (isForeign(name) ? "" : quotas({ name }).find((one) => one.part >= 1)?.told ?? "");
 
 /** A quota as a bar and in words. From 90 % on it warns, and adds `more`.
  * @param {Quota} quota @param {import("../core/dom.js").Child} [more] */

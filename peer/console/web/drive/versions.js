@@ -11,6 +11,7 @@ import { fail, toast } from "../ui/toast.js";
 import { download } from "./download.js";
 import { olderVersions } from "./earlier.js";
 import { removeVersions } from "./purge.js";
+import { isForeign } from "./received.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
 /** @typedef {import("./organise.js").Here} Here */
@@ -55,6 +56,7 @@ async function remove(here, entry, one) {
 
 /** @param {Here} here @param {Entry} entry */
 export function versions(here, entry) {
+  if (isForeign(here.bucket)) return "";
   const found = signal({ versions: /** @type {Older[]} */ ([]), more: false });
   const trouble = signal("");
   let most = SHOWN;

@@ -57,9 +57,12 @@ function put(file, operation, progress) {
  * @param {File} file @param {string} operation @param {(words: string, share?: number) => void} tell */
 async function send(file, operation, tell) {
   if (file.size > left) return `Too large: the link takes only ${sized(left)} more.`;
-  if (!await file.slice(0, 1).arrayBuffer().catch(() => null)) return "This cannot be read. Of a folder, send the files.";
+  if (!await file.slice(0, 1).arrayBuffer().catch(() => null)) {
+    return "This cannot be read. Of a folder, send the files.";
+  }
   for (let tries = 0;; tries += 1) {
-    const progress = (/** @type {number} */ share) => tell(`${Math.floor(100 * share)} % of ${sized(file.size)}`, share);
+    const progress = (/** @type {number} */ share) =>
+      tell(`${Math.floor(100 * share)} % of ${sized(file.size)}`, share);
     const { status, answer } = await put(file, operation, progress);
     if (status === 201) {
       left = answer?.left ?? left;
