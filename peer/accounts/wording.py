@@ -120,13 +120,19 @@ def _deed(kind: str, about: str, detail: str) -> str:
         about, detail = detail or (unquote(named[1]) if named else ""), ""
     elif kind.startswith("factor."):
         about = _FACTORS.get(about, about)
-    elif kind in ("share.create", "share.move") and "/" not in about:  # AUDIT-3
-        about = f"files in the bucket {about}"
+    elif kind in ("share.create", "share.move"):
+        about = _files(about)
+    elif kind.startswith("share.") and detail:  # a share with people; a link is named by its id
+        about = f"of {_files(about)}"
     elif kind.startswith("share.") and detail and "/" not in about:  # a link is named by its id instead
         about = f"of files in the bucket {about}"
     if detail and kind.endswith(".change"):
         detail = f"({detail})"
     return f"{words.format(about).strip()} {detail}".strip()
+
+
+def _files(about: str) -> str:
+    return about if "/" in about else f"files in the bucket {about}"  # AUDIT-3
 
 
 async def user_changes(tenants: Tenants, was: User, now: User) -> list[str]:

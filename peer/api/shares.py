@@ -258,6 +258,7 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
     if asked.is_for_people:
         return await _share_with(call, asked, target, until_us)
     call.audit("share.create", f"{asked.bucket}/{text_of(name)}")
+    call.audit_detail = "by a link that receives files" if asked.receive else "by a link"
     storing = await call.need(Action.PutObject, asked.bucket, name or b"file") if asked.receive else None
     link = await call.context.accounts.links.create(
         user,

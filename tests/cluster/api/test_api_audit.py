@@ -77,15 +77,21 @@ def test_operators_neither_read_nor_find_the_paths_that_others_share(
 ) -> None:
     """Goal: AUDIT-3. What the root key has shared stays visible, for the search after a leak."""
     ann, by = user_with_key(cluster)
-    _, operator = user_with_key(cluster, role="operator")
+    ben, operator = user_with_key(cluster, role="operator")
     send(cluster, "PUT", f"/v1/buckets/{ann}", {}, by)
     send(cluster, "POST", "/v1/shares", {"bucket": ann, "prefix": "divorce/"}, by)
+    send(cluster, "POST", "/v1/shares", {"bucket": ann, "prefix": "divorce/", "receive": 100}, by)
+    given = send(cluster, "POST", "/v1/shares", {"bucket": ann, "prefix": "divorce/", "user": ben}, by)
+    send(cluster, "PATCH", f"/v1/shares/{given['id']}", {"edit": False}, by)
+    assert cluster.call("DELETE", f"/v1/shares/{given['id']}", None, by).status == 204
     moves = {"bucket": ann, "steps": [{"key": "divorce/"}], "stage": "begin"}
     send(cluster, "POST", "/v1/shares/moves", moves, by)
     send(cluster, "POST", "/v1/shares", {"bucket": bucket, "prefix": "ours/"})
     for reader in None, operator:
         found = rows(cluster, f"kind=share&user={ann}", reader)
-        assert [(one["kind"], one["about"]) for one in found] == [("share.create", ann), ("share.move", ann)]
-        assert found[0]["text"] == f"{ann} shared files in the bucket {ann}" and "divorce" not in str(found)
+        assert [one["about"] for one in found] == [ann] * 6 and f"with {ben} to view" in found[2]["text"]
+        assert found[0][
+            "text"
+        ] == f"{ann} shared files in the bucket {ann} by a link" and "divorce" not in str(found)
         assert not rows(cluster, f"user={ann}/divorce/", reader)
         assert rows(cluster, f"user={bucket}/ours/", reader)

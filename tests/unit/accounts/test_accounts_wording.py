@@ -22,6 +22,10 @@ from peer.accounts.wording import DEEDS, sentence
         ),
         (("session.end", "ann", "all"), "ann signed out everywhere"),
         (("user.reset", "ann", ""), "Somebody asked for a new password for ann"),
+        (
+            ("share.revoke", "ann", "tax", "with ben to view"),
+            "ann ended the share of files in the bucket tax with ben to view",
+        ),
         (("root.off", "ann", "root"), "ann switched off the root key"),
         (("root.recover", "root", "AK1"), "Somebody used cluster.key to set a new root key AK1"),
         (("factor.confirm", "ann", "totp"), "ann switched on codes by authenticator app"),
