@@ -36,7 +36,12 @@ function target() {
     ),
     only(
       () => kind.value === "store",
-      field("Address", address, { ...PLAIN, placeholder: "https://HOST/BUCKET" }, "An empty bucket, or a prefix."),
+      field(
+        "Address",
+        address,
+        { ...PLAIN, placeholder: "https://HOST/BUCKET" },
+        "An empty bucket or prefix. A restore needs this address and these keys, so keep them.",
+      ),
       field("Access key", access, PLAIN),
       passwordField("Secret key", secret, { required: false, autocomplete: "new-password" }),
       field("Region", region, { ...PLAIN, placeholder: "only if the store needs one" }),

@@ -115,15 +115,17 @@ async function remove(backup) {
 }
 
 /** @param {Told} backup */
-function copying({ comparison, waiting }) {
-  if (comparison?.listed) return `${size(comparison.done_bytes)} of ${size(comparison.bytes)} are there`;
-  return waiting ? `${counted(waiting, "object")} to go` : "";
+function copying({ state, comparison, waiting }) {
+  if (state === "copying" && comparison?.listed) {
+    return `${size(comparison.done_bytes)} of ${size(comparison.bytes)} are there`;
+  }
+  return waiting ? `${counted(waiting, "item")} to go` : "";
 }
 
 /** @param {Told} backup */
 function checked({ check }) {
   if (!check) return "Not yet";
-  const done = `${counted(check.keys, "object")} compared, ${count(check.read_keys)} read back`;
+  const done = `${counted(check.keys, "item")} compared, ${count(check.read_keys)} read back`;
   if (!check.ended) return `Under way: ${done}`;
   const wrong = [
     check.found && `${count(check.found)} lost or damaged, ${count(check.mended)} copied again`,
