@@ -12,13 +12,13 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 from pyrage import x25519
 
-from tests.cluster.backup.test_damaged_objects import CHUNK, admitted, cluster, healthy, rot_copies
 from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
 from tests.support.cluster_steps import command
-from tests.support.cluster_tools import content
+from tests.support.cluster_tools import MIB, content
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import PASSWORD
 from tests.support.drills import backed_up, site, succeed
+from tests.support.rot import rot_copies
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 HOST = "nas.test"
@@ -194,10 +194,10 @@ def test_a_backup_to_a_store_is_added_checked_and_removed_while_a_peer_dies(
 
 @pytest.mark.slow
 def test_the_shown_command_mends_damage_and_a_viewer_only_looks(browser: Browser, tmp_path: Path) -> None:
-    body = content(1, 3 * CHUNK)
+    body = content(1, MIB)
     (disk := tmp_path / "disk").mkdir()
     with (
-        cluster(tmp_path / "site", 1) as world,
+        site(tmp_path / "site") as world,
         world.client() as client,
         signed_in(browser, world, "operator") as page,
         signed_in(browser, world, "viewer") as viewer,
@@ -212,9 +212,8 @@ def test_the_shown_command_mends_damage_and_a_viewer_only_looks(browser: Browser
         client.put("photos", "a.jpg", body)
         succeed(world, "backup", "add", "usb", "--to", str(disk), "--plain")
         backed_up(world)
-        rot_copies(world, body[CHUNK + 99 :][:32], [0])
+        rot_copies(world, body[MIB // 3 :][:32], [0])
         command(world, "scrub/start")
-        admitted(world, 1)
 
         viewer.get_by_role("link", name="Look at the damage").click()
         assert "a.jpg" not in until(viewer, "An operator sees their names")
@@ -225,5 +224,5 @@ def test_the_shown_command_mends_damage_and_a_viewer_only_looks(browser: Browser
         until(page, "photos/a.jpg")
         assert not (wrong := violations(page)), wrong
         paste(page, ".damaged", world, tmp_path)
-        healthy(world)
         expect(page.locator(".damaged")).to_be_hidden()
+        assert world.call("GET", "/v1/buckets/photos/objects/a.jpg").body == body

@@ -27,6 +27,7 @@ from tests.support.cluster_tools import MIB, content
 from tests.support.cluster_world import ClusterWorld
 from tests.support.drills import Target, backed_up, s3_of, site, succeed, survey_bucket
 from tests.support.earlier import BEFORE_INVENTORIES, earlier_code, replace_code
+from tests.support.rot import files_of, rot, rot_copies
 from tests.support.waiting import wait_until
 
 CHUNK = 64 * 1024
@@ -50,38 +51,6 @@ def backup_of(world: ClusterWorld, home: Path) -> Target:
     succeed(world, *target.add)
     backed_up(world)
     return target
-
-
-def files_of(world: ClusterWorld, peer: int) -> list[Path]:
-    return list((world.place(peer).directory / "segments").glob("[0-9]*"))
-
-
-def rot(world: ClusterWorld, mark: bytes, peers: Iterable[int]) -> int:
-    """Overwrite four bytes wherever these peers' segments hold `mark`; return in how many places."""
-    places = 0
-    for path in [path for peer in peers for path in files_of(world, peer)]:
-        with path.open("r+b") as file:
-            while (start := _data_after(file.fileno(), file.tell())) is not None:
-                end = os.lseek(file.fileno(), start, os.SEEK_HOLE)
-                for found in re.finditer(re.escape(mark), os.pread(file.fileno(), end - start, start)):
-                    os.pwrite(file.fileno(), bytes(255 - one for one in mark[:4]), start + found.start())
-                    places += 1
-                os.lseek(file.fileno(), end, os.SEEK_SET)
-            os.fsync(file.fileno())
-    return places
-
-
-def _data_after(descriptor: int, offset: int) -> int | None:
-    try:
-        return os.lseek(descriptor, offset, os.SEEK_DATA)
-    except OSError:
-        return None
-
-
-def rot_copies(world: ClusterWorld, mark: bytes, peers: Iterable[int]) -> None:
-    """The last copy may still be on its way."""
-    for peer in peers:
-        wait_until(lambda peer=peer: rot(world, mark, [peer]), "the peer has a copy")  # type: ignore[misc]
 
 
 def rows_of(world: ClusterWorld, peer: int) -> closing[sqlite3.Connection]:
