@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Annotated, Final
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -112,9 +113,12 @@ async def list_buckets(
 
 @route(f"GET {PATH}", "get_bucket", Action.DescribeBucket)
 async def get_bucket(call: Call, bucket: str) -> Bucket:
-    """One bucket. Operators see those of all tenants."""
+    """One bucket. Operators see those of all tenants. For a share in it you get it without its title, limits and rules."""
     if not call.principal.operator:
-        return await entry_of(call, await call.objects.buckets.find(bucket, fresh=True))
+        found, _ = await call.context.gate.reach(call.principal, bucket, call, fresh=True)
+        if found.tenant == call.principal.caller.tenant:
+            return await entry_of(call, found)
+        return _plain(replace(found, more=None))  # SHARE-5
     with call.permit.everywhere():
         return await _with_tenant(call, await call.objects.buckets.find(bucket, fresh=True))
 
@@ -225,8 +229,12 @@ async def _with_access(call: Call, bucket: heads.Bucket, entry: Bucket) -> Bucke
 
 async def entry_of(call: Call, bucket: heads.Bucket, tenant: str | UnsetType = UNSET) -> Bucket:
     """A bucket as answers describe it."""
+    return await _with_access(call, bucket, _plain(bucket, tenant))
+
+
+def _plain(bucket: heads.Bucket, tenant: str | UnsetType = UNSET) -> Bucket:
     default = Default.of(bucket)
-    entry = Bucket(
+    return Bucket(
         name=bucket.name,
         created=iso_time(bucket.created_us),
         shards=bucket.shards,
@@ -237,4 +245,3 @@ async def entry_of(call: Call, bucket: heads.Bucket, tenant: str | UnsetType = U
         title=(bucket.more or {}).get(TITLE.name, UNSET),
         tenant=tenant,
     )
-    return await _with_access(call, bucket, entry)

@@ -662,7 +662,7 @@ WITHIN: dict[str, tuple[tuple[int, int, Try], ...]] = {
 """Requests within the shared folder, each with the status for a viewer and for an editor. For the other routes, those of
 TABLE are sent for keys in the folder, and must be answered as outside."""
 OUTSIDE = {
-    "GET /v1/buckets/{bucket}": 404,
+    "GET /v1/buckets/{bucket}": 200,
     "GET /v1/buckets/{bucket}/versioning": 200,
     "GET /v1/shares": 404,
     "POST /v1/buckets/{bucket}/delete": 200,  # with an error for each object
@@ -690,6 +690,7 @@ def shared(scene: Scene) -> Scene:
         scene.made("PUT", f"/v1/buckets/{bucket}/versioning", {"versioning": versioning})
         scene.made("PUT", _filled(KNOWN, scene.real), words)
     scene.made("PUT", f"/v1/buckets/{bucket}/objects/open-hidden", "x")
+    scene.made("PATCH", f"/v1/buckets/{bucket}", {"title": "hidden title"})
     for who in ("viewer", "editor"):
         sender = shared.others[who] = _user(scene, f"{who}-{mark}")
         sender.own = f"{who}-{mark}"
