@@ -118,7 +118,7 @@ async def get_bucket(call: Call, bucket: str) -> Bucket:
         found, _ = await call.context.gate.reach(call.principal, bucket, call, fresh=True)
         if found.tenant == call.principal.caller.tenant:
             return await entry_of(call, found)
-        return _plain(replace(found, more=None))  # SHARE-5
+        return _plain(replace(found, more=None))  # PEOPLE-5
     with call.permit.everywhere():
         return await _with_tenant(call, await call.objects.buckets.find(bucket, fresh=True))
 

@@ -474,10 +474,13 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
     is_own = source.tenant == call.principal.caller.tenant
     leaves = target.id != source.id and not (is_own and target.tenant == source.tenant)  # no rename does
     steps = {step.key.encode(): step for step in body.steps}
-    for key in steps:
+    for key, step in steps.items():
         call.context.gate.check(call.principal, Action.DeleteObject, source.name, key)
         if not is_own:  # whether or not a link leads there (PEOPLE-5)
             await call.need(Action.DeleteObject, source.name, key)
+            # Otherwise a share could be led to a folder above the editor's.
+            if step.to_key is not None and not leaves:
+                await call.need(Action.PutObject, source.name, step.to_key.encode())
     links = call.context.accounts.links
     found = await all_settled(scene_of(call), await links.into(source, _sender(call), fresh=True))
     found = [one for one in found if one.link.bucket_id == source.id and not one.link.lost_files]

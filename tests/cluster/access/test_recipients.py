@@ -72,7 +72,7 @@ def pair(cluster: ClusterWorld) -> Pair:
 
 
 def test_a_revocation_holds_for_the_next_request_on_every_peer(pair: Pair) -> None:
-    """Goal: SHARE-1."""
+    """Goal: PEOPLE-1."""
     assert [pair.reads(peer=peer) for peer in range(3)] == [200] * 3
     pair.done(pair.ann, "PATCH", f"/v1/shares/{pair.id}", {"edit": False})
     assert pair.ask(pair.eve, "PUT", f"{pair.box}/objects/d/b", b"", peer=1).status == 403
@@ -82,7 +82,7 @@ def test_a_revocation_holds_for_the_next_request_on_every_peer(pair: Pair) -> No
 
 @pytest.mark.slow
 def test_sessions_signed_addresses_and_temporary_keys_have_the_share_while_it_lasts(pair: Pair) -> None:
-    """Goal: SHARE-1 and SHARE-3, for each kind of credentials."""
+    """Goal: PEOPLE-1 and PEOPLE-3, for each kind of credentials."""
     pair.done("", "PUT", f"/v1/users/{pair.editor}/password", {"password": PASSWORD})
     session = pair.done("", "POST", "/v1/auth/login", {"user": pair.editor, "password": PASSWORD})["token"]
     paths = pair.done(
@@ -109,7 +109,7 @@ def test_sessions_signed_addresses_and_temporary_keys_have_the_share_while_it_la
 
 
 def test_an_editor_moves_nothing_beyond_the_owners_reach(pair: Pair) -> None:
-    """Goal: SHARE-4. A rename takes the version along; into another bucket, or towards an expiry, it is a deletion."""
+    """Goal: PEOPLE-4. A rename takes the version along; into another bucket, or towards an expiry, it is a deletion."""
     rules = [
         {"id": "hidden", "filter": {"prefix": "d/tmp/"}, "expire": {"days": 1}, "expire_old": {"days": 1}}
     ]
@@ -127,7 +127,7 @@ def test_an_editor_moves_nothing_beyond_the_owners_reach(pair: Pair) -> None:
 
 @pytest.mark.slow
 def test_what_an_editor_stores_counts_for_the_maker(pair: Pair) -> None:
-    """Goal: SHARE-6, in every way to store, and SHARE-5: the refusal tells no total."""
+    """Goal: PEOPLE-6, in every way to store, and PEOPLE-5: the refusal tells no total."""
     pair.done(pair.eve, "PUT", f"{pair.own}/objects/k", b"x" * 1000)
     pair.done(pair.eve, "PUT", f"{pair.own}/objects/l", b"x" * 100)
     pair.done("", "PATCH", f"/v1/users/{pair.editor}", {"limits": {"bytes": 1100}})
@@ -157,7 +157,7 @@ def test_what_an_editor_stores_counts_for_the_maker(pair: Pair) -> None:
 
 @pytest.mark.slow
 def test_a_shared_file_shows_no_upload_or_rule_beside_it(pair: Pair) -> None:
-    """Goal: SHARE-5, for the cursors of uploads and for the headers that name lifecycle rules."""
+    """Goal: PEOPLE-5, for the cursors of uploads and for the headers that name lifecycle rules."""
     rules = [{"id": "hidden", "expire": {"days": 9}, "abort_uploads": {"days": 9}}]
     pair.done(pair.ann, "PUT", f"{pair.box}/lifecycle", {"rules": rules})
     pair.done(pair.ann, "PUT", f"{pair.box}/objects/f", b"")
@@ -173,11 +173,13 @@ def test_a_shared_file_shows_no_upload_or_rule_beside_it(pair: Pair) -> None:
 
 @pytest.mark.slow
 def test_links_and_shares_follow_an_editors_rename_untold(pair: Pair) -> None:
-    """Goal: SHARE-5, and GUEST-5 for what an editor announces."""
+    """Goal: PEOPLE-5, and GUEST-5 for what an editor announces."""
     name, viewer = pair.api.user()
     pair.share(key="d/a", user=name)
     moves = {"bucket": pair.name, "stage": "begin", "steps": [{"key": "d/a", "to_key": "d/b"}]}
     assert pair.ask(viewer, "POST", "/v1/shares/moves", moves).status == 403
+    outwards = moves | {"steps": [{"key": "d/", "to_key": "other/"}]}
+    assert pair.ask(pair.eve, "POST", "/v1/shares/moves", outwards).status == 403
     assert pair.done(pair.eve, "POST", "/v1/shares/moves", moves) == {"shares": []}
     pair.done(pair.eve, "POST", f"{pair.box}/move", {"key": "d/a", "to_key": "d/b", "rename": True})
     pair.done(pair.eve, "PUT", f"{pair.box}/objects/d/a", b"another")
@@ -186,7 +188,7 @@ def test_links_and_shares_follow_an_editors_rename_untold(pair: Pair) -> None:
 
 @pytest.mark.slow
 def test_a_share_ends_with_its_makers_rights_and_revives_no_link(pair: Pair) -> None:
-    """Goal: SHARE-2. The bucket goes to Eve, who shares it back: what Ann had made must not work by that share."""
+    """Goal: PEOPLE-2. The bucket goes to Eve, who shares it back: what Ann had made must not work by that share."""
     name, viewer = pair.api.user()
     pair.share(prefix="d/", user=name)
     link = "/s/" + pair.share(key="d/a")["url"].rpartition("/")[2]

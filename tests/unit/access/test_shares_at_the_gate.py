@@ -69,7 +69,7 @@ async def listed(scene: Scene, prefix: bytes, delimiter: bytes = b"") -> list[by
 
 @in_scene
 async def test_a_share_gives_no_more_than_its_maker_may_do(scene: Scene) -> None:
-    """Goal: SHARE-2, for the maker's policies, its grants, and a Deny that names only the maker."""
+    """Goal: PEOPLE-2, for the maker's policies, its grants, and a Deny that names only the maker."""
     for maker in (limited(ANN, "s3:GetObject"), replace(ANN, grants=(Grant("box", "", True, False),))):
         await share(scene, FOLDER._replace(maker=maker))
         assert [await scene.answer(EVE, one, b"d/a") for one in (GET, PUT)] == [OK, NO]
@@ -82,7 +82,7 @@ async def test_a_share_gives_no_more_than_its_maker_may_do(scene: Scene) -> None
 
 @in_scene
 async def test_a_share_only_adds(scene: Scene) -> None:
-    """Goal: SHARE-3. A Deny and the recipient's own limits bind; what the bucket's policy allows stays on the S3 port."""
+    """Goal: PEOPLE-3. A Deny and the recipient's own limits bind; what the bucket's policy allows stays on the S3 port."""
     await share(scene, FOLDER)
     for sender in (limited(EVE, "s3:GetObject"), replace(EVE, grants=(Grant("box", "d/", True, False),))):
         assert [await scene.answer(sender, one, b"d/a") for one in (GET, PUT)] == [OK, NO]
@@ -95,7 +95,7 @@ async def test_a_share_only_adds(scene: Scene) -> None:
 
 @in_scene
 async def test_an_editor_neither_locks_nor_publishes(scene: Scene) -> None:
-    """Goal: SHARE-4, for the headers of a put."""
+    """Goal: PEOPLE-4, for the headers of a put."""
     await share(scene, FOLDER)
     for part, acl, expected in (
         (Action.PutObjectAcl, "private", OK), (Action.PutObjectAcl, "public-read", NO), (Action.PutObjectTagging, "", OK),
@@ -106,7 +106,7 @@ async def test_an_editor_neither_locks_nor_publishes(scene: Scene) -> None:
 
 @in_scene
 async def test_only_the_current_version_is_read_by_its_id(scene: Scene) -> None:
-    """Goal: SHARE-4. Clients name the version that they have just seen."""
+    """Goal: PEOPLE-4. Clients name the version that they have just seen."""
     await share(scene, FOLDER)
     old, new = await put(scene, b"d/a"), await put(scene, b"d/a")
     assert [await scene.s3(EVE, GET, b"d/a", one.version) for one in (old, new)] == [NO, OK]
@@ -115,7 +115,7 @@ async def test_only_the_current_version_is_read_by_its_id(scene: Scene) -> None:
 
 @in_scene
 async def test_an_outdated_record_lets_no_editor_replace_a_null_version(scene: Scene) -> None:
-    """Goal: SHARE-4 holds at a peer that has not heard that versioning was suspended."""
+    """Goal: PEOPLE-4 holds at a peer that has not heard that versioning was suspended."""
     await share(scene, FOLDER._replace(key=b""))
     with as_system():
         await scene.elsewhere.buckets.set_versioning("box", SUSPENDED)
@@ -127,7 +127,7 @@ async def test_an_outdated_record_lets_no_editor_replace_a_null_version(scene: S
 
 @in_scene
 async def test_an_outdated_record_opens_no_new_bucket_of_the_name(scene: Scene) -> None:
-    """Goal: SHARE-5 holds at a peer that has not heard that the bucket was deleted and created again."""
+    """Goal: PEOPLE-5 holds at a peer that has not heard that the bucket was deleted and created again."""
     with as_system():
         for key in (b"red", b"plain"):
             await scene.elsewhere.delete("box", key)
@@ -141,7 +141,7 @@ async def test_an_outdated_record_opens_no_new_bucket_of_the_name(scene: Scene) 
 
 @in_scene
 async def test_listings_and_cursors_stay_within_a_share(scene: Scene) -> None:
-    """Goal: SHARE-5, also if pages run out of time among deleted keys, and for a shared file whose name begins others."""
+    """Goal: PEOPLE-5, also if pages run out of time among deleted keys, and for a shared file whose name begins others."""
     await share(scene, FOLDER, Share(b"f", False, False, ANN))
     for key in (b"d", b"d.", b"d/a", b"d/b/c", b"d/gone", b"d0", b"e", b"f", b"f\0", b"f/a", b"fa"):
         await scene.put(key)
@@ -158,7 +158,7 @@ async def test_listings_and_cursors_stay_within_a_share(scene: Scene) -> None:
 
 @in_scene
 async def test_what_an_editor_stores_counts_for_the_maker(scene: Scene) -> None:
-    """Goal: SHARE-6: for that of the innermost share, unless the bucket's policy admits the sender anyway."""
+    """Goal: PEOPLE-6: for that of the innermost share, unless the bucket's policy admits the sender anyway."""
     await share(scene, FOLDER, FOLDER._replace(key=b"", maker=BOB))
     assert [((await put(scene, key)).more or {})[USER] for key in (b"d/a", b"a")] == [b"ann", b"bob"]
     await scene.govern(rule("Allow", "PutObject", "rivals"))
