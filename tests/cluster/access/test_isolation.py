@@ -708,7 +708,7 @@ def _leaks(scene: Scene, text: str) -> list[str]:
     return [hidden for hidden in scene.hidden if hidden in text]
 
 
-@pytest.mark.parametrize("who", ["viewer", "editor"])
+@pytest.mark.parametrize("who", [pytest.param("viewer", marks=pytest.mark.slow), "editor"])
 def test_no_route_reveals_or_changes_anything_outside_a_share(shared: Scene, who: str) -> None:
     """Goal: PEOPLE-5. Outside the folder a recipient is refused alike whether a key exists or not, and changes nothing."""
     sender, before = shared.others[who], shared.state()

@@ -50,8 +50,8 @@ class Pair:
         found = self.done(self.ann, "GET", f"{self.box}/versions?prefix={key}")["versions"]
         return ["moved" if one["moved"] else "deleted" if one["marker"] else "kept" for one in found]
 
-    def used(self, user: str) -> int:
-        return int(self.done("", "GET", f"/v1/users?tenant={user}")["users"][0]["used"]["bytes"])
+    def used(self, by: str) -> int:
+        return int(self.done(by, "GET", "/v1/usage")["users"][0]["bytes"])
 
     def s3(self, peer: int = 0, **temporary: str) -> Any:
         return client_of(self.cluster, "s3", peer, temporary or self.keys)
@@ -148,9 +148,7 @@ def test_what_an_editor_stores_counts_for_the_maker(pair: Pair) -> None:
         {"key": "k", "to_bucket": pair.name, "to_key": "d/k", "rename": True},
     )
     pair.s3().copy_object(Bucket=pair.own_name, Key="back", CopySource=f"{pair.name}/d/a")
-    wait_until(
-        lambda: (pair.used(pair.owner), pair.used(pair.editor)) == (4005, 105), "the bytes are counted"
-    )
+    wait_until(lambda: (pair.used(pair.ann), pair.used(pair.eve)) == (4005, 105), "the bytes are counted")
     refused = pair.ask(pair.eve, "PUT", f"{pair.box}/objects/d/large", b"x" * 5000)
     assert refused.code == "QuotaExceeded" and not any(map(str.isdigit, refused.message))
 
