@@ -8,22 +8,26 @@ tests/data/level-5.tar.xz has the three disks of a machine with the code 2+1, wi
 tests/data/level-6.tar.xz is one disk of 0.12.0. LIMITED was applied to it, "ann/a" and "bob/a" were put, and the root key
 was replaced by "second" with the secret GIVEN.
 
-`tests.support.level_fixture` describes and makes tests/data/level-7.tar.xz, and `tests.support.key_fixture` level-8.tar.xz.
+`tests.support.level_fixture` describes and makes tests/data/level-7.tar.xz, `tests.support.key_fixture` level-8.tar.xz,
+and `tests.support.share_fixture` level-9.tar.xz.
 """
 
 from __future__ import annotations
 
+import os
 import tarfile
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 
 from peer.client import Client
 from peer.errors import Denied
+from peer.storage.datadir import KEY_FILE
 from peer.storage.offline import OfflineSegments
 from peer.storage.records import sums_fit
 from tests import FIXTURES
-from tests.support import key_fixture, level_fixture
+from tests.support import key_fixture, level_fixture, share_fixture
 from tests.support.cluster_tools import listing
 from tests.support.cluster_world import PATIENCE_S
 from tests.support.machine_world import MachineWorld
@@ -146,3 +150,26 @@ def test_a_disk_of_format_level_8_opens_what_its_former_keys_have_sealed_and_mar
         with world.client() as client:
             assert client.note_applied(*key_fixture.APPLIED) == []
             assert client.rotate_cluster_key()["resealed"] == len(key_fixture.KEYS)
+
+
+def test_a_disk_of_format_level_9_keeps_its_shares_also_under_another_cluster_key(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, disks=1, start=False) as world:
+        machine = world.machines[0]
+        with tarfile.open(share_fixture.FIXTURE) as archive:
+            archive.extractall(machine.disks[0], filter="data")
+        assert share_fixture.has_sample(machine.disks[0])
+        machine.start().wait_ready()
+        file = machine.disks[0] / KEY_FILE
+        file.write_text(f"{os.urandom(32).hex()}\n{file.read_text()}")
+        with world.client() as client:
+            client.rotate_cluster_key()
+        with share_fixture.client_of(machine.url, "bob") as bob:
+            bob.put("home", "trip/b", bob.get("home", "trip/a").read())
+        with share_fixture.client_of(machine.url, "kid") as kid:
+            assert kid.get("home", "list").read() == b"list"
+            with pytest.raises(Denied):
+                kid.put("home", "list", b"")
+        with share_fixture.client_of(machine.url, "ann") as ann:
+            (link,) = ann.shares()
+        assert (link.receive, link.received) == (100, len(share_fixture.RECEIVED))
+        assert machine.call("PUT", f"{urlsplit(link.url).path}/second", b"more").status < 300
