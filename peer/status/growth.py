@@ -1,7 +1,7 @@
 """The stored data of the last 30 days, and when the cluster is full if it goes on growing.
 
 GROW-1  A sample is the size of the data without copies and parity, so another disk, code or number of replicas does not
-    change it. None is taken while data moves between members.
+    change it. None is taken while data moves or is recoded. Copies that former owners have yet to delete do count.
 GROW-2  A peer takes and stores a sample only if its disk has just written something else. A day without a sample is a
     day without change. Answers come from memory.
 GROW-3  Every peer reports its samples, and stores those of the others with its own. The last of each day (UTC) counts.
@@ -79,9 +79,13 @@ def measured(snapshot: Snapshot) -> forecast.Stored | None:
     epoch = snapshot.epoch
     whole = [one.id for one in snapshot.answering if one.id not in snapshot.lacking]
     told = {one: snapshot.info(one) for one in whole if "used_bytes" in snapshot.info(one)}
-    if moves(snapshot) or not all(map(snapshot.has_looked, told)):
+    if epoch.unsettled or moves(snapshot) or not all(map(snapshot.has_looked, told)):
         return None
-    return forecast.stored(epoch, told) if any(map(epoch.table.partitions_of, told)) else None
+    if not any(map(epoch.table.partitions_of, told)):
+        return None
+    data = forecast.stored(epoch, told)
+    # A chunk that is being coded is there in both forms.
+    return None if epoch.seats is not None and data.copies > RECODING_PART * data.total else data
 
 
 def _samples(snapshot: Snapshot, data: forecast.Stored | None, now_s: int) -> list[Sample]:
@@ -103,12 +107,10 @@ def judged(room: Room, snapshot: Snapshot, now_s: int) -> Room:
     room = {**room, "daily_bytes": sizes}
     if growth := growth_a_day(sizes[:-1]):  # today is not over
         room["growth_bytes"] = growth
-    if data is None or epoch.unsettled or not data.total:
+    if data is None or not data.total:
         return room
     cost = 1.0
     if epoch.seats is not None:
-        if data.copies > RECODING_PART * data.total:  # coding will free an amount that `room` lacks
-            return room
         # `room` is for large objects, and small ones stay copies.
         code = epoch.seats.code
         cost += data.small / data.total * (epoch.table.width * code.k / code.width - 1)

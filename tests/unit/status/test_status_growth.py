@@ -128,14 +128,14 @@ def test_small_objects_fill_coded_disks_as_copies_do() -> None:
     assert cluster.told()["room"]["full_in_days"] == 40
 
 
-def test_there_is_no_forecast_while_data_moves_or_is_coded() -> None:
+def test_there_is_no_sample_nor_forecast_while_data_moves_or_is_coded() -> None:
     moving, coding = Growing(1, 1, 1), Growing(1, 1, 1, code="2+1")
     moving.healing["m3-1"] = {"fetching": 9}
     coding.small_bytes = 60 * GB
     coding.healing = {one.name: {"copy_bytes": 60 * GB} for one in coding.epoch.members}
-    for cluster, today in ((moving, 119), (coding, 120)):
+    for cluster in (moving, coding):
         room = cluster.told()["room"]
-        assert "full_in_days" not in room and room["daily_bytes"][-1] == pytest.approx(today * GB)
+        assert "full_in_days" not in room and room["daily_bytes"][-1] == 119 * GB
 
 
 class Disk:
