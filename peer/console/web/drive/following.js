@@ -81,7 +81,7 @@ async function crossings(bucket, to_bucket, steps) {
     const staying = here.filter((link) => !takes(step, targetOf(link)));
     const before = staying.filter((link) => opens(link, step.key));
     const after = (to_bucket === bucket ? staying : there).filter((link) =>
-      opens(link, to) || (!link.version && takes({ key: to }, targetOf(link)))
+      opens(link, to) || (!link.version && !link.receive && takes({ key: to }, targetOf(link)))
     );
     for (const link of after.filter((one) => !before.includes(one))) {
       lines.set(`${audience(link, named(to_bucket, targetOf(link)))} will see ${what}.`, signOf(link));

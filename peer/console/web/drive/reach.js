@@ -2,7 +2,7 @@
 
 /** @typedef {{user?: string, group?: string}} Recipient */
 /** A link as the API describes it, or with `to` a share with people. That of another `user` has no `url`.
- * @typedef {{id: string, url: string, user?: string, to?: Recipient, edit?: boolean, files_gone?: boolean, bucket: string, key?: string, prefix?: string, version?: string | null, expires: string | null, password: boolean, downloads: number | null, used: number | null}} Link */
+ * @typedef {{id: string, url: string, user?: string, to?: Recipient, edit?: boolean, files_gone?: boolean, bucket: string, key?: string, prefix?: string, version?: string | null, expires: string | null, password: boolean, downloads: number | null, used: number | null, receive?: number, received?: number}} Link */
 
 const PRIVATE = /^(10\.|192\.168\.|169\.254\.|172\.(1[6-9]|2\d|3[01])\.|\[f[cde])/;
 
@@ -34,7 +34,7 @@ export const targetOf = (link) => link.key ?? link.prefix ?? "";
 
 /** Whether a link shows what has this key now, or all that is below it. @param {Link} link @param {string} key */
 export const opens = (link, key) =>
-  link.prefix === undefined ? link.key === key && !link.version : key.startsWith(link.prefix);
+  link.prefix === undefined ? link.key === key && !link.version : !link.receive && key.startsWith(link.prefix);
 
 /** "bob", or "the group family". @param {Recipient} to */
 export const recipient = ({ user, group = "" }) => user ?? `the group ${group.slice(group.indexOf("/") + 1)}`;

@@ -15,6 +15,7 @@ import { driveNamed } from "./drives.js";
 import { kindOf } from "./kinds.js";
 import { shareControls, shareWithPeople, whoOf } from "./people.js";
 import { opens, reachOf, recipient, targetOf, whyEnded } from "./reach.js";
+import { arrived, refused, room } from "./receive.js";
 import { editShareAt, shareAt } from "./received.js";
 import { linksInto, loadOwn, nameAt, noted, own } from "./shared.js";
 
@@ -65,6 +66,7 @@ function limits(link) {
     link.downloads
       ? `${count(link.used ?? 0)} of ${count(link.downloads)} downloads`
       : link.used && counted(link.used, "download"),
+    link.receive && arrived(link),
     link.password ? "with a password" : "",
   ]
     .filter(Boolean)
@@ -159,23 +161,29 @@ export function share(bucket, entry) {
         h("li", {}, h("span", {}, `${one.user ? `The link of ${one.user} works` : "Works"} ${limits(one)}`), acts(one))
       ),
   );
-  const onclick = () => {
+  const byLink = (/** @type {boolean} */ receives) => () => {
     there.closest("dialog")?.close();
-    shareByLink(bucket, entry).catch(fail);
+    shareByLink(bucket, entry, receives).catch(fail);
   };
   const links = h(
     "section",
     { class: "by-link" },
     h("h3", {}, "For people without an account"),
     there,
-    h("button", { type: "button", onclick }, icon("link"), "Share by link…"),
+    h(
+      "div",
+      {},
+      h("button", { type: "button", onclick: byLink(false) }, icon("link"), "Share by link…"),
+      entry.folder ? h("button", { type: "button", onclick: byLink(true) }, icon("upload"), "Receive files…") : "",
+    ),
   );
   return shareWithPeople(bucket, entry, links);
 }
 
-/** Asks for the limits of a new link, makes it, and shows it. @param {string} bucket @param {Entry} entry */
-async function shareByLink(bucket, entry) {
-  const [password, most] = [signal(""), signal("")];
+/** Asks for the limits of a new link, makes it, and shows it. @param {string} bucket @param {Entry} entry
+ * @param {boolean} receives */
+async function shareByLink(bucket, entry, receives) {
+  const [password, most, intake] = [signal(""), signal(""), room()];
   const end = ending(7, Date.now() + 7 * DAY_MS);
   const make = () => {
     const expires = end.expires();
@@ -185,17 +193,23 @@ async function shareByLink(bucket, entry) {
       ...(expires ? { expires } : { forever: true }),
       password: password.value || undefined,
       downloads: Number(most.value) || undefined,
+      receive: receives ? intake.bytes() : undefined,
     };
-    return ask("/v1/shares", { method: "POST", json });
+    return ask("/v1/shares", { method: "POST", json }).catch(receives ? refused : undefined);
   };
   const what = entry.folder ? "what is in the folder" : "the file";
+  const can = receives
+    ? "can add files to the folder, without an account. They see your user name but no files, and replace none"
+    : `can see ${what} and your user name, without an account`;
   const made = await dialog(
-    `Share “${entry.name}” by link`,
+    receives ? `Receive files in “${entry.name}”` : `Share “${entry.name}” by link`,
     [
-      h("p", { class: "soft" }, `Whoever has the link can see ${what} and your user name, without an account.`),
+      h("p", { class: "soft" }, `Whoever has the link ${can}.`),
       ...end.fields,
       secret("Password", password, false),
-      field("Downloads", most, { type: "number", min: 1, max: 1_000_000, placeholder: "Any number" }),
+      receives
+        ? intake.field
+        : field("Downloads", most, { type: "number", min: 1, max: 1_000_000, placeholder: "Any number" }),
     ],
     make,
     { does: "Make a link" },
@@ -286,11 +300,12 @@ export function sharedNote(bucket, entry) {
       return above && note("link", `Whoever has the link to “${nameOf(above)}” can see this.`);
     }
     if (more.length) {
-      return note("link", `${count(more.length + 1)} links open this. `, button("Show", () => share(bucket, entry)));
+      return note("link", `${count(more.length + 1)} links lead here. `, button("Show", () => share(bucket, entry)));
     }
     const who = `Whoever has the link${one.user ? ` of ${one.user}` : ""}${one.password ? " and its password" : ""}`;
     const until = one.expires ? ` until ${endOf(one.expires)}` : "";
-    return note("link", `${who} can see this${until}. `, !one.user && button("Change", () => change(one)));
+    const can = one.receive ? `send files here${until}: ${arrived(one)}` : `see this${until}`;
+    return note("link", `${who} can ${can}. `, !one.user && button("Change", () => change(one)));
   };
   const withPeople = () => {
     const from = shareAt(bucket, entry.key);
