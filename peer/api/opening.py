@@ -314,7 +314,13 @@ async def _receiving(call: Call, link: Link, name: bytes) -> web.Response:
     """The page for sending files, which is all that such a link shows (DROP-1)."""
     if name or not _is_person(call):
         raise Denied("this link only receives files; with curl: -T FILE LINK/", code="LinkReceives")
-    now = await call.context.accounts.tables.links.get(link.user + link.id) or link
+    now = await call.context.accounts.tables.links.get(link.user + link.id)
+    try:
+        bucket, _ = await call.context.gate.look(link.bucket, fresh=True)
+    except NotFound:
+        raise no_link() from None
+    if now is None or (bucket.id, bucket.tenant) != (link.bucket_id, call.principal.caller.tenant):
+        raise no_link()
     if left := Intake.of(now).left:
         return _page(receiving_page(left, _sender(call, link)))
     return _page(

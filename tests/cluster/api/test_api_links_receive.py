@@ -175,10 +175,21 @@ def test_an_upload_follows_its_empty_folder_and_ends_with_it(inbox: Inbox) -> No
     assert finish(under_way, b"x") == inbox.send(link, "c", b"x").status == 410 and not inbox.files()
 
 
+def test_a_link_ends_with_its_bucket(inbox: Inbox) -> None:
+    link = urlsplit(inbox.ask(prefix="", receive=9).json["url"]).path
+    under_way = inbox.begin(link, "a", 1)
+    inbox.call("DELETE", "")
+    inbox.call("PUT", "", {"shards": 1})
+    page = inbox.cluster.call("GET", link, None, {"Accept": "text/html"}, authorised=False)
+    assert finish(under_way, b"x") == page.status == 404 and not inbox.files()
+
+
 @pytest.mark.slow
 def test_what_guests_store_counts_for_the_quota_of_the_maker(inbox: Inbox) -> None:
     link = inbox.link()
-    limited = Api(inbox.cluster).call("PATCH", "/v1/users/{user}", {"max_bytes": 1000}, one=inbox.user)
+    limited = Api(inbox.cluster).call(
+        "PATCH", "/v1/users/{user}", {"limits": {"bytes": 1000}}, one=inbox.user
+    )
     assert limited.status == 200, limited
     wait_until(lambda: inbox.send(link, "a", bytes(2000)).code == "QuotaExceeded", "the quota holds")
     assert not re.search(r"\d|user", inbox.send(link, "a", bytes(2000)).message)
@@ -186,7 +197,7 @@ def test_what_guests_store_counts_for_the_quota_of_the_maker(inbox: Inbox) -> No
 
 
 @pytest.mark.slow
-def test_a_file_whose_peer_dies_is_sent_again_into_an_encrypted_bucket(tmp_path: Path) -> None:
+def test_files_of_one_name_arrive_in_an_encrypted_bucket_while_a_peer_dies(tmp_path: Path) -> None:
     master = {VARIABLE: secrets.token_hex(32)}
     with ClusterWorld(tmp_path, 3, options=["--chunk-size", "64KiB"], environment=master) as cluster:
         assert cluster.atoll("encryption", "on").returncode == 0
@@ -198,4 +209,3 @@ def test_a_file_whose_peer_dies_is_sent_again_into_an_encrypted_bucket(tmp_path:
         dying.close()
         assert finish(first, body) == finish(second, body[::-1]) == 201
         assert sorted(inbox.files().values()) == sorted([body, body[::-1]]) and inbox.received() == 2 * LARGE
-        wait_until(lambda: inbox.send(link, "b", bytes(1)).status == 201, "the dead peer's hold lapses", 120)

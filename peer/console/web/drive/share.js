@@ -304,7 +304,7 @@ export function sharedNote(bucket, entry) {
     }
     const who = `Whoever has the link${one.user ? ` of ${one.user}` : ""}${one.password ? " and its password" : ""}`;
     const until = one.expires ? ` until ${endOf(one.expires)}` : "";
-    const can = one.receive ? `send files here${until}: ${arrived(one)}` : `see this${until}`;
+    const can = one.receive ? `send files here${until}. ${arrived(one)}` : `see this${until}`;
     return note("link", `${who} can ${can}. `, !one.user && button("Change", () => change(one)));
   };
   const withPeople = () => {
