@@ -190,7 +190,7 @@ def test_the_page_says_why_it_cannot_go_back(cluster: ClusterWorld, browser: Bro
 
         def refused(at: int, why: str) -> None:
             assert "Z is" not in preview(page, at, why)
-            expect(page.get_by_role("button", name="Restore", exact=True)).to_be_disabled()
+            expect(page.locator("dialog [type=submit]")).to_be_disabled()
             page.keyboard.press("Escape")
 
         refused(second, "Nothing in “My files” differs")
