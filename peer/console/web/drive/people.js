@@ -131,7 +131,6 @@ export async function shareWithPeople(bucket, entry, links) {
     return `${edit.value ? change : view}${group.value ? " Write a group of another tenant as TENANT/NAME." : ""}`;
   };
   const settings = h("a", {
-    class: "link",
     href: to("~buckets", bucket),
     onclick: () => settings.closest("dialog")?.close(),
   }, "Settings");
