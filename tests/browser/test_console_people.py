@@ -191,7 +191,7 @@ def test_a_group_sees_pictures_on_a_phone_while_a_peer_dies(browser: Browser, tm
         page_of(browser, world.api_url()) as his,
     ):
         ann, _ = Owner(world, hers, "ann"), Owner(world, his, "bob")
-        assert world.call("PUT", "/v1/groups/family?tenant=bob", b'{"policies": []}').status == 200
+        assert world.call("PUT", "/v1/groups/family?tenant=bob", b'{"policies": ["readwrite"]}').status == 200
         assert world.call("PATCH", "/v1/users/bob", b'{"groups": ["family"]}').status == 200
         ann.store(*(f"Trip/{number}.jpg" for number in range(6)), body=photo(400, 300))
         for page in (hers, his):
