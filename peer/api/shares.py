@@ -80,6 +80,11 @@ class NewShare(Struct):
             )
         if not _is_folder(self.prefix or ""):
             raise Invalid("a folder that is shared with people ends with a slash", code="InvalidArgument")
+        if self.key is not None and self.key.endswith("/"):
+            # Its editor could lead another share to that folder (`announce_moves`).
+            raise Invalid(
+                "a key that ends with a slash is a folder; give it as prefix", code="InvalidArgument"
+            )
 
     def _check_receiving(self, size: int) -> None:
         if not 1 <= size <= RECEIVE_MOST:

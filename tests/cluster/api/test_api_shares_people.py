@@ -122,6 +122,9 @@ def test_what_cannot_be_shared_is_refused_and_stores_nothing(family: Family) -> 
         {"user": bob, "expires": "2001-01-01T00:00:00Z"},
     ]  # fmt: skip
     assert {refusal(family.ask("trip/", **one)) for one in wrong} == {(400, "InvalidArgument")}
+    family.call("PUT", f"/objects/{quote('trip/', safe='')}")
+    as_file = {"bucket": family.bucket, "key": "trip/", "user": bob, "edit": True}
+    assert refusal(family.api.call("POST", ALL, as_file, by=family.keys["ann"])) == (400, "InvalidArgument")
     for name in ("", bob[:-1]):
         assert refusal(family.ask("trip/", user=name)) == (404, "NoSuchUser")
     for name in ("", "/", f"{bob}/none", "none/none"):
