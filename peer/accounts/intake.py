@@ -17,7 +17,7 @@ from peer.accounts.links import no_link
 from peer.accounts.records import RECEIVE, Link, updated
 from peer.accounts.tables import Table
 from peer.base.times import SECOND_US
-from peer.errors import AtollError, Denied, Unavailable
+from peer.errors import AtollError, Conflict, Denied, Unavailable
 from peer.replication.env import Env
 
 FILES_MOST: Final = 10_000
@@ -84,6 +84,12 @@ class Intake(NamedTuple):
             taken if hold.state == HELD else taken._replace(size=self.size + hold.size, files=self.files + 1)
         )
 
+    def renewing(self, hold: Hold, now_us: int) -> Intake | AtollError:
+        """As `taking`, unless a later request for the same file has got the room."""
+        if any(one.mark == hold.mark and one.id != hold.id and one.state == HELD for one in self.holds):
+            return Conflict("a later request is sending this file")
+        return self.taking(hold, now_us)
+
     def without(self, id: bytes) -> Intake:
         counted = [one.size for one in self.holds if one.id == id and one.state == COUNTED]
         others = tuple(one for one in self.holds if one.id != id)
@@ -113,13 +119,13 @@ class Room:
 
     async def hold(self) -> Link:
         """Return the link as it is now. Raises Arrived, Denied (LinkFull), NotFound, Unavailable."""
-        self._held_s = self._env.now()
         return await self._take(HELD)
 
     async def renew(self) -> None:
+        """Raises Conflict if the file is being sent again."""
         if self._env.now() - self._held_s >= RENEWED_S:
             with suppress(Unavailable):  # `count` decides
-                await self.hold()
+                await self._take(HELD, renews=True)
 
     async def count(self) -> Link:
         """As `hold`, but for good."""
@@ -131,10 +137,11 @@ class Room:
         with suppress(AtollError):
             await self._change(lambda intake: intake.storing(id) if stored else intake.without(id))
 
-    async def _take(self, state: int) -> Link:
-        now_us = self._env.wall_us()
+    async def _take(self, state: int, *, renews: bool = False) -> Link:
+        self._held_s, now_us = self._env.now(), self._env.wall_us()
+        take = Intake.renewing if renews else Intake.taking
         hold = self._hold._replace(state=state, until_us=now_us + HOLD_S * SECOND_US)
-        link = await self._change(lambda intake: intake.taking(hold, now_us))
+        link = await self._change(lambda intake: take(intake, hold, now_us))
         if Intake.of(link).has_stored(hold.mark):
             raise Arrived
         return link

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from peer.accounts.intake import COUNTED, FILES_MOST, HOLD_S, Hold, Intake, Room
+from peer.accounts.intake import COUNTED, FILES_MOST, HOLD_S, RENEWED_S, Hold, Intake, Room
 from peer.accounts.links import SECRET_BYTES, LinkTarget
 from peer.accounts.records import ROOT_USER
 from peer.accounts.tokens import row_of_token
 from peer.api.receiving import names_for
-from peer.errors import AtollError, Invalid
+from peer.errors import AtollError, Conflict, Invalid
 from peer.objects.heads import Bucket
 from peer.replication.agreement.levels import SHARES_LEVEL
 from tests.support.accounts_world import accounts_of, outcomes
@@ -47,6 +47,22 @@ def test_the_size_holds_through_all_peers_and_the_room_of_a_dead_one_lapses() ->
         late = await held(room(11, 70))
         assert Intake.of(await late.count())[:3] == (100, 100, 2)
         assert (await error_of(silent.count())).code == "LinkFull"
+
+    simulate(scenario)
+
+
+def test_requests_that_send_the_same_file_do_not_go_on_in_one_room() -> None:
+    async def scenario(world: World, *peers: Peer) -> None:
+        accounts, env = accounts_of(peers[0]), peers[0].replica.env
+        link = await accounts.links.create(ROOT_USER, INBOX, receive=100)
+        first, again = (Room(env, accounts.tables.links, link, 100, b"same") for _ in range(2))
+        await first.hold()
+        await again.hold()
+        await env.sleep(RENEWED_S + 1)
+        assert isinstance(await error_of(first.renew()), Conflict)
+        await first.end(stored=False)
+        await again.renew()
+        assert Intake.of(await again.count())[:3] == (100, 100, 1)
 
     simulate(scenario)
 
