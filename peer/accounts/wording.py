@@ -124,8 +124,6 @@ def _deed(kind: str, about: str, detail: str) -> str:
         about = _files(about)
     elif kind.startswith("share.") and detail:  # a share with people; a link is named by its id
         about = f"of {_files(about)}"
-    elif kind.startswith("share.") and detail and "/" not in about:  # a link is named by its id instead
-        about = f"of files in the bucket {about}"
     if detail and kind.endswith(".change"):
         detail = f"({detail})"
     return f"{words.format(about).strip()} {detail}".strip()

@@ -542,8 +542,7 @@ async def _bucket(call: Call, name: str) -> Bucket:
 
 async def _reached(call: Call, name: str) -> Bucket:
     """As `_bucket`, or one in which the sender has a share."""
-    with suppress(NotFound):
-        return await _bucket(call, name)
+    await call.need(Action.DescribeBucket, name)
     return (await call.context.gate.reach(call.principal, name, call, fresh=True))[0]
 
 
