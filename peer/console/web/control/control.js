@@ -232,7 +232,7 @@ function build() {
         ]
         : [{ name: "Drive", href: to(), icon: "drive" }],
     foot: () => [
-      elsewhere({ reassure: true }),
+      elsewhere({ named: true }),
       h("span", { class: "soft" }, `Atoll ${version.value}, ${nameOf(home.value)}`),
       lastLine(() => signOut().catch(fail)),
     ],

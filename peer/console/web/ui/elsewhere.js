@@ -81,9 +81,9 @@ function refused(named) {
     : "";
 }
 
-/** These lines, for the foot of a page. `reassure`: those of the control room, which name peers. */
-export const elsewhere = ({ reassure = false } = {}) =>
+/** These lines, for the foot of a page. `named`: those of the control room, which name peers. */
+export const elsewhere = ({ named = false } = {}) =>
   show(
     h("div", { class: "elsewhere", role: "status" }),
-    () => [reassure ? whereabouts() : otherAddress(), refused(reassure)],
+    () => [named ? whereabouts() : otherAddress(), refused(named)],
   );
