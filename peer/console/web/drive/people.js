@@ -5,20 +5,17 @@ import { icon } from "../core/icons.js";
 import { to } from "../core/route.js";
 import { signal } from "../core/signal.js";
 import { ask, query } from "../link/api.js";
-import { cannot, isOlder } from "../link/older.js";
+import { orOlder } from "../link/older.js";
 import { dialog } from "../ui/dialog.js";
 import { PLAIN } from "../ui/fields.js";
 import { say } from "../ui/say.js";
 import { driveNamed } from "./drives.js";
 import { opens, recipient, targetOf } from "./reach.js";
-import { linksInto, nameAt, noted, reload } from "./shared.js";
+import { linksInto, nameAt, noted, reload, revoke } from "./shared.js";
 
 /** @typedef {import("./reach.js").Link} Link */
 
-/** @param {unknown} error @returns {never} */
-function orOlder(error) {
-  throw isOlder(error) ? new Error(`${cannot("share with people")} Try again when it has been upgraded.`) : error;
-}
+const explained = orOlder("share with people");
 
 /** @param {Link} share */
 export const whoOf = (share) => recipient(share.to ?? {}).replace(/^the group/, "Group");
@@ -37,12 +34,10 @@ function rightChoice(bucket, edit, label, chosen) {
 
 /** @param {Link} share */
 async function takeBack(share) {
-  await ask(`/v1/shares/${share.id}`, { method: "DELETE" }).catch((error) => {
-    if (error.code !== "NoSuchLink") throw error;
-  });
+  await revoke(share);
   // An earlier peer answers as if the share had ended, but refuses this request.
   /** @type {{shares: Link[]}} */
-  const { shares } = await ask(`/v1/shares${query({ people: "true", bucket: share.bucket })}`).catch(orOlder);
+  const { shares } = await ask(`/v1/shares${query({ people: "true", bucket: share.bucket })}`).catch(explained);
   if (shares.some((one) => one.id === share.id)) {
     throw new Error(`This is still shared with ${whoOf(share)}. Try again.`);
   }
@@ -55,7 +50,7 @@ export function shareControls(share, failed) {
   const who = whoOf(share);
   const change = (/** @type {boolean} */ edit) =>
     ask(`/v1/shares/${share.id}`, { method: "PATCH", json: { edit } })
-      .catch(orOlder)
+      .catch(explained)
       .then((now) => noted(share, now), (error) => {
         /** @type {HTMLSelectElement} */ (right).value = share.edit ? "edit" : "view";
         failed(error);
@@ -115,7 +110,7 @@ export async function shareWithPeople(bucket, entry, links) {
       [group.value ? "group" : "user"]: input.value.trim(),
       edit: edit.value,
     };
-    const made = await ask("/v1/shares", { method: "POST", json }).catch(orOlder);
+    const made = await ask("/v1/shares", { method: "POST", json }).catch(explained);
     noted(made, made);
     input.value = "";
     input.focus();

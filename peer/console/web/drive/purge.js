@@ -6,7 +6,7 @@
 import { h } from "../core/dom.js";
 import { count, counted, size } from "../core/format.js";
 import { ask, at } from "../link/api.js";
-import { cannot, isOlder } from "../link/older.js";
+import { orOlder } from "../link/older.js";
 import { versionPages } from "../link/versions.js";
 import { sentence } from "../link/words.js";
 import { dialog } from "../ui/dialog.js";
@@ -144,11 +144,7 @@ export class Removal {
 export async function removeVersions(bucket, some) {
   const safe = some.every((one) => one.marker && one.version !== "null");
   const json = { objects: some.map(({ key, version }) => ({ key, version })), spare_current: safe ? undefined : true };
-  try {
-    return (await ask(at(bucket, "delete"), { method: "POST", json })).results;
-  } catch (error) {
-    throw isOlder(error) ? new Error(`${cannot("do this safely")} Try again when it has been upgraded.`) : error;
-  }
+  return (await ask(at(bucket, "delete"), { method: "POST", json }).catch(orOlder("do this safely"))).results;
 }
 
 /** Runs a removal with a progress bar, and names what the cluster refused.

@@ -12,12 +12,12 @@ import { cannot, isOlder } from "../link/older.js";
 import { copyable, dialog, field } from "../ui/dialog.js";
 import { fail, toast } from "../ui/toast.js";
 import { driveNamed } from "./drives.js";
+import { arrived, refused, room } from "./intake.js";
 import { kindOf } from "./kinds.js";
 import { shareControls, shareWithPeople, whoOf } from "./people.js";
 import { opens, reachOf, recipient, targetOf, whyEnded } from "./reach.js";
-import { arrived, refused, room } from "./receive.js";
 import { editShareAt, shareAt } from "./received.js";
-import { linksInto, loadOwn, nameAt, noted, own } from "./shared.js";
+import { linksInto, loadOwn, nameAt, noted, own, revoke } from "./shared.js";
 
 /** @typedef {import("./listing.js").Entry} Entry */
 /** @typedef {import("./reach.js").Link} Link */
@@ -35,16 +35,14 @@ const linksTo = (bucket, entry) =>
 
 /** Asks, and ends a link for everyone. Resolves to whether it did. @param {Link} link */
 async function stop(link) {
-  const revoke = async () => {
-    await ask(`/v1/shares/${link.id}`, { method: "DELETE" }).catch((error) => {
-      if (error.code !== "NoSuchLink") throw error;
-    });
+  const end = async () => {
+    await revoke(link);
     noted(link, null);
     return true;
   };
-  if (whyEnded(link)) return await revoke();
+  if (whyEnded(link)) return await end();
   const text = h("p", {}, "The link stops working for everyone who has it. A new link has another address.");
-  const done = await dialog("Stop sharing?", [text], revoke, { does: "Stop sharing", danger: true });
+  const done = await dialog("Stop sharing?", [text], end, { does: "Stop sharing", danger: true });
   if (done) toast("The link no longer works");
   return Boolean(done);
 }

@@ -43,6 +43,12 @@ export const loadOwn = async () => {
   own.value = (await list()).shares;
 };
 
+/** Ends a link or share, unless it has ended already. @param {Link} link */
+export const revoke = (link) =>
+  ask(`/v1/shares/${link.id}`, { method: "DELETE" }).catch((error) => {
+    if (error.code !== "NoSuchLink") throw error;
+  });
+
 /** Shows everywhere that a link or share was made or changed, or with null as `now` revoked. @param {Link} link @param {Link | null} now */
 export function noted(link, now) {
   const all = own.value;

@@ -14,3 +14,9 @@ export const isOlder = (error) =>
 /** The sentence for it. @param {string} what What the peer cannot do. */
 export const cannot = (what) =>
   `This ${inControlRoom() ? "peer" : "server"} runs an earlier version, which cannot ${what}.`;
+
+/** A handler of errors that throws them on, and that of an earlier peer in these words.
+ * @param {string} what As for `cannot`. @returns {(error: unknown) => never} */
+export const orOlder = (what) => (error) => {
+  throw isOlder(error) ? new Error(`${cannot(what)} Try again when it has been upgraded.`) : error;
+};
