@@ -2,6 +2,7 @@
  * state of each row, and keeps it while the user opens other folders. */
 
 import { typeOf } from "../drive/kinds.js";
+import { isForeign } from "../drive/received.js";
 import { random } from "../core/random.js";
 import { effect, signal, untracked } from "../core/signal.js";
 import { credentials, renewPass, uploading, user } from "../link/api.js";
@@ -255,7 +256,7 @@ async function begin(row, files) {
     hand.postMessage({ row: id, files: some });
     if (files.length > AT_ONCE) await new Promise((go) => setTimeout(go));
   }
-  hand.postMessage({ row: id, begin: { bucket, prefix, replace } });
+  hand.postMessage({ row: id, begin: { bucket, prefix, replace, foreign: isForeign(bucket) } });
 }
 
 /** Pauses rows, or lets them go on. @param {boolean} yes @param {Row[]} [some] */
@@ -267,7 +268,7 @@ export function pause(yes, some = rows.value) {
   }
 }
 
-/** Stops a row. Parts that have arrived are kept for a later try. @param {Row} row */
+/** Stops a row. Parts that have arrived are kept for a later try, except in a drive of another. @param {Row} row */
 export function stop(row) {
   if (!isBusy(row)) return;
   worker?.postMessage({ row: row.id, stop: true });

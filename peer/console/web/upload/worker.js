@@ -12,7 +12,8 @@ import { Md5 } from "./md5.js";
 import { Busy, Gate, Locked, Peers, Refused, Silent, Slots, watch } from "./peers.js";
 
 /** @typedef {import("./batch.js").Entry} Entry */
-/** @typedef {{bucket: string, prefix: string, replace: boolean}} Target */
+/** `foreign`: the drive is another's. Its unfinished uploads would take the owner's room, and the user sees them nowhere.
+ * @typedef {{bucket: string, prefix: string, replace: boolean, foreign: boolean}} Target */
 /** `stored`, `taken` and `failed` have only the files that are new since the last message. `ended`: the error, "" if
  * there was none; undefined while the row is being sent.
  * @typedef {{row: number, sent: number, stored: string[], taken: string[], failed: {path: string, why: string, changed: boolean}[], anew: boolean, ended?: string, full?: boolean, stopped?: boolean}} Progress */
@@ -20,6 +21,7 @@ import { Busy, Gate, Locked, Peers, Refused, Silent, Slots, watch } from "./peer
 
 const SILENT_S = 4;
 const HEALTH_MS = 1_000;
+const ABORT_MS = 10_000;
 const TOLD_MS = 200;
 const SLOTS = 3;
 const ROWS_AT_ONCE = 3;
@@ -130,8 +132,8 @@ const digest = (sha256) => (sha256 ? { "content-digest": `sha-256=:${sha256}:` }
 const described = (file, md5) => (file ? { mtime: (file.lastModified / 1000).toFixed(3), md5chksum: md5 } : {});
 
 /** The requests that store files of one row.
- * @param {Target} target @param {AbortSignal} stop @returns {import("./batch.js").Carrier} */
-function carrier({ bucket, prefix, replace }, stop) {
+ * @param {Target} target @param {Map<Entry, string>} begun Gets the address of each upload in parts. @param {AbortSignal} stop @returns {import("./batch.js").Carrier} */
+function carrier({ bucket, prefix, replace }, begun, stop) {
   const base = `/v1/buckets/${encodeURIComponent(bucket)}`;
   const condition = /** @type {Record<string, string>} */ (replace ? {} : { "if-none-match": "*" });
   return {
@@ -168,14 +170,14 @@ function carrier({ bucket, prefix, replace }, stop) {
       }
     },
 
-    parts: (entry) => inParts(base, prefix + entry.path, entry, condition, stop),
+    parts: (entry) => inParts(base, prefix + entry.path, entry, condition, begun, stop),
   };
 }
 
 /** The requests that send one file in parts. Its size, time and part size are stored with the upload, so that the same
  * file is recognised.
- * @param {string} base @param {string} key @param {Entry} entry @param {Record<string, string>} condition @param {AbortSignal} stop @returns {import("./engine.js").Transport} */
-function inParts(base, key, entry, condition, stop) {
+ * @param {string} base @param {string} key @param {Entry} entry @param {Record<string, string>} condition @param {Map<Entry, string>} begun @param {AbortSignal} stop @returns {import("./engine.js").Transport} */
+function inParts(base, key, entry, condition, begun, stop) {
   const file = /** @type {File} */ (entry.file);
   const path = `${base}/uploads/${encodeURIComponent(key)}`;
   const part = partSize(file.size);
@@ -215,6 +217,7 @@ function inParts(base, key, entry, condition, stop) {
     },
 
     async put(origin, id, number, blob, sent, end) {
+      begun.set(entry, `${path}?upload=${id}`);
       const bytes = await bytesOf(blob);
       const headers = digest(await hash(bytes));
       // A Blob, because developer tools copy the bytes of any other body.
@@ -284,13 +287,20 @@ async function run(id, row, target) {
     Object.assign(told, { stored: stored.length, taken: taken.length, failed: failed.length });
   };
   const stop = row.stop.signal;
-  const batch = new Batch(row.files, carrier(target, stop), { peers, slots, gate: row.gate, stop }, () => {
+  /** @type {Map<Entry, string>} */
+  const begun = new Map();
+  const batch = new Batch(row.files, carrier(target, begun, stop), { peers, slots, gate: row.gate, stop }, () => {
     timer ||= setTimeout(tell, TOLD_MS);
   });
   const outcome = await batch.run().then(() => ({ ended: "" }), (error) => ({
     ended: error instanceof Error ? error.message : String(error),
     full: error instanceof Refused && error.code === "QuotaExceeded",
   }));
+  for (const [entry, path] of target.foreign ? begun : []) {
+    if (batch.stored.includes(entry.path)) continue;
+    const late = AbortSignal.timeout(ABORT_MS);
+    await peers.ask((origin) => ask(origin, "DELETE", path, late), late).catch(() => {});
+  }
   tell({ ...outcome, stopped: stop.aborted });
   rows.delete(id);
   next();
