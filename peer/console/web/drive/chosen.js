@@ -1,6 +1,6 @@
 /** The selected files: a bar with actions above the list, and details beside it. */
 
-import { h } from "../core/dom.js";
+import { h, show } from "../core/dom.js";
 import { count, counted, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { effect, ended, signal, untracked } from "../core/signal.js";
@@ -66,23 +66,23 @@ export function chosenBar(number, acts, clear) {
 const alike = (a, b) => a.key === b?.key && a.etag === b.etag && a.modified === b.modified;
 
 /** The details of the selection. They follow it after 0.12 s, so that moving through a list with a key does not load a
- * picture of each file.
+ * picture of each file. Until then their buttons do nothing.
  * @param {import("./selection.js").Selection} selection @param {(entry: Entry) => Child | Child[]} one @param {() => Child | Child[]} none */
 export function chosenDetails(selection, one, none) {
   const seen = signal(/** @type {Entry[]} */ ([]));
+  const section = h("section", { class: "details", "aria-label": "Details" });
   let timer = 0;
   effect(() => {
     const all = hasPanel() ? selection.all : [];
     clearTimeout(timer);
-    const follow = () => {
-      const same = all.length === seen.value.length && all.every((entry, at) => alike(entry, seen.value[at]));
-      if (!same) seen.value = all;
-    };
-    if (untracked(() => seen.value.length)) timer = setTimeout(follow, SEEN_MS);
-    else untracked(follow); // the folder's own buttons must not stay beside a selected file
+    const shown = seen.value;
+    section.inert = all.length !== shown.length || !all.every((entry, at) => alike(entry, shown[at]));
+    if (!section.inert) return;
+    if (shown.length) timer = setTimeout(() => (seen.value = all), SEEN_MS);
+    else seen.value = all; // the folder's own buttons must not stay beside a selected file
   });
   ended(() => clearTimeout(timer));
-  return () => {
+  return show(section, () => {
     const all = seen.value;
     const [first, second] = all;
     if (!first) return untracked(none);
@@ -93,5 +93,5 @@ export function chosenDetails(selection, one, none) {
       h("h2", { class: "title" }, `${count(all.length)} selected`),
       h("p", { class: "soft" }, `${size(bytes)}${folders ? `, and what is in ${counted(folders, "folder")}` : ""}`),
     ];
-  };
+  });
 }

@@ -159,7 +159,7 @@ export function listPage(
       h(
         "aside",
         {},
-        show(h("section", { class: "details", "aria-label": "Details" }), chosenDetails(selection, work.about, about)),
+        chosenDetails(selection, work.about, about),
         tray(),
       ),
     ),
