@@ -7,6 +7,7 @@ import { home } from "../link/members.js";
 import { copyable, dialog } from "../ui/dialog.js";
 import { fail, toast } from "../ui/toast.js";
 import { drives } from "./drives.js";
+import { isForeign, loadReceived, shareAt } from "./received.js";
 import { commands, commonFolder } from "./selected.js";
 
 /** @typedef {import("./selected.js").Item} Item */
@@ -19,7 +20,13 @@ const BEGINS_MS = 60_000;
 /** Signed addresses that open objects for some hours.
  * @param {string} bucket @param {{key: string, version?: string}[]} objects @returns {Promise<string[]>} */
 export async function signed(bucket, objects) {
-  const { paths } = await ask("/v1/sign", { method: "POST", json: { bucket, objects } });
+  // Signing checks no rights, and the browser does not tell why an address fails.
+  const foreign = isForeign(bucket);
+  const signing = ask("/v1/sign", { method: "POST", json: { bucket, objects } });
+  const [{ paths }] = await Promise.all([signing, foreign && loadReceived()]);
+  if (foreign && !objects.every(({ key }) => shareAt(bucket, key))) {
+    throw new Error("This is no longer shared with you.");
+  }
   return paths.map((/** @type {string} */ path) => home.value + path);
 }
 
