@@ -1,5 +1,7 @@
 /** Tells whether a share link still works, what it opens, and from where it can be opened. */
 
+import { user as me } from "../link/api.js";
+
 /** @typedef {{user?: string, group?: string}} Recipient */
 /** A link as the API describes it, or with `to` a share with people. That of another `user` has no `url`.
  * @typedef {{id: string, url: string, user?: string, to?: Recipient, edit?: boolean, files_gone?: boolean, bucket: string, key?: string, prefix?: string, version?: string | null, expires: string | null, password: boolean, downloads: number | null, used: number | null, receive?: number, received?: number}} Link */
@@ -36,8 +38,11 @@ export const targetOf = (link) => link.key ?? link.prefix ?? "";
 export const opens = (link, key) =>
   link.prefix === undefined ? link.key === key && !link.version : !link.receive && key.startsWith(link.prefix);
 
-/** "bob", or "the group family". @param {Recipient} to */
-export const recipient = ({ user, group = "" }) => user ?? `the group ${group.slice(group.indexOf("/") + 1)}`;
+/** "bob", "the group family", or in another tenant "the group cousins/kids". @param {Recipient} to */
+export function recipient({ user, group = "" }) {
+  const [tenant, name] = group.split("/");
+  return user ?? `the group ${tenant === me.value?.tenant ? name : group}`;
+}
 
 /** The subject of a sentence on who sees something. @param {Link} link @param {string} name Of what is shared, in quotes. */
 export const audience = ({ to }, name) =>

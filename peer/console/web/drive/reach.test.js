@@ -1,4 +1,5 @@
-import { reachOf, whyEnded } from "./reach.js";
+Object.defineProperty(globalThis, "location", { value: new URL("http://127.0.0.1:1"), configurable: true });
+const { reachOf, whyEnded } = await import("./reach.js");
 
 /** @param {unknown} found @param {unknown} wanted */
 function same(found, wanted) {
