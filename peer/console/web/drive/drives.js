@@ -8,8 +8,8 @@ import { setSetting } from "../link/settings.js";
 import { loadReceived } from "./received.js";
 
 /** `versions`: it keeps what is deleted or replaced. `suspended`: it did so earlier, and still has those versions.
- * `folders`: a policy lets the user list only these.
- * @typedef {{name: string, title: string, versions: boolean, suspended: boolean, folders?: string[]} & Partial<import("../buckets/public.js").Facts>} Drive */
+ * `folders`: a policy lets the user list only these. `title` is `given`, with the bucket's name if another has it, too.
+ * @typedef {{name: string, title: string, given: string, versions: boolean, suspended: boolean, folders?: string[]} & Partial<import("../buckets/public.js").Facts>} Drive */
 
 /** How long a drive that the page makes keeps old versions. Other drives have their own rules (`retention.js`). */
 export const KEPT_DAYS = 30;
@@ -21,6 +21,7 @@ export const drives = signal(null);
 export const driveOf = (bucket) => ({
   ...bucket,
   title: bucket.title || bucket.name,
+  given: bucket.title || bucket.name,
   versions: bucket.versioning === "enabled",
   suspended: bucket.versioning === "suspended",
 });
@@ -43,6 +44,10 @@ export async function loadDrives(looks = false) {
     found.push(await first(user.value.tenant));
   }
   await shares;
+  for (const same of Map.groupBy(found, (one) => one.given).values()) {
+    if (same.length === 1) continue;
+    for (const one of same) one.title = `${one.given} (${one.name})`;
+  }
   found.sort((a, b) => a.title.localeCompare(b.title));
   if (JSON.stringify(found) !== JSON.stringify(drives.value)) drives.value = found;
 }

@@ -12,7 +12,7 @@ import { fail, toast } from "../ui/toast.js";
 
 /** Asks for a new title, and gives it to the drive. @param {import("../drive/drives.js").Drive} drive */
 export async function renameDrive(drive) {
-  const title = signal(drive.title);
+  const title = signal(drive.given);
   const done = await dialog(
     `Rename ${drive.title}`,
     [
