@@ -224,7 +224,7 @@ def test_a_user_whom_nothing_is_allowed_gets_a_page_that_says_so(browser: Browse
     statement = {"Effect": "Deny", "Action": "s3:*", "Resource": "*"}
     team.admit("nothing", json.dumps({"Statement": [statement]}))
     with team.page(browser, "kim") as page:
-        until(page, "Your policy shows you no drive")
+        until(page, "Create one if your policy allows it")
         tour(page, {"~recent": "Nothing is stored", "~you": "Access keys"})
 
 

@@ -154,7 +154,7 @@ function sheet() {
         "p",
         { class: "soft" },
         user.value?.limited
-          ? "Your policy shows you no drive. An operator can give you one."
+          ? "Create one if your policy allows it, or ask an operator for one."
           : `A drive holds files and folders. What is deleted in it stays for ${KEPT_DAYS} days.`,
       ),
       h("button", { class: "main", onclick: newDrive }, "Create a drive"),

@@ -5,7 +5,7 @@ import { h } from "../core/dom.js";
 import { count } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { shortcut } from "../core/keys.js";
-import { go, to } from "../core/route.js";
+import { go, place, to } from "../core/route.js";
 import { ended } from "../core/signal.js";
 import { joined } from "../core/visible.js";
 import { menu } from "../ui/menu.js";
@@ -69,7 +69,11 @@ export function searchField(bucket, title, text = "", root = "") {
         timer = setTimeout(search, TYPED_MS);
       },
       onkeydown: (/** @type {KeyboardEvent} */ event) => {
-        if (event.key === "Escape") input.blur();
+        if (event.key !== "Escape") return;
+        input.blur();
+        if (place.value[0] !== "~find" || input.value.trim()) return;
+        clearTimeout(timer);
+        location.replace(to(bucket, ...root.split("/")));
       },
     })
   );

@@ -28,7 +28,7 @@ import { entryOf, folderAround, folderOf } from "./names.js";
 import { listPage } from "./page.js";
 import { isForeign, mayEdit, rootOf } from "./received.js";
 import { stays } from "./retention.js";
-import { usage, whyFull } from "./usage.js";
+import { learnUsage, usage, whyFull } from "./usage.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
 /** @typedef {import("./reading.js").Reading} Reading */
@@ -171,11 +171,13 @@ function fate({ name, versions, suspended }) {
 /** Facts about the folder, beside the list.
  * @param {Reading} reading @param {Place} here @param {{value: boolean}} isMissing @param {() => string} [deleted] What becomes of a deleted file, if that is known. */
 function about(reading, { bucket, prefix, name }, isMissing, deleted) {
+  const used = () => usage.value?.buckets.find((one) => one.name === bucket);
   const inside = () => {
     const { entries, as_of } = reading.state.value;
     const files = entries.filter((one) => !one.folder);
     const folders = entries.length - files.length;
     const bytes = files.reduce((sum, one) => sum + one.size, 0);
+    if (bytes > (untracked(used)?.bytes ?? bytes)) learnUsage(); // others have stored files
     const told = [
       folders && counted(folders, "folder"),
       files.length && `${counted(files.length, "file")} (${size(bytes)})`,
@@ -184,7 +186,7 @@ function about(reading, { bucket, prefix, name }, isMissing, deleted) {
     return as_of ? told.filter(Boolean).join(", ") || "Nothing" : "…";
   };
   const held = () => {
-    const line = usage.value?.buckets.find((one) => one.name === bucket);
+    const line = used();
     return line ? `${size(line.bytes)} in all` : usage.value ? "not counted yet" : "…";
   };
   const fact = (/** @type {string} */ term, /** @type {import("../core/dom.js").Child} */ value) =>
