@@ -184,6 +184,96 @@ def test_an_editor_organises_and_the_owner_is_warned(
 
 
 @pytest.mark.slow
+def test_an_editors_refused_upload_takes_no_room(
+    cluster: ClusterWorld, browser: Browser, tmp_path: Path
+) -> None:
+    with page_of(browser, cluster.api_url()) as hers, page_of(browser, cluster.api_url(1)) as his:
+        ann, bob = Owner(cluster, hers, "people-eve"), Owner(cluster, his, "people-fay")
+        ann.store("Trip/a.txt")
+        give(ann, prefix="Trip/", user=bob.name, edit=True)
+        assert (
+            cluster.call("PATCH", f"/v1/tenants/{ann.name}", b'{"limits": {"bytes": 20000000}}').status == 200
+        )
+        wait_until(lambda: ann.call("GET", "/v1/usage").json["tenants"][0]["max_bytes"], "the quota is known")
+        show(his, f"{ann.drive}/Trip/", "a.txt")
+        (tmp_path / "large.bin").write_bytes(bytes(25_000_000))
+        upload(his, tmp_path / "large.bin")
+        until(his, "1 file not stored", ".tray")
+        assert ann.call("GET", "/v1/buckets/<drive>/uploads").json["uploads"] == []
+
+
+@pytest.mark.slow
+def test_details_do_not_act_on_an_earlier_selection(cluster: ClusterWorld, browser: Browser) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        ann = Owner(cluster, page, "people-gus")
+        ann.store("Tax/a.txt", "Trip/b.txt")
+        show(page, f"{ann.drive}/", "Trip")
+        choose(page, "Tax")
+        until(page, "Tax", "aside h2")
+        press_at_once = """async row => {
+            const {x, y} = [...document.querySelectorAll("aside button")]
+                .find(one => one.innerText === "Share").getBoundingClientRect();
+            await row.click();
+            document.elementFromPoint(x + 9, y + 9).closest("button")?.click();
+        }"""
+        page.locator(".row", has_text="Trip").evaluate(press_at_once)
+        until(page, "Trip", "aside h2")
+        expect(page.locator("dialog")).to_have_count(0)
+        page.locator("aside").get_by_role("button", name="Share", exact=True).click()
+        until(page, "Share “Trip”", "dialog")
+
+
+@pytest.mark.slow
+def test_a_photo_that_is_taken_back_says_so(cluster: ClusterWorld, browser: Browser) -> None:
+    with page_of(browser, cluster.api_url()) as hers, page_of(browser, cluster.api_url(1)) as his:
+        ann, bob = Owner(cluster, hers, "people-hal"), Owner(cluster, his, "people-ida")
+        ann.store("Trip/sea.jpg", body=photo(40, 30))
+        trip = give(ann, prefix="Trip/", user=bob.name)
+        his.set_viewport_size({"width": 390, "height": 844})
+        his.add_init_script("window.setInterval = () => 0")  # the page does not find out by itself
+        show(his, f"{ann.drive}/Trip/", "sea.jpg")
+        assert ann.call("DELETE", f"/v1/shares/{trip}").status < 300
+        choose(his, "sea.jpg")
+        until(his, "“Trip” is no longer shared with you", "main")
+        expect(his.locator(".viewer")).to_have_count(0)
+
+
+@pytest.mark.slow
+def test_drives_and_groups_of_one_name_are_told_apart(cluster: ClusterWorld, browser: Browser) -> None:
+    with page_of(browser, cluster.api_url()) as hers, page_of(browser, cluster.api_url(1)) as his:
+        ann, bob = Owner(cluster, hers, "people-jo"), Owner(cluster, his, "people-kai")
+        assert ann.call("PUT", "/v1/buckets/people-restored", b'{"title": "My files"}').status < 300
+        ann.store("Trip/a.txt")
+        for tenant in (ann.name, bob.name):
+            assert (
+                cluster.call("PUT", f"/v1/groups/kids?tenant={tenant}", b'{"policies": ["readwrite"]}').status
+                == 200
+            )
+            give(ann, prefix="Trip/", group=f"{tenant}/kids")
+        show(hers, "~links", "Group people-kai/kids")
+        until(hers, "Group kids")
+        show(hers, "~storage", "My files (people-restored)")
+        until(hers, f"My files ({ann.drive})", "main")
+
+
+@pytest.mark.slow
+def test_escape_leaves_a_cleared_search_and_the_total_follows_the_list(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        ann = Owner(cluster, page, "people-lea")
+        ann.store("sea.txt")
+        show(page, f"{ann.drive}/", "sea.txt")
+        page.get_by_role("searchbox").fill("sea")
+        until(page, "“sea”", ".crumbs")
+        ann.store("large.bin", body=bytes(3_000_000))
+        page.get_by_role("searchbox").fill("")
+        page.keyboard.press("Escape")
+        page.get_by_role("button", name="Upload", exact=True).first.wait_for()
+        until(page, "3.0 MB in all", "aside")
+
+
+@pytest.mark.slow
 def test_a_group_sees_pictures_on_a_phone_while_a_peer_dies(browser: Browser, tmp_path: Path) -> None:
     with (
         ClusterWorld(tmp_path / "peers") as world,
@@ -205,7 +295,7 @@ def test_a_group_sees_pictures_on_a_phone_while_a_peer_dies(browser: Browser, tm
         hers.get_by_label("Share with", exact=True).select_option("group")
         hers.get_by_label("Name of the group").fill("bob/family")
         press(hers, "Add")
-        until(hers, "Group family", ".holders")
+        until(hers, "Group bob/family", ".holders")
         assert not violations(hers)
         press(hers, "Done")
 
@@ -220,9 +310,9 @@ def test_a_group_sees_pictures_on_a_phone_while_a_peer_dies(browser: Browser, tm
 
         hers.get_by_role("link", name="Drives").click()
         hers.get_by_role("link", name="Shared by me").click()
-        until(hers, "Group family")
+        until(hers, "Group bob/family")
         assert not violations(hers)
-        hers.get_by_role("button", name="Stop sharing with Group family").click()
+        hers.get_by_role("button", name="Stop sharing with Group bob/family").click()
         until(his, "“Trip” is no longer shared with you", "main")
         expect(his.locator(".viewer")).to_have_count(0)
 
