@@ -204,8 +204,8 @@ class Share(Struct, kw_only=True):
     used: int | None
     """Downloads so far. Without a limit, the count may be a few seconds behind."""
     files_gone: bool | UnsetType = UNSET
-    """It has ended, because its files were deleted, or went where it could not follow. It works again if they are
-    restored."""
+    """It has ended, because its files were deleted, or went where it could not follow. It works again if their
+    delete markers are removed while nothing newer is at its name. A copy of an old version counts as newer."""
     to: SharedWith | UnsetType = UNSET
     """For a share with people, unless you have received it."""
     edit: bool | UnsetType = UNSET

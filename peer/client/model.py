@@ -445,8 +445,10 @@ class ShareInfo(Record):
     """The most bytes, if the link receives files and shows none."""
     received: int | None = None
     """With `receive`: the bytes that have arrived."""
+    files_gone: bool = False
+    """It has ended, because its files were deleted, or went where it could not follow."""
 
-    _IF_SET = ("to", "edit", "user")
+    _IF_SET = ("to", "edit", "user", "files_gone")
 
     def to_json(self) -> dict[str, Any]:
         """The fields for JSON, with either `key` or `prefix`. They include the `url` that opens the link."""

@@ -313,16 +313,18 @@ class ObjectOperations:
         return send("POST", "/v1/shares", f"share {bucket}/{key or prefix or ''}", asked, ShareInfo.from_json)
 
     @Operation
-    def shares(self, *, people: bool = False, received: bool = False) -> Call[Sequence[ShareInfo]]:
+    def shares(
+        self, *, people: bool = False, received: bool = False, bucket: str | None = None
+    ) -> Call[Sequence[ShareInfo]]:
         """Your share links, the newest first, including those that expired in the last 30 days. `people`: also your shares
-        with users and groups. `received`: instead, what others share with you."""
+        with users and groups. `received`: instead, what others share with you. `bucket`: those of all users into it."""
 
         def parse(answer: Mapping[str, Any]) -> list[ShareInfo]:
             """Read the links from the answer."""
             return [ShareInfo.from_json(entry) for entry in answer.get("shares", ())]
 
         asked = {"people": "true" if people else None, "received": "true" if received else None}
-        return read("/v1/shares" + wire.query(asked), "share links", parse)
+        return read("/v1/shares" + wire.query(asked | {"bucket": bucket}), "share links", parse)
 
     @Operation
     def revoke_share(self, share: str) -> Call[None]:

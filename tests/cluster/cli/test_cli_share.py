@@ -122,3 +122,25 @@ def test_links_follow_mv_with_rename_and_one_that_cannot_is_named(
     assert moved.code == 0 and f"your link to {bucket}/dir/sub/ cannot follow" in moved.err
     answers = [cluster.call("GET", path, authorised=False) for path in (file, below, merged)]
     assert (answers[0].body, answers[1].body, answers[2].status) == (b"a.txt", b"dir/b.txt", 410)
+
+
+def test_restore_revives_the_links_that_a_deletion_has_ended(
+    cluster: ClusterWorld, bucket: str, atoll: Atoll
+) -> None:
+    """Goal: also GUEST-5. A later file of the same name revives nothing."""
+    assert atoll("bucket", "versioning", bucket, "--enable").code == 0
+    keys, names = ("dir/a", "dir/b", "file", "taken"), ("dir/", "file", "taken")
+    with cluster.client() as client:
+        for key in keys:
+            client.put(bucket, key, b"shared")
+        links = [urlsplit(atoll("share", f"{bucket}/{name}").lines[0]).path for name in names]
+        client.announce_moves(bucket, dict.fromkeys(names), "begin")
+        for key in (*keys, "dir/a"):
+            client.delete(bucket, key)
+        client.put(bucket, "taken", b"private")
+        client.delete(bucket, "taken")
+    assert sum("files gone" in line for line in atoll("share", "list").lines if bucket in line) == 3
+    for what in (("-r", f"{bucket}/dir"), (f"{bucket}/file",), (f"{bucket}/taken",)):
+        assert atoll("restore", *what).code == 0
+    assert [cluster.call("GET", link, authorised=False).status for link in links] == [200, 200, 410]
+    assert [atoll("cat", f"{bucket}/{key}").out for key in keys] == ["shared"] * 3 + ["private"]

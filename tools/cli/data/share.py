@@ -174,6 +174,12 @@ def _needing(feature: str) -> Iterator[None]:
         ) from None
 
 
+def _expiry(row: Mapping[str, Any]) -> str:
+    if row.get("files_gone"):
+        return "files gone"
+    return time_text(parse_time(row["expires"])) if row["expires"] else "never"
+
+
 def _use(row: Mapping[str, Any]) -> str:
     if "receive" in row:
         return f"received {size_text(row['received'])} of {size_text(row['receive'])}"
@@ -231,7 +237,7 @@ def list_links() -> None:
             found = list(client.shares())
     columns = [
         Column("ID", lambda row: row["id"]),
-        Column("EXPIRES", lambda row: time_text(parse_time(row["expires"])) if row["expires"] else "never"),
+        Column("EXPIRES", _expiry),
         Column("DOWNLOADS", _use, right=True),
         Column("PASSWORD", lambda row: "yes" if row["password"] else "no"),
         Column("OPENS", lambda row: f"{row['bucket']}/{row.get('key') or row.get('prefix') or ''}"),

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain, groupby, takewhile
 
 import click
 
-from peer.client.model import Stored, VersionInfo
+from peer.client.model import ShareInfo, Stored, VersionInfo
 from peer.client.sync import Client
-from peer.errors import Conflict, Denied, NotFound, UnknownOutcome
+from peer.errors import Conflict, Denied, NotFound, UnknownArgument, UnknownOutcome
 from tools.cli.data.copy import copy_each
 from tools.cli.data.describing import of_version
 from tools.cli.data.places import Below, below
@@ -93,6 +93,8 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
     While versioning is suspended, the restored object replaces the version "null" for good. On a terminal you are asked
     first; elsewhere or with --yes there is a warning. The same holds if you may not read the bucket's settings.
 
+    Links and shares that ended with the deletion work again: for their files, the delete markers are removed.
+
     \b
       atoll restore photos/a.jpg                  # it was deleted
       atoll restore photos/a.jpg --version ID     # as `atoll versions photos/a.jpg` lists them
@@ -117,7 +119,7 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
             if version is None:
                 raise NotFound(f"{target}: no version is left", code="NoSuchVersion")
             _guard_null(client, bucket, key, version)
-            stored = _bring_back(client, bucket, key, version)
+            stored = _bring_back(client, bucket, key, version, _ended(client, bucket))
         else:
             _guard_null(client, bucket, key, version)
             stored = client.copy(bucket, key, bucket, key, version=version)
@@ -179,22 +181,53 @@ def _restore_tree(client: Client, target: str, jobs: int) -> int:
     if that would replace null versions (`_guard_nulls`)."""
     place = below(target)
     _guard_nulls(client, place)
+    ended = _ended(client, place.bucket)
 
     def bring_back(job: tuple[str, str]) -> Stored:
         """Restore one deleted object; `job` is its key and the version to restore."""
-        return _bring_back(client, place.bucket, *job)
+        return _bring_back(client, place.bucket, *job, ended)
 
     deleted = _deleted(client.versions(place.bucket, place.prefix))
     with Steps("restored") as steps:
         return copy_each(client, deleted, bring_back, lambda job: job[0], steps, jobs)
 
 
-def _bring_back(client: Client, bucket: str, key: str, version: str) -> Stored:
+def _ended(client: Client, bucket: str) -> list[ShareInfo]:
+    """The links and shares into a bucket whose files are gone; none if the credentials or the peer cannot list them."""
+    try:
+        return [one for one in client.shares(people=True, bucket=bucket) if one.files_gone]
+    except (Denied, NotFound, UnknownArgument):
+        return []
+
+
+def _uncover(client: Client, bucket: str, key: str, version: str) -> Stored | None:
+    """Remove the delete markers above `version`. None if something else is above it, or that is not allowed."""
+    found = _of_object(client, bucket, key)
+    above = list(takewhile(lambda one: one.marker and one.version != NULL, found))  # a put may replace "null"
+    old = next(iter(found[len(above) :]), None)
+    if old is None or old.version != version:
+        return None
+    try:
+        for marker in above:
+            client.delete(bucket, key, version=marker.version)
+    except Denied:
+        return None
+    return Stored(bucket, key, old.size, old.etag, version)
+
+
+def _bring_back(
+    client: Client, bucket: str, key: str, version: str, ended: Sequence[ShareInfo] = ()
+) -> Stored:
     """Restore a deleted object by copying `version` to its key. Raises Conflict if the first try finds the key in use.
 
     If an answer is lost, return the object that now has the key, even if another client stored it. If there is none,
     try again; UnknownOutcome is raised after TRIES tries. The copy requires a free key, so at most one try succeeds.
+
+    A file of one of `ended` is uncovered instead, because a link takes a copy for another file (GUEST-5).
     """
+    was_shared = any(key == one.key if one.prefix is None else key.startswith(one.prefix) for one in ended)
+    if was_shared and (stored := _uncover(client, bucket, key, version)):
+        return stored
     for tries_left in reversed(range(TRIES)):
         try:
             return client.copy(bucket, key, bucket, key, version=version, if_none_match="*")
