@@ -6,6 +6,8 @@ PEOPLE-4  A viewer reads and lists current versions. An editor also stores and d
     Neither removes or changes a version, so they destroy nothing.
 PEOPLE-5  A recipient learns no name and no total from outside its shares. Without a share, the API finds no bucket.
 PEOPLE-6  What a recipient stores counts for the share's maker (`callers.payer`).
+PEOPLE-7  An editor leads a link or share only within one folder that it may edit, and never a share that it has received.
+    Otherwise it could keep a name after the share that gave it that name is revoked.
 """
 
 from __future__ import annotations

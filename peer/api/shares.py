@@ -473,7 +473,8 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
 
     A link goes to the new name when its last file has left, if they were moved with `rename`. If they go anywhere else,
     or are deleted, it ends. So it never shows what later takes the old name, also if you are interrupted. The
-    answer has the links to names that you may list; none in what is shared with you."""
+    answer has the links to names that you may list; none in what is shared with you. There, they follow only within
+    one shared folder, and you cannot rename what is itself shared with you."""
     source = await _reached(call, body.bucket)
     target = await _reached(call, body.to_bucket or body.bucket)
     is_own = source.tenant == call.principal.caller.tenant
@@ -491,6 +492,10 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
     found = [one for one in found if one.link.bucket_id == source.id and not one.link.lost_files]
     named = {one: name for one in found if (name := taken_by(steps, one.link)) is not None}
     found = list(named)
+    held = [] if is_own else await following.received(scene_of(call), call.principal.caller, source)
+    folders = [one.link.key for one in held if one.link.edit and one.link.is_prefix and one.opens(source)]
+    if body.stage != "end" and not leaves:
+        _keep_in_place([one.link for one in held if one.opens(source)], steps)
     for one in found:
         try:
             await call.need(Action.DeleteObject, source.name, one.link.key)
@@ -506,7 +511,10 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
             await one.settle(over=True)
             return None
         to_key = (step.to_key or "").encode() + link.key[len(named[one]) :]
-        plan = await one.plan(None if step.to_key is None or leaves else target, to_key)
+        within = is_own or any(
+            link.key.startswith(top) and to_key.startswith(top) for top in folders
+        )  # PEOPLE-7
+        plan = await one.plan(target if step.to_key is not None and within and not leaves else None, to_key)
         if plan is not None and body.stage == "begin":
             await links.announce(link, plan[0])
         if plan is None or link.key not in seen or not one.opens(source):
@@ -519,6 +527,15 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
     if found and body.stage == "begin":
         call.audit("share.move", f"{source.name}/{text_of(found[0].link.key)}")
     return AllConcerned(await each(note, found))
+
+
+def _keep_in_place(received: list[Link], steps: dict[bytes, Step]) -> None:
+    """Raise Denied if a step renames one of the sender's received shares (PEOPLE-7)."""
+    for share in received:
+        if (name := taken_by(steps, share)) is not None and steps[name].to_key is not None:
+            raise Denied(
+                f"{text_of(share.key)[:80]!r} is itself shared with you, so only its owner can rename or move it"
+            )
 
 
 async def _recipient(call: Call, share: Link) -> SharedWith | UnsetType:

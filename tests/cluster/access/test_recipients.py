@@ -184,6 +184,26 @@ def test_links_and_shares_follow_an_editors_rename_untold(pair: Pair) -> None:
     assert [pair.reads(viewer, key, peer=1) for key in ("d/a", "d/b")] == [403, 200]
 
 
+def test_an_editor_leads_no_share_to_a_name_that_another_share_lends(pair: Pair) -> None:
+    """Goal: PEOPLE-7. Eve must keep nothing of `lent/`, neither by her own share nor by a friend's."""
+    name, friend = pair.api.user()
+    pair.share(key="d/a", user=name)
+    lent = pair.share(prefix="lent/", user=pair.editor, edit=True)["id"]
+
+    def announce(key: str, to_key: str) -> int:
+        moves = {"bucket": pair.name, "stage": "begin", "steps": [{"key": key, "to_key": to_key}]}
+        return pair.ask(pair.eve, "POST", "/v1/shares/moves", moves).status
+
+    assert announce("d/", "lent/") == 403
+    whole = pair.share(prefix="", user=pair.editor, edit=True)["id"]
+    assert announce("d/", "free/") == 403
+    pair.done(pair.ann, "DELETE", f"/v1/shares/{whole}")
+    assert announce("d/a", "lent/a") == 200
+    pair.done(pair.eve, "POST", f"{pair.box}/move", {"key": "d/a", "to_key": "lent/a", "rename": True})
+    pair.done(pair.ann, "DELETE", f"/v1/shares/{lent}")
+    assert [pair.reads(one, "lent/a") for one in (pair.eve, friend)] == [403, 404]
+
+
 @pytest.mark.slow
 def test_a_share_ends_with_its_makers_rights_and_revives_no_link(pair: Pair) -> None:
     """Goal: PEOPLE-2. The bucket goes to Eve, who shares it back: what Ann had made must not work by that share."""
