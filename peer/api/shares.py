@@ -16,7 +16,7 @@ from peer.accounts.intake import Intake
 from peer.accounts.links import ID_CHARACTERS, LinkTarget, id_text
 from peer.accounts.policies import is_within, narrowing, need_within
 from peer.accounts.principal import ROOT
-from peer.accounts.records import ROOT_USER, Link
+from peer.accounts.records import ROOT_USER, Link, Recipient
 from peer.accounts.shares import NAMES_TRIED
 from peer.accounts.tables import in_batches
 from peer.api.arguments import time_us
@@ -207,7 +207,7 @@ class Share(Struct, kw_only=True):
     """It has ended, because its files were deleted, or went where it could not follow. It works again if their
     delete markers are removed while nothing newer is at its name. A copy of an old version counts as newer."""
     to: SharedWith | UnsetType = UNSET
-    """For a share with people, unless you have received it."""
+    """For a share with people, unless you have received it as a member of a group."""
     edit: bool | UnsetType = UNSET
     """For a share with people: whether they may change files."""
     title: str | UnsetType = UNSET
@@ -382,7 +382,8 @@ async def _received(call: Call) -> list[Share]:
     for one in found:
         link, bucket = one.link, buckets.get(one.link.bucket)
         if bucket and bucket.id == link.bucket_id and one.opens(bucket) and link.user != _sender(call):
-            share = _share(call, link, _other(call, one))
+            to = SharedWith(user=call.principal.name) if _is_given(call, link) else UNSET
+            share = _share(call, link, _other(call, one), to)
             share.edit = link.edit and bucket.versioning == ENABLED
             share.title = UNSET if link.key else (bucket.more or {}).get(TITLE.name, UNSET)
             shares.append(share)
@@ -428,11 +429,13 @@ async def change_share(call: Call, share: Named, body: ShareChange) -> Share:
 async def revoke_share(call: Call, share: Named) -> None:
     """End a link; within 5 seconds no peer opens it. Or end a share with people, at once.
 
-    A share of another member of your tenant can be ended, too, if you could have made it."""
+    A share of another member of your tenant can be ended, too, if you could have made it. So can a share that was
+    given to you, but not one for your group."""
     user, accounts = _user(call), call.context.accounts
     call.audit("share.revoke", share if len(share) == ID_CHARACTERS else "")
     known = await accounts.shares.find(share)
-    if known is None or (known.user != user and not await _could_make(call, known)):
+    declines = known is not None and _is_given(call, known) and not call.principal.makers
+    if known is None or not (known.user == user or declines or await _could_make(call, known)):
         known = await accounts.links.find(user, share)
     if known.user == user:
         need_within(known, call.principal)
@@ -440,6 +443,10 @@ async def revoke_share(call: Call, share: Named) -> None:
         return await accounts.links.revoke(user, share)
     await _audit_known(call, "share.revoke", known, edit=known.edit)
     await accounts.shares.revoke(known)
+
+
+def _is_given(call: Call, share: Link) -> bool:
+    return share.to == Recipient(_sender(call))
 
 
 async def _could_make(call: Call, share: Link) -> bool:

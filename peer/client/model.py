@@ -436,7 +436,7 @@ class ShareInfo(Record):
     """Downloads so far. Without a limit the number may be a few seconds old, and peers before version 0.7 do not tell
     it (None)."""
     to: Mapping[str, str] | None = field(default=None, hash=False)
-    """With whom you share it: {"user": NAME} or {"group": "TENANT/NAME"}."""
+    """With whom it is shared: {"user": NAME} or {"group": "TENANT/NAME"}."""
     edit: bool = False
     """Whether the people with whom it is shared may change files."""
     user: str = ""

@@ -102,7 +102,6 @@ def test_a_share_is_made_changed_and_taken_back_on_all_peers_at_once(family: Fam
     assert (got["user"], got["edit"]) == (names["ann"], False) and "title" not in got
     assert family.ask("trip/", "bob").status in (403, 404)
     assert family.ask("trip/", "bob", user=names["amy"]).status in (403, 404)
-    assert api.call("DELETE", ONE, one=share["id"], by=keys["bob"]).status == 404
     assert api.call("DELETE", ONE, one=share["id"], by=keys["amy"]).status == 204
     assert not family.received()
     rows = family.cluster.json_of(f"/v1/audit?kind=share.revoke&user={names['amy']}")["events"]
@@ -112,6 +111,22 @@ def test_a_share_is_made_changed_and_taken_back_on_all_peers_at_once(family: Fam
     assert told in [row["text"] for row in rows]
     family.share("")
     assert family.listed("bob", "?received=true")[0]["title"] == "Home"
+
+
+def test_a_user_declines_only_what_was_given_to_that_user(family: Family) -> None:
+    api, bob = family.api, family.keys["bob"]
+    family.add("cid", tenant=family.names["bob"])
+    own, other = family.share("trip/"), family.share("trip/", "cid")
+    assert [one["to"] for one in family.listed("bob", "?received=true")] == [own["to"]]
+    policy = {"Statement": {"Effect": "Allow", "Action": "s3:*", "Resource": "*"}}
+    key = api.made("/v1/keys", {"policy": json.dumps(policy)}, by=bob)
+    for share, by, status in (
+        (other, bob, 404),
+        (own, f"{key['access_key']}:{key['secret_key']}", 404),
+        (own, bob, 204),
+    ):
+        assert api.call("DELETE", ONE, one=share["id"], by=by).status == status
+    assert not family.received() and family.received("cid")
 
 
 def test_what_cannot_be_shared_is_refused_and_stores_nothing(family: Family) -> None:
@@ -149,6 +164,9 @@ def test_a_share_with_a_group_follows_a_rename_into_another_bucket(family: Famil
     assert made.status < 300
     family.add("kid", tenant=tenant, groups=["kids"])
     assert family.ask("trip/", group=f"{tenant}/kids").json["to"] == {"group": f"{tenant}/kids"}
+    (got,) = family.listed("kid", "?received=true")
+    assert "to" not in got
+    assert family.api.call("DELETE", ONE, one=got["id"], by=family.keys["kid"]).status == 404
     assert family.received("kid") == {"trip/": False} and not family.received("bob")
     family.drive()
     target, family.bucket = family.bucket, source

@@ -188,7 +188,7 @@ def _use(row: Mapping[str, Any]) -> str:
 
 def _people(row: Mapping[str, Any]) -> str:
     """As in "with bob to edit", or "from ann to view"."""
-    to = row.get("to")
+    to = None if row.get("user") else row.get("to")
     who = f"with {to.get('user') or GROUP + to['group']}" if to else f"from {row.get('user')}"
     return f"{who} to {'edit' if row.get('edit') else 'view'}"
 
@@ -252,7 +252,7 @@ def list_links() -> None:
 def revoke(links: tuple[str, ...]) -> None:
     """Revoke your own links, named by address or id. After at most 5 seconds, no peer opens them.
 
-    A share with people, named by its id, ends at once.
+    A share with people, named by its id, ends at once. You can also end one that was given to you.
 
     The command stops at the first error, so the links after that one stay valid.
     """

@@ -4,6 +4,7 @@ import { h, show } from "../core/dom.js";
 import { exactly, when } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { to } from "../core/route.js";
+import { ask } from "../link/api.js";
 import { dialog } from "../ui/dialog.js";
 import { fail } from "../ui/toast.js";
 import { chosen, renamed } from "../upload/pick.js";
@@ -40,6 +41,13 @@ async function replace(share) {
 }
 
 /** @param {Received} share */
+async function remove(share) {
+  const text = h("p", {}, `You can no longer open it, unless ${share.user} shares it again. No file is deleted.`);
+  const end = () => ask(`/v1/shares/${share.id}`, { method: "DELETE" }).finally(loadReceived);
+  await dialog(`Remove “${nameOfShare(share)}”?`, [text], end, { does: "Remove" });
+}
+
+/** @param {Received} share */
 function row(share) {
   const { bucket, key, prefix, user, edit } = share;
   const [name, created] = [nameOfShare(share), Date.parse(share.created)];
@@ -66,6 +74,7 @@ function row(share) {
       { class: "acts" },
       key && edit && button("upload", "Replace", () => replace(share)),
       item.key && button("download", "Download", () => download(bucket, [item])),
+      share.to && button("close", "Remove", () => remove(share)),
     ),
   );
 }
