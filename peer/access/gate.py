@@ -86,8 +86,8 @@ def forbidden(action: Action, bucket: str, key: bytes, version: str | None, does
 def not_shared(ask: Ask) -> Forbidden:
     """The error for a recipient of shares in the bucket. It tells neither the owner's policies nor other names."""
     return Forbidden(
-        f"what is shared with you does not allow {ask.action.in_policies(ask.version)}{_object_of(ask)};"
-        " `atoll share list` shows what you have"
+        f"{ask.action.in_policies(ask.version)}{_object_of(ask)} is not shared with you, or the owner's rules forbid it;"
+        " see `atoll share list`, or ask the owner"
     )
 
 

@@ -315,7 +315,7 @@ def cli() -> None:
       sync                       Mirror a folder to a bucket, or the reverse
       mv, rm                     Move and delete objects
       mb, rb, bucket             Create, remove and configure buckets
-      share                      Create a download link, like a presigned URL
+      share                      Share with people, or by link like a presigned URL
       versions, restore, rewind  List old versions; undelete; go back in time
       tag, uploads               Tags of an object; incomplete uploads
       import                     Copy buckets from MinIO or another S3 store
