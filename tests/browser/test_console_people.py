@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, Page, Route, expect
 
 from tests.support.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
@@ -271,6 +271,32 @@ def test_escape_leaves_a_cleared_search_and_the_total_follows_the_list(
         page.keyboard.press("Escape")
         page.get_by_role("button", name="Upload", exact=True).first.wait_for()
         until(page, "3.0 MB in all", "aside")
+
+
+@pytest.mark.slow
+def test_the_list_of_uploads_says_what_became_of_the_share(
+    cluster: ClusterWorld, browser: Browser, tmp_path: Path
+) -> None:
+    file = tmp_path / "mine.txt"
+    file.write_text("mine")
+    with page_of(browser, cluster.api_url()) as hers, page_of(browser, cluster.api_url(1)) as his:
+        ann, bob = Owner(cluster, hers, "people-max"), Owner(cluster, his, "people-ned")
+        ann.store("Trip/a.txt", "Work/a.txt")
+        held: list[Route] = []
+        his.context.route("**/upload?*", lambda route: held.append(route))
+        for folder, method, body, words in (
+            ("Trip", "DELETE", b"", "“Trip” is no longer shared with you."),
+            ("Work", "PATCH", b'{"edit": false}', "You can now only view “Work”."),
+        ):
+            share = give(ann, prefix=f"{folder}/", user=bob.name, edit=True)
+            show(his, f"{ann.drive}/{folder}/", "a.txt")
+            upload(his, file)
+            wait_until(lambda: his.locator(".tray").is_visible() and held, "the file is on its way")
+            assert ann.call(method, f"/v1/shares/{share}", body).status < 300
+            his.get_by_role("link", name="My files").first.click()  # an ended share has no list
+            held.pop().continue_()
+            assert his.inner_text(".tray .wrong") == words
+        assert keys(ann) == ["Trip/a.txt", "Work/a.txt"]
 
 
 @pytest.mark.slow
