@@ -6,36 +6,16 @@ import { file, go, place, to } from "../core/route.js";
 import { Problem, refusals, user } from "../link/api.js";
 import { fail } from "../ui/toast.js";
 import { openShared } from "./later.js";
-import {
-  editShareAt,
-  formerShareAt,
-  isForeign,
-  loadReceived,
-  nameOfShare,
-  received,
-  shareAt,
-  unread,
-} from "./received.js";
+import { formerShareAt, isForeign, loadReceived, nameOfShare, received, shareAt, unread } from "./received.js";
 
 /** @typedef {import("./received.js").Received} Received */
 
 const EVERY_MS = 10_000;
 
 /** @param {Received} share */
-const noLonger = (share) => `“${nameOfShare(share)}” is no longer shared with you`;
+export const noLonger = (share) => `“${nameOfShare(share)}” is no longer shared with you`;
 /** @param {Received} share */
-const onlyView = (share) => `You can now only view “${nameOfShare(share)}”.`;
-
-/** Why the user can no longer store this in another's drive; "" if a share still allows it.
- * @param {string} bucket @param {string} key */
-export async function whyNotEditable(bucket, key) {
-  await loadReceived();
-  const [share, former] = [shareAt(bucket, key), formerShareAt(bucket, key)];
-  if (!former || editShareAt(bucket, key)) return "";
-  if (share) return onlyView(share);
-  const moved = received.value.some((one) => one.id === former.id);
-  return moved ? `“${nameOfShare(former)}” was renamed or moved.` : `${noLonger(former)}.`;
-}
+export const onlyView = (share) => `You can now only view “${nameOfShare(share)}”.`;
 
 /** Shown for a folder of another's drive that no share covers. @param {string} bucket @param {string} prefix */
 export function outside(bucket, prefix) {

@@ -1,7 +1,6 @@
 /** The list of uploads. A row is a file, a folder, or several small files. The worker sends them; this module knows the
  * state of each row, and keeps it while the user opens other folders. */
 
-import { whyNotEditable } from "../drive/ended.js";
 import { typeOf } from "../drive/kinds.js";
 import { isForeign } from "../drive/received.js";
 import { random } from "../core/random.js";
@@ -145,10 +144,7 @@ function progress(row, news) {
   }
   measure();
   row.full = news.full;
-  if (news.ended === undefined) return;
-  const why = news.stopped ? "" : news.ended;
-  if (!why || !isForeign(row.bucket)) end(row, why);
-  else whyNotEditable(row.bucket, row.prefix + row.name).then((words) => end(row, words || why));
+  if (news.ended !== undefined) end(row, news.stopped ? "" : news.ended);
 }
 
 /** Ends a row. If every file is stored, nothing of it is kept for a later try. @param {Row} row @param {string} why */

@@ -16,6 +16,7 @@ import { existing, isUnchanged, respelled } from "./names.js";
 import { again as read, chosen, handlesOf, preparation, renamed } from "./pick.js";
 import { add, arrived, changedIn, checking, drop, ended, idOf, underWay } from "./queue.js";
 import { fitting, groups, roomIn } from "./room.js";
+import { explain } from "./unshared.js";
 
 /** @typedef {import("./pick.js").Picked} Picked */
 /** @typedef {import("./names.js").Found} Found */
@@ -229,6 +230,7 @@ export async function again(row, note = "") {
   await upload(row.bucket, row.prefix, left, { replace: row.replace, note, follows: idOf(row) });
 }
 
+ended.add(explain);
 ended.add((row) => {
   if (handlesOf(changedIn(row)).length && !row.note.value) {
     again(row, "It changed while it was sent, so it started again.").catch(fail);
