@@ -295,7 +295,7 @@ def test_the_list_of_uploads_says_what_became_of_the_share(
             assert ann.call(method, f"/v1/shares/{share}", body).status < 300
             his.get_by_role("link", name="My files").first.click()  # an ended share has no list
             held.pop().continue_()
-            assert his.inner_text(".tray .wrong") == words
+            until(his, words, ".tray .wrong")
         assert keys(ann) == ["Trip/a.txt", "Work/a.txt"]
 
 
