@@ -209,5 +209,5 @@ def test_a_new_peer_costs_nobody_their_work_and_is_offered_if_no_other_answers(
         for index in (0, 1):
             page.route(f"{cluster.api_url(index)}/**", lambda route: route.abort())
         page.evaluate("drive => location.hash = `#/${drive}/other/`", ann.drive)
-        link = page.get_by_role("link", name="Open this page at peer-3.")
+        link = page.get_by_role("link", name="Try its other address.")
         assert link.get_attribute("href") == f"{cluster.api_url(2)}/#/{ann.drive}/other/"
