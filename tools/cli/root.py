@@ -85,8 +85,8 @@ COMMANDS: dict[str, str] = {
 }
 _OWN_JSON = ("bucket policy", "bucket cors", "bucket setting")
 """They show JSON with or without `-o`."""
-_NO_JSON = ("cat", "completion", "serve", "top", "demo", "dev", "dev link")
-"""Their output is data or a display. Released versions accept `-o json` with them, so it is not refused."""
+_NO_JSON = ("cat", "completion", "serve", "top", "demo", "dev", "sim", "init")
+"""With their subcommands: scripts read their output, or it is a display. `-o json` was released as accepted."""
 
 
 class LazyGroup(click.Group):
@@ -179,7 +179,7 @@ def _with_json(callback: Callable[..., Any]) -> Callable[..., Any]:
         passes_on = click.get_current_context().invoked_subcommand is not None
         if passes_on or settings.output not in JSON_FORMS or name in _OWN_JSON:
             return callback(**arguments)
-        if name in _NO_JSON or name.split()[0] == "sim":
+        if name.split()[0] in _NO_JSON:
             if "output" in settings.flagged:
                 click.echo(f"warning: `atoll {name}` has no JSON form, so -o is ignored", err=True)
             return callback(**arguments)

@@ -129,6 +129,17 @@ def test_json_is_never_added_to_an_object(atoll: Atoll, monkeypatch: pytest.Monk
         assert (ran.out, ran.err) == ("k", "")
 
 
+@pytest.mark.parametrize("line", ["init", "dev add", "dev kill"])
+def test_scripts_still_read_from_stdout_what_they_read_there(
+    line: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: up to 0.15.0 these printed a sentence, as with a pid, whatever `-o` said."""
+    monkeypatch.setattr(root.shared, "command_name", lambda: line)
+    command = root._with_spare_flags(click.Command("one", callback=lambda: click.echo("pid 7")))
+    command.main(["-o", "json"], standalone_mode=False)
+    assert capsys.readouterr().out == "pid 7\n"
+
+
 def test_an_ended_session_names_both_ways_to_sign_in() -> None:
     assert "atoll login --sso" in str(remedy(Denied("ended", code="SessionEnded", status=401)))
 
