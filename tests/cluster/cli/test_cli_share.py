@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from peer.client import AsyncClient
-from peer.errors import NotFound
+from peer.client import AsyncClient, Client
+from peer.errors import Conflict, NotFound
 from tests.support.cli_runner import Atoll
 from tests.support.cluster_world import ClusterWorld
 
@@ -122,6 +122,21 @@ def test_links_follow_mv_with_rename_and_one_that_cannot_is_named(
     assert moved.code == 0 and f"your link to {bucket}/dir/sub/ cannot follow" in moved.err
     answers = [cluster.call("GET", path, authorised=False) for path in (file, below, merged)]
     assert (answers[0].body, answers[1].body, answers[2].status) == (b"a.txt", b"dir/b.txt", 410)
+
+
+def test_restore_works_in_a_bucket_with_too_many_links_to_list(
+    cluster: ClusterWorld, bucket: str, atoll: Atoll, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(*_: object, **__: object) -> None:
+        raise Conflict("too many links", code="TooManyLinks", status=409)
+
+    assert atoll("bucket", "versioning", bucket, "--enable").code == 0
+    with cluster.client() as client:
+        client.put(bucket, "a", b"kept")
+        client.delete(bucket, "a")
+    monkeypatch.setattr(Client, "shares", refuse)
+    assert atoll("restore", f"{bucket}/a").code == 0
+    assert atoll("cat", f"{bucket}/a").out == "kept"
 
 
 def test_restore_revives_the_links_that_a_deletion_has_ended(

@@ -196,7 +196,7 @@ def _ended(client: Client, bucket: str) -> list[ShareInfo]:
     """The links and shares into a bucket whose files are gone; none if the credentials or the peer cannot list them."""
     try:
         return [one for one in client.shares(people=True, bucket=bucket) if one.files_gone]
-    except (Denied, NotFound, UnknownArgument):
+    except (Conflict, Denied, NotFound, UnknownArgument):
         return []
 
 
