@@ -254,6 +254,9 @@ def test_drives_and_groups_of_one_name_are_told_apart(cluster: ClusterWorld, bro
         until(hers, "Group kids")
         show(hers, "~storage", "My files (people-restored)")
         until(hers, f"My files ({ann.drive})", "main")
+        rail, entry = hers.locator(".rail"), hers.locator(".rail a", has_text=ann.drive)
+        right = "one => one.getBoundingClientRect().right"
+        assert entry.evaluate(right) <= rail.evaluate(right), "a long title is shortened"
 
 
 @pytest.mark.slow
