@@ -19,6 +19,7 @@ from peer.runtime.masterkeys import VARIABLE
 from tests.support.api_steps import Api
 from tests.support.cluster_world import Answer, ClusterWorld
 from tests.support.openapi_check import check
+from tests.support.ring_changes import wait_settled
 from tests.support.waiting import wait_until
 
 FOLDER = "private-inbox/"
@@ -200,6 +201,7 @@ def test_what_guests_store_counts_for_the_quota_of_the_maker(inbox: Inbox) -> No
 def test_files_of_one_name_arrive_in_an_encrypted_bucket_while_a_peer_dies(tmp_path: Path) -> None:
     master = {VARIABLE: secrets.token_hex(32)}
     with ClusterWorld(tmp_path, 3, options=["--chunk-size", "64KiB"], environment=master) as cluster:
+        wait_settled(cluster, [0, 1, 2], 3)
         assert cluster.atoll("encryption", "on").returncode == 0
         inbox, body = Inbox.made(cluster), os.urandom(LARGE)
         assert inbox.call("GET", "").json["encrypted"]

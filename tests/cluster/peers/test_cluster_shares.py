@@ -9,6 +9,7 @@ import pytest
 from peer.client import Client
 from peer.errors import Denied, NotFound
 from tests.support.cluster_world import PATIENCE_S, ClusterWorld
+from tests.support.ring_changes import wait_settled
 
 pytestmark = pytest.mark.slow
 
@@ -16,6 +17,7 @@ pytestmark = pytest.mark.slow
 def test_a_peer_that_was_dead_obeys_what_became_of_shares_at_once(tmp_path: Path) -> None:
     """Goal (PEOPLE-1): meanwhile one share was revoked, one made, and an editor renamed what a third one opens."""
     with ClusterWorld(tmp_path, 3) as world, world.client() as root:
+        wait_settled(world, [0, 1, 2], 3)
         for name in ("ann", "bob", "cat"):
             root.create_user(name)
             root.give_access_key(name, f"the-secret-of-{name}", user=name)
