@@ -66,6 +66,8 @@ FOREIGN = "foreign"
 """The optional field of a restored head whose ETag was made with another chunk size: that size, and its `CUT` or ""."""
 RESTORED = "restored"
 """The optional field of a restored head that says when it came, in microseconds. Its other times are the sender's word."""
+CUSTOMER = "customer"
+"""The optional field of a head, or of an upload in parts, whose bytes are encrypted with a key of the client (SSE-C)."""
 LIMITS = "limits"
 """The optional field of a bucket that says what it may hold: bytes and objects, 0 for no limit."""
 NULL = "null"
@@ -191,6 +193,11 @@ class Head(NamedTuple):
     def is_marker(self) -> bool:
         """Whether this is a delete marker. While it is the newest version, the key has no current object."""
         return bool(self.flags & DELETE_MARKER)
+
+    @property
+    def needs_key(self) -> bool:
+        """Whether the stored bytes are ciphertext that only the client's key opens."""
+        return CUSTOMER in (self.more or ())
 
     @property
     def has_moved(self) -> bool:

@@ -17,6 +17,8 @@ stored or sent that needs a higher level than the epoch's.
       records for lost, and does not keep the index |
 | 8 | another cluster key: earlier software does not read such an epoch, and opens no secret that a former key has sealed |
 | 9 | shares with people, and links that receive files: earlier software takes them for links that show files |
+| 10 | objects under keys of clients, compressed chunks, websites, storage classes: earlier software serves ciphertext as
+      the object, and takes compressed chunks for garbage |
 """
 
 from __future__ import annotations
@@ -26,6 +28,7 @@ from typing import Final, NamedTuple
 from ring.epoch import SEEKS_LEVEL as SEEKS_LEVEL
 
 SHARES_LEVEL: Final = 9
+CONTENT_LEVEL: Final = 10
 
 
 class Needs(NamedTuple):
@@ -47,6 +50,7 @@ NEEDS: Final = {
     7: Needs(database=9, wire=8),
     8: Needs(database=10, wire=9),
     9: Needs(database=11, wire=10),
+    10: Needs(database=12, wire=11),
 }
 READS: Final = max(NEEDS)
 """The highest level that this software reads. New clusters have it."""
