@@ -20,6 +20,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
+import boto3
 import pytest
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
@@ -799,6 +800,40 @@ def test_each_s3_operation_gives_a_recipient_what_is_shared_and_no_more(shared: 
         if who == "editor":
             restore()
     assert not wrong, "\n".join(map(str, wrong))
+
+
+@pytest.mark.parametrize("who", ["viewer", "editor"])
+def test_a_recipient_posts_forms_only_where_it_may_edit_and_cannot_take_the_bucket(
+    shared: Scene, who: str
+) -> None:
+    """Goal: PEOPLE-4 and PEOPLE-5 for the two S3 operations that the test above passes over."""
+    sender, bucket = shared.others[who], shared.real["bucket"]
+    access, _, secret = sender.key.partition(":")
+    signer = boto3.client(
+        "s3",
+        "us-east-1",
+        endpoint_url="http://127.0.0.1:1",
+        aws_access_key_id=access,
+        aws_secret_access_key=secret,
+    )  # it only signs
+    with _only_adding(shared, who):
+        for key, stores in (("known", False), ("none", False), ("open/posted", who == "editor")):
+            form = signer.generate_presigned_post(bucket, key)
+            fields = "".join(
+                f'--B\r\nContent-Disposition: form-data; name="{name}"\r\n\r\n{value}\r\n'
+                for name, value in form["fields"].items()
+            )
+            status, text = s3_ask(
+                shared,
+                replace(sender, key=""),
+                "POST",
+                f"/{bucket}",
+                {"Content-Type": "multipart/form-data; boundary=B"},
+                fields + FORM,
+            )
+            assert status == (204 if stores else 403) and not _leaks(shared, text), (key, text)
+        status, text = s3_ask(shared, sender, "PUT", f"/{bucket}", {})
+        assert status == 409 and "BucketAlreadyExists" in text
 
 
 @contextmanager
