@@ -10,13 +10,14 @@ from pathlib import Path
 import pytest
 
 from peer.accounts.tables import IDENTITY_LEVEL
-from peer.replication.agreement.levels import READS, needs
+from peer.replication.agreement.levels import READS, SHARES_LEVEL, needs
 from ring.code import CODES_LEVEL
 from ring.epoch import CLUSTER_KEY_LEVEL
 from tests.support.cluster_steps import is_refused
 from tests.support.cluster_world import ClusterWorld
 from tests.support.earlier import (
     BEFORE_CODES,
+    BEFORE_CONTENT,
     BEFORE_IDENTITY,
     BEFORE_INVENTORIES,
     BEFORE_ROTATION,
@@ -48,8 +49,9 @@ def database_format(world: ClusterWorld, peer: int) -> int:
         pytest.param(BEFORE_SEEKS, 6, marks=pytest.mark.slow),
         pytest.param(BEFORE_ROTATION, 7, marks=pytest.mark.slow),
         pytest.param(BEFORE_SHARES, 8, marks=pytest.mark.slow),
+        pytest.param(BEFORE_CONTENT, 9, marks=pytest.mark.slow),
     ],
-    ids=["0.2.0", "0.8.0", "0.9.0", "0.11.0", "0.12.0", "0.13.0", "0.14.0", "0.15.0"],
+    ids=["0.2.0", "0.8.0", "0.9.0", "0.11.0", "0.12.0", "0.13.0", "0.14.0", "0.15.0", "0.16.0"],
 )
 def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(
     tmp_path: Path, commit: str, level: int
@@ -93,8 +95,11 @@ def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(
         if level < CLUSTER_KEY_LEVEL:
             kept = world.atoll("ring", "rotate-key", "--yes")
             assert kept.returncode != 0 and "`atoll ring upgrade`" in kept.stderr and not kept.stdout
-        unshared = world.atoll("share", "photos/", "--with", "ann")
-        assert unshared.returncode != 0 and "`atoll ring upgrade`" in unshared.stderr and not unshared.stdout
+        if level < SHARES_LEVEL:
+            unshared = world.atoll("share", "photos/", "--with", "ann")
+            assert (
+                unshared.returncode != 0 and "`atoll ring upgrade`" in unshared.stderr and not unshared.stdout
+            )
         assert world.atoll("ring", "upgrade", "--yes").returncode == 0
         for peer in range(3):
             wait_until(lambda peer=peer: database_format(world, peer) == newest, "its database is upgraded")  # type: ignore[misc]
