@@ -26,9 +26,11 @@ from peer.bucketsettings.setting import Change, Missing, OwnJson, Setting
 from peer.errors import Conflict, Invalid
 from peer.objects import heads, notifications
 from peer.objects.buckets import Buckets
+from peer.objects.encryption.blocking import BLOCKED
 from peer.objects.lifecycle.rules import Lifecycle
 from peer.objects.tags import NAME_CHARACTERS, VALUE_CHARACTERS, check_tags
 from peer.objects.versions import locks
+from peer.replication.agreement.levels import CONTENT_LEVEL
 
 # --- versioning
 
@@ -124,6 +126,27 @@ ENCRYPTION: Final = Setting[Encrypted](
     check=_encryption, load=lambda key_number: Encrypted(key_number != 0),
     get=Action.GetEncryptionConfiguration, put=Action.PutEncryptionConfiguration,
     conflict="EncryptionKeyMissing: a living peer lacks the newest master key.",
+)  # fmt: skip
+
+
+class CustomerKeys(Struct):
+    """Whether the bucket refuses new objects that are encrypted with a key of the client (SSE-C).
+
+    Those that it holds can still be read. Without this setting, nothing is refused.
+    """
+
+    blocked: bool
+
+
+async def _blocked(wanted: CustomerKeys, _: Change) -> bool:
+    return wanted.blocked
+
+
+SSE_C: Final = Setting[CustomerKeys](
+    name="sse-c", type=CustomerKeys, level=CONTENT_LEVEL, place=InRecord(BLOCKED), check=_blocked, load=CustomerKeys,
+    get=Action.GetEncryptionConfiguration, put=Action.PutEncryptionConfiguration,
+    delete=Action.PutEncryptionConfiguration,
+    missing=Missing(code="ServerSideEncryptionConfigurationNotFoundError", what="setting for SSE-C"),
 )  # fmt: skip
 
 # --- lifecycle rules
@@ -295,4 +318,5 @@ LIMITS: Final = Setting[Limits](
 
 SETTINGS: Final[Sequence[Setting[Any]]] = (
     VERSIONING, LOCK, ENCRYPTION, LIFECYCLE, NOTIFICATIONS, POLICY, CORS, BLOCK, TAGGING, ACL, OWNERSHIP, TITLE, LIMITS,
+    SSE_C,
 )  # fmt: skip

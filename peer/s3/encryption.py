@@ -1,19 +1,19 @@
 """Encryption at rest (SSE-S3) as S3 clients see it. Here it is a setting of the bucket.
 
 Encryption needs the master key on all peers, so S3 requests cannot switch it on. They succeed if the bucket is encrypted
-already.
+already. The same operations show and change whether the bucket blocks SSE-C.
 """
 
 from __future__ import annotations
 
 from aiohttp import web
 
-from peer.bucketsettings.table import Encrypted
+from peer.bucketsettings.table import SSE_C, CustomerKeys
 from peer.objects.heads import Bucket, Head
 from peer.s3.answers import NO_CONTENT, xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
-from peer.s3.xml import element, malformed
+from peer.s3.xml import Node, element, malformed
 
 HEADER = "x-amz-server-side-encryption"
 ALGORITHM = "AES256"
@@ -22,33 +22,62 @@ OF_AWS = "aws:"
 """The beginning of S3's other algorithms, which need services of AWS."""
 
 
-def answer(_: Encrypted) -> web.Response:
-    """GetBucketEncryption, of a bucket that is encrypted."""
+async def get(call: S3Call) -> web.StreamResponse:
+    """GetBucketEncryption. It names blocked types only if they were set, because Terraform compares them."""
+    bucket = await _bucket(call)
+    blocked = await SSE_C.place.read(call.objects, bucket)
+    if not bucket.key_number and blocked is None:
+        raise S3Error(MISSING, BucketName=call.bucket)
     usual = element("ApplyServerSideEncryptionByDefault", element("SSEAlgorithm", ALGORITHM))
-    rule = element("Rule", usual, element("BucketKeyEnabled", False))
+    types = element("BlockedEncryptionTypes", element("EncryptionType", "SSE-C" if blocked else "NONE"))
+    rule = element(
+        "Rule",
+        usual if bucket.key_number else None,
+        element("BucketKeyEnabled", False),
+        None if blocked is None else types,
+    )
     return xml_answer("ServerSideEncryptionConfiguration", rule)
 
 
-async def read(call: S3Call) -> Encrypted:
-    """PutBucketEncryption, which changes nothing. Raises S3Error (NotImplemented) unless it asks for AES256 and the
-    bucket is already encrypted."""
+async def put(call: S3Call) -> web.StreamResponse:
+    """PutBucketEncryption. It can only confirm the default encryption. As in S3, a rule without blocked types leaves
+    them as they are."""
     asked = await call.read_xml("ServerSideEncryptionConfiguration")
-    rules = asked.all("Rule")
-    usual = rules[0].one("ApplyServerSideEncryptionByDefault") if len(rules) == 1 else None
-    if usual is None:
-        raise malformed("it has one Rule, with ApplyServerSideEncryptionByDefault")
     asked.only("Rule")
-    rules[0].only("ApplyServerSideEncryptionByDefault", "BucketKeyEnabled", "BlockedEncryptionTypes")
-    usual.only("SSEAlgorithm", "KMSMasterKeyID")
-    _confirm(await _bucket(call), usual.need("SSEAlgorithm"), "SSEAlgorithm")
-    if usual.get("KMSMasterKeyID"):
-        raise S3Error("InvalidArgument", f"{ALGORITHM} takes no key of a KMS.", ArgumentName="KMSMasterKeyID")
-    return Encrypted(True)
+    if (rule := asked.one("Rule")) is None:
+        raise malformed("it has one Rule")
+    rule.only("ApplyServerSideEncryptionByDefault", "BucketKeyEnabled", "BlockedEncryptionTypes")
+    usual, blocked = rule.one("ApplyServerSideEncryptionByDefault"), _blocked_in(rule)
+    if usual is None and blocked is None:
+        raise malformed("its Rule has ApplyServerSideEncryptionByDefault or BlockedEncryptionTypes")
+    bucket = await _bucket(call)
+    if usual is not None:
+        usual.only("SSEAlgorithm", "KMSMasterKeyID")
+        _confirm(bucket, usual.need("SSEAlgorithm"), "SSEAlgorithm")
+        if usual.get("KMSMasterKeyID"):
+            message = f"{ALGORITHM} takes no key of a KMS."
+            raise S3Error("InvalidArgument", message, ArgumentName="KMSMasterKeyID")
+    # Below the setting's format level, NONE is accepted and not stored.
+    if blocked or (blocked is not None and call.context.replica.epoch.format_level >= SSE_C.level):
+        await SSE_C.change(call.objects, call.context, call.bucket, CustomerKeys(blocked))
+    return web.Response()
+
+
+def _blocked_in(rule: Node) -> bool | None:
+    """Whether a rule blocks SSE-C; None if it names no type."""
+    if (types := rule.one("BlockedEncryptionTypes")) is None:
+        return None
+    types.only("EncryptionType")
+    named = {one.text for one in types.all("EncryptionType")}
+    if named not in (set(), {"SSE-C"}, {"NONE"}):
+        raise malformed("EncryptionType is either SSE-C or NONE")
+    return "SSE-C" in named if named else None
 
 
 async def delete(call: S3Call) -> web.StreamResponse:
-    """DeleteBucketEncryption, which changes nothing. As in S3, an encrypted bucket goes on using AES256."""
-    await _bucket(call)
+    """DeleteBucketEncryption, which unblocks SSE-C. As in S3, an encrypted bucket goes on using AES256."""
+    if await SSE_C.read(call.objects, call.bucket) is not None:
+        await SSE_C.change(call.objects, call.context, call.bucket, None)
     return web.Response(status=NO_CONTENT)
 
 

@@ -118,6 +118,8 @@ BUCKET = _table(
     _on("GET", "acl", "GetBucketAcl", "settings", acls.get),
     _on("PUT", "acl", "PutBucketAcl", "settings", acls.put, acls.HEADER),
     _on("GET", "policyStatus", "GetBucketPolicyStatus", "settings", policies.status),
+    _on("GET", "encryption", "GetEncryptionConfiguration", "settings", encryption.get),
+    _on("PUT", "encryption", "PutEncryptionConfiguration", "settings", encryption.put),
     _on("DELETE", "encryption", "PutEncryptionConfiguration", "settings", encryption.delete),
     *(
         _on("GET", name, f"Get{one.action}", "settings", one.get, "id")

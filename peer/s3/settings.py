@@ -10,7 +10,7 @@ from aiohttp import web
 
 from peer.bucketsettings import table
 from peer.bucketsettings.setting import Setting
-from peer.s3 import acls, cors, encryption, lifecycle, locks, notifications, policies, tagging, versions
+from peer.s3 import acls, cors, lifecycle, locks, notifications, policies, tagging, versions
 from peer.s3.answers import NO_CONTENT
 from peer.s3.context import S3Call
 from peer.s3.errors import TRANSLATIONS, S3Error
@@ -32,13 +32,9 @@ class Form(Generic[T]):
     """The headers that a PUT accepts."""
     headers: Callable[[T], dict[str, str]] = lambda _: {}
     """Of the answers to GET and PUT."""
-    missing: tuple[T, str] | None = None
-    """A value that S3 reports as not set, and the code for that."""
 
     async def get(self, call: S3Call) -> web.StreamResponse:
         value = await self.setting.read(call.objects, call.bucket)
-        if self.missing is not None and value == self.missing[0]:
-            raise S3Error(self.missing[1], BucketName=call.bucket)
         if value is None:
             assert self.setting.missing is not None
             code = self.setting.missing.code
@@ -60,10 +56,6 @@ class Form(Generic[T]):
 FORMS: Final[Sequence[Form[Any]]] = (
     Form(table.VERSIONING, "versioning", versions.read, versions.answer),
     Form(table.LOCK, "object-lock", locks.read, locks.answer),
-    Form(
-        table.ENCRYPTION, "encryption", encryption.read, encryption.answer,
-        missing=(table.Encrypted(False), encryption.MISSING),
-    ),
     Form(
         table.LIFECYCLE, "lifecycle", lifecycle.read, lifecycle.answer,
         takes=lifecycle.SMALLEST_MOVED, headers=lifecycle.headers,

@@ -162,6 +162,14 @@ resource "aws_s3_bucket_server_side_encryption_configuration" "vault" {
   }
 }
 
+resource "aws_s3_bucket_server_side_encryption_configuration" "site" {
+  bucket = aws_s3_bucket.site.id
+  rule {
+    apply_server_side_encryption_by_default { sse_algorithm = "AES256" }
+    blocked_encryption_types = [var.word == "red" ? "SSE-C" : "NONE"]
+  }
+}
+
 resource "aws_s3_object" "held" {
   bucket                        = aws_s3_bucket_object_lock_configuration.vault.id
   key                           = "held"

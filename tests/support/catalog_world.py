@@ -187,6 +187,7 @@ async def fill(it: Cluster) -> SimpleNamespace:
         table.BLOCK: table.PublicAccessBlock(block_public_policy=True),
         table.TAGGING: table.BucketTags({"a": "ü"}), table.ACL: "public-read", table.OWNERSHIP: "ObjectWriter",
         table.TITLE: "Our photos", table.LIMITS: Limits(100, 10),
+        table.SSE_C: table.CustomerKeys(blocked=True),
     }  # fmt: skip
     assert {*values, table.ENCRYPTION} == set(table.SETTINGS), "give the new setting a value here"
     for setting, value in values.items():

@@ -38,7 +38,12 @@ class Setting(NamedTuple):
 
     def read(self, place: Place, bucket: str) -> tuple[Parts, Json]:
         """The value, and the response that has it. Raises AtollError."""
-        answer = place.find(f"get_{self.operation}", bucket)
+        try:
+            answer = place.find(f"get_{self.operation}", bucket)
+        except Invalid as error:
+            if self is not SSE_C or error.status != 400:  # some stores refuse what they do not know with 400
+                raise
+            answer = {}
         return (sorted(grants_in(answer, place)) if self is ACL else self.parts(answer)), answer
 
 
@@ -224,7 +229,27 @@ RETENTION = Setting(
     lambda answer: [rule for rule in [answer.get("ObjectLockConfiguration", {}).get("Rule")] if rule],
     lambda parts: {"ObjectLockConfiguration": {"ObjectLockEnabled": "Enabled"} | dict(zip(["Rule"], parts, strict=False))},
 )  # fmt: skip
-TITLES = {"block": "public access block", "ownership": "object ownership", "retention": "default retention"}
+SSE_C = Setting(
+    "sse-c",
+    "bucket_encryption",
+    lambda answer: [
+        one for one in _of_encryption(answer, "BlockedEncryptionTypes").get("EncryptionType", ()) if one == "SSE-C"
+    ],
+    lambda parts: {"ServerSideEncryptionConfiguration": {"Rules": [{"BlockedEncryptionTypes": {"EncryptionType": parts}}]}},
+    "delete_bucket_encryption",
+)  # fmt: skip
+TITLES = {
+    "block": "public access block",
+    "ownership": "object ownership",
+    "retention": "default retention",
+    "sse-c": "block of SSE-C",
+}
+
+
+def _of_encryption(answer: Json, name: str) -> Json:
+    """A member of the rule in a response to GetBucketEncryption; {} if it has none."""
+    rules = answer.get("ServerSideEncryptionConfiguration", {}).get("Rules", ())
+    return next((rule[name] for rule in rules if name in rule), {})
 
 
 def usable_grants(grants: Parts) -> Parts:
@@ -254,5 +279,7 @@ REMEDIES = {
 
 def is_set(answer: Json) -> bool:
     """Whether the response to one of OTHERS sets anything."""
+    if "ServerSideEncryptionConfiguration" in answer:  # it may only block SSE-C
+        return bool(_of_encryption(answer, "ApplyServerSideEncryptionByDefault"))
     told = _without(answer, "ResponseMetadata", "IsTruncated", "RequestCharged")
     return any(value not in ([], "", None, "BucketOwner", "Suspended") for value in told.values())

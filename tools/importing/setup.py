@@ -29,6 +29,7 @@ from tools.importing.settings import (
     OWNERSHIP,
     POLICY,
     RETENTION,
+    SSE_C,
     TAGS,
     Parts,
     Setting,
@@ -135,7 +136,8 @@ class Setup:
             self._mark.read(self._tagged)
             self._opens = self._restrict()
         retention = [RETENTION] if self._locks or self._has(RETENTION) else []
-        for setting in (TAGS, CORS, LIFECYCLE, *retention, ACL, OWNERSHIP):
+        blocked = [SSE_C] if self._wants(SSE_C) or SSE_C.name in self._mark.left else []
+        for setting in (TAGS, CORS, LIFECYCLE, *retention, *blocked, ACL, OWNERSHIP):
             self._follow(setting)
         with self._trying("versioning"):
             self._set_status(self._due_status or self._status)

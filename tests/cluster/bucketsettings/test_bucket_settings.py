@@ -70,6 +70,10 @@ def by_default(algorithm: str) -> Json:
     }
 
 
+def blocking(*types: str) -> Json:
+    return {"Rules": [{"BucketKeyEnabled": False, "BlockedEncryptionTypes": {"EncryptionType": list(types)}}]}
+
+
 CORS = {
     "id": "a",
     "origins": ["https://*"],
@@ -95,6 +99,11 @@ EXAMPLES = {
     "encryption": Example(
         {"encrypted": True}, {"encrypted": False},
         "bucket_encryption", "ServerSideEncryptionConfiguration", (by_default("AES256"), by_default("none")),
+    ),
+    "sse-c": Example(
+        {"blocked": True}, {"blocked": "SSE-C"},
+        "bucket_encryption", "ServerSideEncryptionConfiguration",
+        (blocking("SSE-C"), blocking("SSE-C", "NONE")), "MalformedXML",
     ),
     "lifecycle": Example(
         {"rules": [{"id": "a", "enabled": True, "filter": {"prefix": "t/"}, "expire": {"days": 3}}]},
