@@ -5,6 +5,7 @@
     │   ├── UnknownArgument  it has a parameter or a field that this version does not know
     │   ├── NotFound
     │   ├── Denied
+    │   ├── KeyNeeded      the object is encrypted with a key of its client (SSE-C), and the request has none
     │   └── Conflict       a condition such as If-Match does not hold, or the name is taken
     ├── Unavailable        no quorum, a deadline, an overload: nothing changed, a retry may help
     │   ├── NoPeerAnswers  of a client: no peer can be reached
@@ -69,6 +70,10 @@ class NotFound(Invalid):
 class Denied(Invalid):
     code = "AccessDenied"
     status = 403
+
+
+class KeyNeeded(Invalid):
+    code = "CustomerKeyNeeded"
 
 
 class Conflict(Invalid):

@@ -91,6 +91,8 @@ class HeadChange:
     gains: Gains = "all"
     restores: bool = False
     """Whether it brings back a version from a backup, which makes no event and gets no default retention."""
+    same_bytes: Callable[[Head], bool] | None = None
+    """Whether a head that an earlier try may have stored has the bytes of `head`; by default its ETag tells."""
 
 
 class Cancelled(Conflict):
@@ -306,8 +308,10 @@ class Commit:
         if stands.payload != (None if head is None else head.encode()):
             # done by an earlier request, or replaced while this request did not know the outcome
             now = None if self._sent else decoded(stands)
-            if isinstance(now, Head) and head is not None and (now.etag, now.size) == (head.etag, head.size):
-                return Done(now, None)
+            if isinstance(now, Head) and head is not None and now.size == head.size:
+                same_bytes = self._head_change.same_bytes
+                if now.etag == head.etag if same_bytes is None else same_bytes(now):
+                    return Done(now, None)
             return Done(head, None, accepted=False)
         old = None if stands.replaced is None else decode_head(stands.replaced)
         if not isinstance(old, Head):

@@ -17,8 +17,10 @@ from peer.objects import callers
 from peer.objects.commit import Done, Gains, HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.encryption.bucketkeys import KeyId
+from peer.objects.encryption.customer import CustomerKey
 from peer.objects.heads import (
     ACL,
+    CUSTOMER,
     HOLDER,
     INLINE,
     NEVER,
@@ -54,6 +56,8 @@ class Changes(NamedTuple):
     """How the copy is locked. The source's lock is not copied."""
     sums: dict[str, str] | None = None
     """The checksums of the source's bytes, by algorithm."""
+    envelope: bytes = b""
+    """In place of `sums`, if the source is encrypted with a key of the client."""
 
 
 UNCHANGED = Changes()
@@ -119,6 +123,8 @@ class Copies:
             head = writes.allowed(self._changed(source.head, changes, attempt))
             old, new, side = KeyId(source.bucket_id, head.key_number), KeyId.of(known), source.inline
             if head.kind == INLINE:
+                if isinstance(source.customer, CustomerKey):  # the copy keeps that key
+                    side = source.customer.stream(head.envelope).update(side or b"")
                 side, salt = await writes.rekeying.inline(side or b"", new)
                 head = writes.allowed(head._replace(key_number=new.number, salt=salt))
             elif not old.is_as(new):
@@ -194,6 +200,8 @@ class Copies:
         }
         if changes.sums:
             more[SUMS] = changes.sums
+        if changes.envelope:
+            more[CUSTOMER] = changes.envelope
         return head._replace(
             modified_us=self._writes.replica.env.wall_us(), attempt=attempt, flags=NULL_VERSION, upload=b"",
             more=stored_by(callers.payer(), changes.lock.into(more | ({ACL: changes.acl} if changes.acl else {}))),

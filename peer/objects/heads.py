@@ -33,6 +33,7 @@ import msgpack
 import msgspec
 
 from peer.errors import Corrupt
+from peer.objects.encryption.customer import Access
 from peer.replication.garbage.attempts import place_of
 from peer.replication.keys import HISTORY, OBJECT, PART, SYSTEM, UPLOAD, Space
 from peer.replication.value import REMOVING
@@ -67,7 +68,7 @@ FOREIGN = "foreign"
 RESTORED = "restored"
 """The optional field of a restored head that says when it came, in microseconds. Its other times are the sender's word."""
 CUSTOMER = "customer"
-"""The optional field of a head, or of an upload in parts, whose bytes are encrypted with a key of the client (SSE-C)."""
+"""The optional field of a head, upload or part that is encrypted with a key of the client: its envelope (`customer`)."""
 LIMITS = "limits"
 """The optional field of a bucket that says what it may hold: bytes and objects, 0 for no limit."""
 NULL = "null"
@@ -200,6 +201,11 @@ class Head(NamedTuple):
         return CUSTOMER in (self.more or ())
 
     @property
+    def envelope(self) -> bytes:
+        """What checks the client's key; b"" unless it `needs_key`."""
+        return envelope_in(self.more)
+
+    @property
     def has_moved(self) -> bool:
         """Whether this is the delete marker that a move has left."""
         return self.is_marker and bool((self.more or {}).get(MOVED))
@@ -226,8 +232,9 @@ class Head(NamedTuple):
 
     @property
     def described(self) -> tuple[object, ...]:
-        """What a copy takes from its source: ETag, size, content type, metadata and tags."""
-        return self.etag, self.size, self.content_type, self.metadata or None, self.tags or None
+        """What a copy takes from its source: ETag, size, envelope, content type, metadata and tags."""
+        content = self.etag, self.size, self.envelope
+        return *content, self.content_type, self.metadata or None, self.tags or None
 
     @property
     def stored_us(self) -> int:
@@ -248,10 +255,12 @@ class Found(NamedTuple):
 
     head: Head
     inline: bytes | None
-    """Decrypted."""
+    """Decrypted with the bucket's key, and with `customer` if that is a key."""
     bucket: str = ""
     key: bytes = b""
     bucket_id: bytes = b""
+    customer: Access = None
+    """How the bytes of an object that `needs_key` are read."""
 
 
 class Unsettled(NamedTuple):
@@ -278,6 +287,12 @@ def decode_head(payload: bytes) -> Head | Unsettled:
     except (ValueError, TypeError, AssertionError) as error:
         raise Corrupt(f"an unsettled head cannot be decoded ({error})") from error
     return Unsettled(token, gone, null)
+
+
+def envelope_in(more: dict[str, Any] | None) -> bytes:
+    """Return the envelope among the optional fields of a head, upload or part; b"" if there is none."""
+    envelope: bytes = (more or {}).get(CUSTOMER, b"")
+    return envelope
 
 
 def stored_by(user: bytes, more: dict[str, Any] | None) -> dict[str, Any] | None:

@@ -27,10 +27,12 @@ from peer.objects.damage import Damage
 from peer.objects.encryption.backfill import Rewriting
 from peer.objects.encryption.bucketkeys import BucketKeys, KeyId
 from peer.objects.encryption.ciphers import BucketCipher
+from peer.objects.encryption.customer import Access, CustomerKey, Keystream, check
 from peer.objects.encryption.masters import Masters
 from peer.objects.encryption.rekeying import Rekeying
-from peer.objects.heads import ACL, INLINE, NEVER, NULL, SUMS, USER, Bucket, Found, Head
+from peer.objects.heads import ACL, CUSTOMER, INLINE, NEVER, NULL, SUMS, USER, Bucket, Found, Head
 from peer.objects.layout import Pieces, RecentManifests, too_large
+from peer.objects.levels import need
 from peer.objects.multipart.uploads import Multipart
 from peer.objects.names import check_key
 from peer.objects.notifications import ACL_SET, DELETE, PUT, TAGGED
@@ -40,6 +42,7 @@ from peer.objects.rights import Rights
 from peer.objects.settings import Settings
 from peer.objects.upload import (
     Body,
+    CustomerBody,
     HashChunk,
     Seal,
     Sealed,
@@ -56,6 +59,7 @@ from peer.objects.versions.listing import VersionLister, VersionsPage
 from peer.objects.versions.locks import UNLOCKED, Default, Lock, no_locks
 from peer.objects.versions.rewind import Rewinding
 from peer.objects.writes import Writes
+from peer.replication.agreement.levels import CONTENT_LEVEL
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.env import Work, here
 from peer.replication.replica import Replica
@@ -137,6 +141,7 @@ class Objects:
         metadata: dict[str, str] | None = None, conditions: Conditions | None = None, operation: bytes = b"",
         tags: dict[str, str] | None = None, seal: Seal | None = None, acl: str = "", lock: Lock = UNLOCKED,
         how: str = PUT, hash_chunk: HashChunk | None = None, keys: Callable[[], Awaitable[Sequence[bytes]]] | None = None,
+        customer: CustomerKey | None = None,
     ) -> Head:  # fmt: skip
         """Store an object, and return its head. It is durable on a majority when this returns. `size`: the body's
         length, None if it is unknown.
@@ -146,12 +151,17 @@ class Objects:
         `hash_chunk` is called with the plain bytes of each chunk; never for an inline object. `seal` is called when the
         body has ended; it returns an ETag and checksums, or refuses the object. `acl`: who else may read it. `how`:
         what its event calls the creation, such as "Put" or "Post". `keys` is called once the bytes are stored, and may
-        refuse the object: in place of `key`, it gets the first of these at which `conditions` hold.
+        refuse the object: in place of `key`, it gets the first of these at which `conditions` hold. `customer`
+        encrypts the body (SSE-C); it excludes `hash_chunk`.
 
         Raises Invalid (a malformed key, a body that is too large or not of the length `size`, or a `lock` in a bucket
         without locks), Denied (QuotaExceeded), Conflict, NotFound, Unavailable, UnknownOutcome, Full, and 501 at format
         level 1 for a head with newer fields, such as `tags`."""
         check_key(key)
+        hidden = None
+        if customer is not None:
+            need(self._replica.epoch, CONTENT_LEVEL)
+            body = hidden = CustomerBody(body, customer, self.uploads.work)
         known = await self.buckets.find(bucket)
         if size is not None and size > self.uploads.largest:
             raise too_large(self.uploads.largest)
@@ -176,12 +186,16 @@ class Objects:
                 if size is not None and stored.size != size:
                     raise incomplete(stored.size, size)
                 sealed = _NOT_SEALED if seal is None else seal()
+                sealed = sealed if hidden is None else hidden.hide(sealed)
                 head = Head(
                     stored.size, sealed.etag or stored.etag, self._env.wall_us(), content_type, metadata or None, attempt,
                     stored.kind, stored.names, tags=tags or None, key_number=known.key_number, salt=stored.salt,
                     more=self._more(acl, lock, sealed, user),
                 )  # fmt: skip
-                change = HeadChange(self._writes.allowed(head), stored.inline, conditions, operation, how=how)
+                change = HeadChange(
+                    self._writes.allowed(head), stored.inline, conditions, operation, how=how,
+                    same_bytes=None if customer is None else partial(_same_sums, customer, head),
+                )  # fmt: skip
                 if keys is None:
                     done = await self._writes.commit(bucket, key, change, attempts, known)
                 else:
@@ -198,6 +212,8 @@ class Objects:
         more: dict[str, Any] = {ACL: acl} if acl else {}
         if sealed.sums and self._replica.epoch.format_level >= 2:
             more[SUMS] = sealed.sums
+        if sealed.envelope:
+            more[CUSTOMER] = sealed.envelope
         if user:
             more[USER] = user
         return lock.into(more)
@@ -315,11 +331,14 @@ class Objects:
     # --- reading
 
     async def find(
-        self, bucket: str, key: bytes, *, inline: bool = True, version: str | None = None
-    ) -> Found:
+        self, bucket: str, key: bytes, *, inline: bool = True, version: str | None = None, customer: Access = None
+    ) -> Found:  # fmt: skip
         """Return the head of an object, or of its version `version`. With `inline`, also return its inline bytes,
         decrypted and verified. Raises NotFound (NoSuchBucket, NoSuchKey, NoSuchVersion; DeleteMarker if the object is
-        hidden by one, or `version` names one), Invalid for a malformed key, Unavailable, Corrupt."""
+        hidden by one, or `version` names one), Invalid for a malformed key, Unavailable, Corrupt.
+
+        `customer`: the key of an object that `needs_key`, or STORED. Raises as `customer.check`; without `inline` and
+        without a key, only `read` does."""
         check_key(key)
 
         async def read(known: Bucket) -> tuple[bytes, Version | None]:
@@ -338,18 +357,22 @@ class Objects:
         try:
             bucket_id, there = await self.in_bucket(bucket, read)
             head, side = self._present(there, bucket, key, version)
+            if customer is not None or (inline and head.more):
+                check(head.envelope, customer)
             if head.kind == INLINE and inline:
                 side = await self.opened(bucket_id, head, side or b"")
+                if isinstance(customer, CustomerKey):
+                    side = customer.stream(head.envelope).update(side)
         except (Abstained, Lost) as error:
             if not inline:
                 raise
             raise await self._admitted(
                 await self.find(bucket, key, inline=False, version=version), error
             ) from None
-        return Found(head, side, bucket, key, bucket_id)
+        return Found(head, side, bucket, key, bucket_id, customer)
 
     async def opened(self, bucket_id: bytes, head: Head, side: bytes) -> bytes:
-        """Return the inline bytes of a version, decrypted and verified."""
+        """Return the inline bytes of a version, decrypted with the bucket's key and verified."""
         if head.key_number and (cipher := await self.keys.cipher(KeyId(bucket_id, head.key_number))):
             side = cipher.opened(side, head.salt)
         if len(side) != head.size or (head.size and not is_etag_of(head.etag, side)):
@@ -411,8 +434,9 @@ class Objects:
 
         Reads only the chunks that the range needs. With `ahead`, the next chunk is fetched while one is being sent. If
         a chunk is missing or damaged, raises Unavailable (ObjectReplaced) or Corrupt (`_why_gone`). Also raises as
-        `BucketKeys.cipher`, and Unavailable if a chunk's owners do not answer."""
+        `BucketKeys.cipher` and `customer.check`, and Unavailable if a chunk's owners do not answer."""
         head = found.head
+        check(head.envelope, found.customer)
         if start >= stop:
             return
         if head.kind == INLINE:
@@ -425,11 +449,15 @@ class Objects:
         at = start
         try:
             cipher = await self.keys.cipher(KeyId(found.bucket_id, head.key_number))
+            stream = await self._keystream(found)
             while at < stop:
                 with await (coming or self._fetch(pieces, cipher, at, stop)) as lease:
                     at, coming = at + lease.length, None
                     if ahead and at < stop:
                         coming = self._env.spawn(self._fetch(pieces, cipher, at, stop), "chunk")
+                    if stream is not None:
+                        decrypt = partial(stream.apply, lease.data, at - lease.length)
+                        await self.uploads.work(lease.length, decrypt)
                     yield lease
         except Corrupt as error:
             raise await self._why_gone(found, error) from error
@@ -437,6 +465,12 @@ class Objects:
             if coming is not None:
                 coming.add_done_callback(_release_unused)
                 coming.cancel()
+
+    async def _keystream(self, found: Found) -> Keystream | None:
+        if not isinstance(found.customer, CustomerKey):
+            return None
+        parts = [(part.size, part.envelope) for part in await self.multipart.parts_of(found.head)]
+        return Keystream(found.customer, parts or [(found.head.size, found.head.envelope)])
 
     async def _fetch(self, pieces: Pieces, cipher: BucketCipher | None, at: int, stop: int) -> Lease:
         """Return a lease on those of the object's bytes [at, stop) that lie in the next chunk, decrypted."""
@@ -477,6 +511,11 @@ class Objects:
                 lost.retry = False
                 return lost
         return Lost(f"{error}; {LISTED_BY}", chunk) if isinstance(error, Lost) else error
+
+
+def _same_sums(key: CustomerKey, one: Head, other: Head) -> bool:
+    """Whether two heads have this key and the same checksums. Their ETags differ even if their plain bytes do not."""
+    return key.sums(one.envelope) == key.sums(other.envelope)
 
 
 def _release_unused(ahead: asyncio.Task[Lease]) -> None:

@@ -25,6 +25,7 @@ from peer.base.buffers import BufferPool, Lease
 from peer.base.etag import etag_of, etag_of_digests
 from peer.errors import Corrupt, Invalid, Unavailable
 from peer.objects.encryption.ciphers import BucketCipher
+from peer.objects.encryption.customer import CustomerKey
 from peer.objects.heads import INLINE
 from peer.objects.layout import NO_SALT, Lists, largest
 from peer.replication.chunks.coordinator import Chunks
@@ -57,6 +58,8 @@ class Sealed:
 
     etag: str | None = None
     sums: dict[str, str] | None = None
+    envelope: bytes = b""
+    """In place of both, if the body is encrypted with a key of the client."""
 
 
 Seal = Callable[[], Sealed]
@@ -65,6 +68,28 @@ HashChunk = Callable[[memoryview], asyncio.Future[None]]
 """Lets a surface hash a body in the buffers of its upload. It is called with the plain bytes of each chunk, in their order.
 The bytes stay unchanged until the future is done, and all futures are done before the `Seal` is called. It is not called
 for a body that is stored beside its head."""
+
+
+class CustomerBody:
+    """A body, encrypted with a key of the client under a new nonce (SSEC-1)."""
+
+    def __init__(self, body: Body, key: CustomerKey, work: Work) -> None:
+        self._body = body
+        self._key = key
+        self._work = work
+        self._envelope = key.envelope()
+        self._stream = key.stream(self._envelope)
+
+    async def read(self, *, few: bool = False) -> bytes:
+        piece = await self._body.read(few=few)
+        return await self._work(len(piece), partial(self._stream.update, piece))
+
+    def holds_buffer(self, yes: bool) -> None:
+        self._body.holds_buffer(yes)
+
+    def hide(self, sealed: Sealed) -> Sealed:
+        """Drop the ETag of the plain bytes, and put their checksums into the envelope (SSEC-2)."""
+        return Sealed(envelope=self._key.resealed(self._envelope, sealed.sums))
 
 
 @dataclass(frozen=True, slots=True)

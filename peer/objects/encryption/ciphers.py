@@ -53,12 +53,12 @@ class BucketCipher:
         """Encrypt in place. Return the BLAKE3 of the plain bytes, for the object's ETag, and the salt."""
         digest = blake3(text).digest()
         salt = self._salt_of(digest)
-        _apply(self._keystream(salt), text)
+        apply(self._keystream(salt), text)
         return digest, salt
 
     def open(self, sealed: memoryview, salt: bytes) -> None:
         """Decrypt in place. Raises Corrupt if the result does not match the salt (CRYPT-3)."""
-        _apply(self._keystream(salt), sealed)
+        apply(self._keystream(salt), sealed)
         if self._salt_of(blake3(sealed).digest()) != salt:
             raise Corrupt("encrypted bytes cannot be decrypted with the key of their bucket")
 
@@ -83,7 +83,7 @@ class BucketCipher:
         return Cipher(AES256(blake3(salt, key=self._texts).digest()), _FIRST).encryptor()
 
 
-def _apply(keystream: CipherContext, data: memoryview) -> None:
+def apply(keystream: CipherContext, data: memoryview) -> None:
     """Encrypt or decrypt `data` in place."""
     for at in range(0, len(data), SLICE_BYTES):
         some = data[at : at + SLICE_BYTES]

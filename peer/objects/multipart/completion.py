@@ -23,7 +23,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Sequence
 from itertools import pairwise
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from blake3 import blake3
 
@@ -32,7 +32,18 @@ from peer.errors import AtollError, Corrupt, Invalid, Unavailable, UnknownOutcom
 from peer.objects.commit import Cancelled, HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.encryption.bucketkeys import KeyId
-from peer.objects.heads import NEVER, PIECE_MANIFESTS, PIECES, SUMS, Bucket, Head, stored_by
+from peer.objects.encryption.customer import CustomerKey, check
+from peer.objects.heads import (
+    CUSTOMER,
+    NEVER,
+    PIECE_MANIFESTS,
+    PIECES,
+    SUMS,
+    Bucket,
+    Head,
+    envelope_in,
+    stored_by,
+)
 from peer.objects.layout import MANIFESTS_IN_HEAD, PART_LISTS, Lists, Pieces, in_manifest, too_large
 from peer.objects.metadata import with_own
 from peer.objects.multipart.parts import (
@@ -102,7 +113,7 @@ class Completion:
 
     def __init__(
         self, writes: Writes, uploads: Uploads, bucket: str, key: bytes, upload: bytes, conditions: Conditions | None,
-        least_bytes: int, seal: UploadSeal | None, own: dict[str, str] | None = None,
+        least_bytes: int, seal: UploadSeal | None, own: dict[str, str] | None = None, customer: CustomerKey | None = None,
     ) -> None:  # fmt: skip
         self._writes = writes
         self._uploads = uploads
@@ -115,6 +126,7 @@ class Completion:
         self._least_bytes = least_bytes
         self._seal = seal
         self._own = own
+        self._customer = customer
         self._record: UploadRecord
         self._claiming: asyncio.Task[None]
         self._alone = False
@@ -131,6 +143,8 @@ class Completion:
         seen = await self._writes.in_bucket(self._bucket, self._look)
         if seen is None:
             return await self._writes.in_bucket(self._bucket, self._made)
+        if self._customer is not None:
+            check(envelope_in(seen.record.more), self._customer)
         try:
             chosen = self._chosen(seen.parts, wanted)
             async with self._claimed(seen):
@@ -264,7 +278,9 @@ class Completion:
         Invalid if there are none, or if they are missing, have other ETags or checksums, are too small or in the wrong
         order."""
         chosen = (
-            list(there.items()) if wanted is None else [(one.number, _matching(one, there)) for one in wanted]
+            list(there.items())
+            if wanted is None
+            else [(one.number, _matching(one, there, self._customer)) for one in wanted]
         )
         if not chosen:
             raise Invalid("an object is made of one part at least; send one", code="InvalidPart")
@@ -287,7 +303,7 @@ class Completion:
         Invalid if the object would be too large, Denied (QuotaExceeded), Cancelled, and what `seal` and the commit
         raise."""
         writes, chunk_bytes = self._writes, self._uploads.chunk_bytes
-        parts = [Part.of(number, record) for number, record in chosen]
+        parts = [Part.of(number, record).opened(self._customer) for number, record in chosen]
         sealed = Sealed() if self._seal is None else self._seal(self._record, parts)
         sized = any(record.kind in (PIECES, PIECE_MANIFESTS) for _, record in chosen)
         sized = sized or any(record.size % chunk_bytes for _, record in chosen[:-1]) or known.key_number != 0
@@ -310,7 +326,9 @@ class Completion:
                 listed = await self._listed(parts, attempt, back)
                 await self._claiming  # COMPLETE-1
                 record = self._record
-                sums = {SUMS: sealed.sums} if sealed.sums else {}
+                sums: dict[str, Any] = {SUMS: sealed.sums} if sealed.sums else {}
+                if self._customer is not None:
+                    sums = {CUSTOMER: self._customer.envelope(sealed.sums)}
                 more = stored_by(record.payer, (record.more or {}) | sums | listed)
                 metadata = with_own(record.metadata, self._own)
                 head = Head(
@@ -390,15 +408,14 @@ def _check_count(chunks: int, chunk_bytes: int) -> None:
         )
 
 
-def _matching(wanted: RequestedPart, there: dict[int, PartRecord]) -> PartRecord:
+def _matching(wanted: RequestedPart, there: dict[int, PartRecord], key: CustomerKey | None) -> PartRecord:
     """Return the stored part. Raises Invalid (InvalidPart) if it is missing, or not the one that the client means."""
     part = there.get(wanted.number)
     if part is None:
         raise Invalid(f"there is no part {wanted.number}; send it first", code="InvalidPart")
-    sums = (part.more or {}).get(SUMS) or {}
-    if part.etag != wanted.etag or any(
-        sums.get(name) != value for name, value in (wanted.sums or {}).items()
-    ):
+    seen = Part.of(wanted.number, part).opened(key)
+    hidden = seen.envelope and key is None  # its ETag alone tells it from any other that was sent (SSEC-1)
+    if part.etag != wanted.etag or not (hidden or (wanted.sums or {}).items() <= (seen.sums or {}).items()):
         raise Invalid(
             f"part {wanted.number} has the ETag {part.etag} or other checksums than the request says; list the parts again",
             code="InvalidPart",

@@ -21,7 +21,8 @@ from typing import Any, NamedTuple
 import msgpack
 
 from peer.errors import Corrupt, NotFound
-from peer.objects.heads import SUMS, USER, Bucket, Head, fields_in, place_in
+from peer.objects.encryption.customer import CustomerKey
+from peer.objects.heads import SUMS, USER, Bucket, Head, envelope_in, fields_in, place_in
 from peer.objects.layout import PART_LISTS, names_in_head
 from peer.objects.versions.history import GarbageCan
 from peer.replication.keys import escaped, prefix_end
@@ -102,19 +103,25 @@ class PartRecord(NamedTuple):
 
 
 class Part(NamedTuple):
-    """A part, as clients see it. `sums`: its checksums, such as "crc32": base64."""
+    """A part, as clients see it. `sums`: its checksums, such as "crc32": base64. A part that is encrypted with a
+    key of the client has them in its `envelope`."""
 
     number: int
     size: int
     etag: str
     modified_us: int
     sums: dict[str, str] | None
+    envelope: bytes = b""
 
     @staticmethod
     def of(number: int, record: PartRecord) -> Part:
         """Return what clients see of the stored part with this number."""
         sums = (record.more or {}).get(SUMS)
-        return Part(number, record.size, record.etag, record.modified_us, sums)
+        return Part(number, record.size, record.etag, record.modified_us, sums, envelope_in(record.more))
+
+    def opened(self, key: CustomerKey | None) -> Part:
+        """Return the part with the checksums in its envelope, if there is a key."""
+        return self if key is None else self._replace(sums=key.sums(self.envelope))
 
 
 def upload_in(upload: str) -> bytes:
@@ -218,15 +225,22 @@ class UploadRows:
 
 
 def encode_parts(parts: Sequence[Part]) -> bytes:
-    """Encode the list of an object's parts: number, size and checksums of each."""
-    return bytes(_pack([(part.number, part.size, part.sums) for part in parts]))
+    """Encode the list of an object's parts: number, size, and the checksums or the envelope of each."""
+    return bytes(_pack([(part.number, part.size, part.envelope or part.sums) for part in parts]))
 
 
 def decode_parts(listed: bytes, head: Head) -> list[Part]:
     """Decode the list of an object's parts. They have no ETags, and the time of `head`. Raises Corrupt."""
     try:
         return [
-            Part(number, size, "", head.modified_us, sums) for number, size, sums in msgpack.unpackb(listed)
+            Part(
+                number,
+                size,
+                "",
+                head.modified_us,
+                *((None, last) if isinstance(last, bytes) else (last, b"")),
+            )
+            for number, size, last in msgpack.unpackb(listed)
         ]
     except (ValueError, TypeError) as error:
         raise Corrupt(f"the list of an object's parts cannot be decoded ({error})") from error

@@ -23,7 +23,19 @@ from peer.objects.allowance import Allowance, metered
 from peer.objects.conditions import Conditions, try_again
 from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.encryption.ciphers import BucketCipher
-from peer.objects.heads import SUMS, USER, Bucket, Found, Head, place_in, stored_by, version_at
+from peer.objects.encryption.customer import CustomerKey, check
+from peer.objects.heads import (
+    CUSTOMER,
+    SUMS,
+    USER,
+    Bucket,
+    Found,
+    Head,
+    envelope_in,
+    place_in,
+    stored_by,
+    version_at,
+)
 from peer.objects.layout import too_large
 from peer.objects.levels import need
 from peer.objects.multipart.completion import (
@@ -51,8 +63,19 @@ from peer.objects.multipart.parts import (
 )
 from peer.objects.names import check_key
 from peer.objects.pages import MAX_LIMIT, PageBuilder, Position
-from peer.objects.upload import Body, HashChunk, Seal, Sealed, Stored, Upload, Uploads, incomplete
+from peer.objects.upload import (
+    Body,
+    CustomerBody,
+    HashChunk,
+    Seal,
+    Sealed,
+    Stored,
+    Upload,
+    Uploads,
+    incomplete,
+)
 from peer.objects.writes import Writes
+from peer.replication.agreement.levels import CONTENT_LEVEL
 from peer.replication.ballot import counter_of
 from peer.replication.chunks.rows import split_names
 from peer.replication.keys import escaped, first_column, unescaped
@@ -148,11 +171,14 @@ class Multipart:
 
     async def begin(
         self, bucket: str, key: bytes, *, content_type: str, metadata: dict[str, str] | None = None,
-        tags: dict[str, str] | None = None, more: dict[str, Any] | None = None,
+        tags: dict[str, str] | None = None, more: dict[str, Any] | None = None, customer: CustomerKey | None = None,
     ) -> str:  # fmt: skip
-        """Begin an upload, and return its id. `more`: optional fields of the object's head. Raises Invalid for a
-        malformed key, NotFound, Unavailable, and 501 at format level 1."""
+        """Begin an upload, and return its id. `more`: optional fields of the object's head. `customer`: the key that
+        each part must bring. Raises Invalid for a malformed key, NotFound, Unavailable, and 501 at format level 1."""
         need(self._replica.epoch, 2)
+        if customer is not None:
+            need(self._replica.epoch, CONTENT_LEVEL)
+            more = (more or {}) | {CUSTOMER: customer.envelope()}
         upload = self._replica.registers.clock.next()
         if callers.payer() != callers.user():
             more = (more or {}) | {USER: callers.payer()}
@@ -164,19 +190,21 @@ class Multipart:
 
     async def put_part(
         self, bucket: str, key: bytes, upload: str, number: int, body: Body, *, size: int | None, seal: Seal | None = None,
-        hash_chunk: HashChunk | None = None, found: UploadRecord | None = None,
+        hash_chunk: HashChunk | None = None, found: UploadRecord | None = None, customer: CustomerKey | None = None,
     ) -> Part:  # fmt: skip
         """Store a part, replacing an earlier one of this number. It is durable on a majority when this returns. `size`:
         the body's length, None if it is unknown. `hash_chunk` is called with the plain bytes of each chunk. `seal` is
         called when the body has ended; it returns an ETag and checksums, or refuses the part. `found`: what `find` has
         just returned, which saves reading it again. Raises as `Objects.put`, Invalid unless `number` is from 1 to
-        PARTS_MOST, NotFound (NoSuchUpload), and Conflict if the upload is being completed when this call begins."""
+        PARTS_MOST, NotFound (NoSuchUpload), and Conflict if the upload is being completed when this call begins.
+        `customer`: the key that the upload was begun with; raises as `customer.check`."""
+        hidden = None if customer is None else CustomerBody(body, customer, self._uploads.work)
         if size is not None and size > self._uploads.largest:
             raise too_large(self._uploads.largest)
 
         def begin(place: PartPlace) -> Upload:
             """Return the Upload that will store the body as chunks, however small it is."""
-            source = metered(body, size, place.allowance)
+            source = metered(hidden or body, size, place.allowance)
             return Upload(
                 self._uploads,
                 source,
@@ -187,13 +215,14 @@ class Multipart:
                 hash_chunk=hash_chunk,
             )
 
-        def check(stored: Stored) -> Sealed:
+        def finish(stored: Stored) -> Sealed:
             """Return what `seal` adds to the part. Raises Invalid if the body did not have the announced `size`."""
             if size is not None and stored.size != size:
                 raise incomplete(stored.size, size)
-            return Sealed() if seal is None else seal()
+            sealed = Sealed() if seal is None else seal()
+            return sealed if hidden is None else hidden.hide(sealed)
 
-        return await self._take(bucket, key, upload, number, size or 0, begin, check, found)
+        return await self._take(bucket, key, upload, number, size or 0, begin, finish, found, customer)
 
     async def copy_part(
         self,
@@ -213,6 +242,7 @@ class Multipart:
 
         `sums`: the checksums of these bytes, to be stored with the part. `etag`: their MD5 in hex, if it is known.
         """
+        check(source.head.envelope, None)  # its ciphertext is of no use under another nonce
         if not 0 <= start <= stop <= source.head.size:
             raise Invalid(
                 f"the object has {source.head.size:,} bytes, which do not include the range",
@@ -233,9 +263,9 @@ class Multipart:
 
     async def _take(
         self, bucket: str, key: bytes, upload: str, number: int, size: int, begin: Callable[[PartPlace], Storing],
-        check: Callable[[Stored], Sealed], found: UploadRecord | None = None,
+        finish: Callable[[Stored], Sealed], found: UploadRecord | None = None, customer: CustomerKey | None = None,
     ) -> Part:  # fmt: skip
-        """Store a part and return it. `begin` returns what stores the bytes. `check` then returns their ETag and
+        """Store a part and return it. `begin` returns what stores the bytes. `finish` then returns their ETag and
         checksums, or raises to refuse the part. `size`: the number of bytes to reserve in the quotas; 0 if it is not
         known. Raises Invalid unless `number` is from 1 to PARTS_MOST, and as `_taking_parts`."""
         place = upload_in(upload)
@@ -243,7 +273,9 @@ class Multipart:
             raise Invalid(
                 f"parts have numbers from 1 to {PARTS_MOST:,}, not {number}", code="InvalidArgument"
             )
-        known, user = await self._at(bucket, key, place, lambda rows: self._taking_parts(rows, found))
+        known, user = await self._at(
+            bucket, key, place, lambda rows: self._taking_parts(rows, found, customer)
+        )
         encrypted = KeyId.of(known)
         cipher = await self._keys.cipher(encrypted)
         allowance = await self._writes.allowance(known, user)
@@ -254,8 +286,10 @@ class Multipart:
             kept = False
             try:
                 stored = await one.run()
-                sealed = check(stored)
+                sealed = finish(stored)
                 more: dict[str, Any] = {SUMS: sealed.sums} if sealed.sums else {}
+                if sealed.envelope:
+                    more[CUSTOMER] = sealed.envelope
                 if encrypted.number:
                     more[KEY_NUMBER] = encrypted.number
                 record = PartRecord(
@@ -267,9 +301,11 @@ class Multipart:
             finally:
                 if not kept:
                     self._writes.abandon(attempt, back, one.names())
-        return Part.of(number, record)
+        return Part.of(number, record).opened(customer)
 
-    async def _taking_parts(self, rows: UploadRows, found: UploadRecord | None) -> tuple[Bucket, bytes]:
+    async def _taking_parts(
+        self, rows: UploadRows, found: UploadRecord | None, customer: CustomerKey | None
+    ) -> tuple[Bucket, bytes]:
         """Return the bucket, and the user for whom the upload counts, if the upload accepts parts now. Raises NotFound if it
         is gone, and Conflict while it is being completed, unless that completion is abandoned (`is_stale`)."""
         record = found or await rows.read()
@@ -277,6 +313,7 @@ class Multipart:
             raise no_such_upload()
         if record.state == COMPLETING and not is_stale(record, self._env):
             raise _being_completed()
+        check(envelope_in(record.more), customer)
         return rows.known, record.payer
 
     @staticmethod
@@ -393,18 +430,21 @@ class Multipart:
     async def complete(
         self, bucket: str, key: bytes, upload: str, wanted: Sequence[RequestedPart] | None, *,
         conditions: Conditions | None = None, least_bytes: int = 0, seal: UploadSeal | None = None,
-        own: dict[str, str] | None = None,
+        own: dict[str, str] | None = None, customer: CustomerKey | None = None,
     ) -> Head:  # fmt: skip
         """Make the object of these parts, or of all if `wanted` is None. Return its head. If a completion is repeated,
         through any peer, it returns that head while `made_by` still finds the version. `least_bytes`: the least size of
         every part except the last. `seal` returns the ETag and checksums.
-        `own`: replaces the user's metadata that the upload was begun with.
+        `own`: replaces the user's metadata that the upload was begun with. `customer`: its key, without which the
+        checksums of its parts are neither compared nor shown to `seal`.
 
         Raises Invalid (InvalidPart, InvalidPartOrder, EntityTooSmall, EntityTooLarge), NotFound (NoSuchUpload),
         Conflict, and as `Objects.put`; the upload and its parts stay then. After UnknownOutcome the object may exist,
         and the upload refuses parts and an abort for up to `completion.STALE_S`."""
         place = upload_in(upload)
-        one = Completion(self._writes, self._uploads, bucket, key, place, conditions, least_bytes, seal, own)
+        one = Completion(
+            self._writes, self._uploads, bucket, key, place, conditions, least_bytes, seal, own, customer
+        )
         head = await one.run(wanted)
         with contextlib.suppress(AtollError):  # the object is there: upkeep removes what is left
             await self._at(bucket, key, place, self._end)
