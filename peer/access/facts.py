@@ -28,6 +28,7 @@ from peer.access.rules import SAME
 from peer.accounts.principal import Principal
 from peer.base.sigv4 import V4
 from peer.objects.callers import ID_BYTES
+from peer.objects.classes import STANDARD
 from peer.objects.heads import Head
 from peer.objects.versions.locks import Lock
 
@@ -72,6 +73,8 @@ class Does(NamedTuple):
     source: tuple[str, bytes] | None = None
     """The bucket and key that it copies."""
     replaces_metadata: bool = False
+    storage_class: str = STANDARD
+    """The class that a copy through the API takes from its source. With `tags_later` it is not known yet."""
     prefix: bytes | None = None
     delimiter: bytes = b""
     limit: int | None = None
@@ -120,7 +123,7 @@ def _as_headers(does: Does, encrypted: bool) -> dict[str, tuple[str | None, ...]
     ways: dict[str, tuple[str | None, ...]] = {
         ACL_KEY: (None, "private", *SAME),
         ENCRYPTION_KEY: (None, "AES256") if encrypted else (None,),
-        CLASS_KEY: (None, "STANDARD"),
+        CLASS_KEY: (None, STANDARD) if does.storage_class == STANDARD else (does.storage_class,),
         **{key: (value,) for key, value in SIGNED_BY_HEADER.items()},
     }
     if does.source is not None:

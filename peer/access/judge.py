@@ -190,6 +190,8 @@ class Judge:
         """The request with what the conditions need of its object or upload, and the keys that stay undecided."""
         does = ask.does
         undecided: tuple[str, ...] = (REQUEST_TAGS,) if does.tags_later else ()
+        if does.tags_later and not ask.facts.is_s3:
+            undecided += (CLASS_KEY,)
         if ask.action in LOCKING and does.lock is None:
             undecided = (OF_LOCK,)
         if policy.asks_for_headers and ask.action is Action.PutObject and does.upload:

@@ -6,6 +6,7 @@ from aiohttp import web
 
 from peer.base.etag import shown_etag
 from peer.http.headers import http_time
+from peer.objects.classes import class_of
 from peer.objects.heads import Head
 from peer.objects.store import DeleteMarker
 from peer.s3.answers import xml_answer
@@ -38,7 +39,7 @@ async def get(call: S3Call) -> web.StreamResponse:
         "ETag": element("ETag", shown_etag(head.etag)),
         "Checksum": element("Checksum", *sums) if sums else None,
         "ObjectParts": await _parts(call, head) if "ObjectParts" in asked else None,
-        "StorageClass": element("StorageClass", "STANDARD"),
+        "StorageClass": element("StorageClass", class_of(head.more)),
         "ObjectSize": element("ObjectSize", head.size),
     }
     wanted = [one for name, one in told.items() if name in asked and one is not None]

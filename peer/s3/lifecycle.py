@@ -109,9 +109,10 @@ def _read(node: Node) -> tuple[dict[str, Any], str]:
         if moves := node.all(name):
             for move in moves:
                 _date(move)
-            raise S3Error(
-                "NotImplemented", "There is one storage class, so no rule can move objects to another one"
+            message = (
+                f"Atoll does not implement {name}: storage classes are only labels. Remove it from the rule."
             )
+            raise S3Error("NotImplemented", message)
     node.only("ID", "Status", "Prefix", "Filter", "Expiration", *_PERIODS)
     status = node.need("Status")
     if status not in ("Enabled", "Disabled"):

@@ -8,14 +8,15 @@ from functools import lru_cache
 from aiohttp import web
 
 from peer.base.etag import shown_etag
-from peer.objects.heads import Head
+from peer.objects.classes import CLASS, STANDARD, class_of
+from peer.objects.heads import SUMS, Head
 from peer.objects.listing import Listing, list_objects
 from peer.objects.pages import MAX_LIMIT
 from peer.objects.versions.listing import Listed
 from peer.s3.answers import NameEncoder, owner, position_of, time_of, token_of, xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
-from peer.s3.headers import sum_type, sums_of
+from peer.s3.headers import sum_type
 from peer.s3.xml import Xml, element
 
 MOST = 2**31 - 1
@@ -101,12 +102,15 @@ def _entries(call: S3Call, names: NameEncoder, page: Listing, *, with_owner: boo
 def object_elements(head: Head) -> str:
     """The elements that describe an object in a listing, except its key, as XML. They are written as one text, because a
     page has a thousand of these: with `element` for each, they took half the time of a listing. ETags need no escapes."""
-    sums = ""
-    if head.more and (kept := sums_of(head)):
-        sums = _sum_elements(tuple(kept), sum_type(next(iter(kept.values()))))
+    sums, storage_class = "", STANDARD
+    if more := head.more:
+        if kept := more.get(SUMS):
+            sums = _sum_elements(tuple(kept), sum_type(next(iter(kept.values()))))
+        if CLASS in more:
+            storage_class = class_of(more)
     return (
         f"<LastModified>{time_of(head.modified_us)}</LastModified><ETag>&quot;{shown_etag(head.etag)}&quot;</ETag>"
-        f"{sums}<Size>{head.size}</Size><StorageClass>STANDARD</StorageClass>"
+        f"{sums}<Size>{head.size}</Size><StorageClass>{storage_class}</StorageClass>"
     )
 
 

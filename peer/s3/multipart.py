@@ -16,13 +16,14 @@ from aiohttp import web
 
 from peer.base.etag import shown_etag
 from peer.http.ranges import Span
+from peer.objects.classes import class_of, labelled
 from peer.objects.heads import ACL, Found
 from peer.objects.multipart.completion import RequestedPart, UploadSeal
 from peer.objects.multipart.parts import PARTS_MOST, Part, UploadRecord
 from peer.objects.multipart.uploads import UnfinishedUpload
 from peer.objects.upload import Sealed
 from peer.objects.versions.locks import UNLOCKED, Lock
-from peer.s3 import acls, encryption, locks, tagging
+from peer.s3 import acls, classes, encryption, locks, tagging
 from peer.s3.answers import NO_CONTENT, NameEncoder, object_url, owner, time_of, xml_answer
 from peer.s3.checksums import (
     ALGORITHMS,
@@ -98,6 +99,7 @@ async def begin(call: S3Call) -> web.StreamResponse:
     content_type, metadata = described(call.headers)
     checksum, acl = Checksum.asked(call), acls.canned(call)
     more = {} if checksum is None else {CHECKSUM: [checksum.algorithm.name, checksum.kind]}
+    more |= labelled(classes.class_in(call))
     await encryption.confirm(call)
     if (lock := locks.lock_in(call)) != UNLOCKED:
         await need_locks(call)
@@ -136,13 +138,14 @@ async def _upload_of(call: S3Call) -> UploadRecord:
 
 
 def _check_repeated(call: S3Call, upload: UploadRecord) -> None:
-    """Raise S3Error if a header asks for other tags, another ACL or another lock than the upload began with. MinIO's
+    """Raise S3Error if a header asks for other tags, or another ACL, class or lock than the upload began with. MinIO's
     clients repeat these headers in later requests."""
     headers, lock, asked = call.headers, Lock.of(upload.more), locks.lock_in(call)
     same = {
         tagging.HEADER: tagging.tags_of(headers) == upload.tags,
         acls.HEADER: headers.get(acls.HEADER) in HARMLESS[acls.HEADER]
         or acls.canned(call) == (upload.more or {}).get(ACL),
+        classes.HEADER: classes.class_in(call) == class_of(upload.more),
         locks.MODE: asked.mode == lock.mode,
         locks.UNTIL: asked.until_us == lock.until_us,
         locks.HOLD: asked.held == lock.held,
@@ -277,7 +280,7 @@ async def list_parts(call: S3Call) -> web.StreamResponse:
         element("UploadId", upload),
         owner(call, "Initiator"),
         owner(call),
-        element("StorageClass", "STANDARD"),
+        element("StorageClass", class_of(page.upload.more)),
         element("PartNumberMarker", after),
         element("NextPartNumberMarker", page.parts[-1].number if page.parts else 0),
         element("MaxParts", limit),
@@ -312,7 +315,7 @@ async def list_uploads(call: S3Call) -> web.StreamResponse:
             element("UploadId", upload.id),
             owner(call, "Initiator"),
             owner(call),
-            element("StorageClass", "STANDARD"),
+            element("StorageClass", class_of(upload.more)),
             element("Initiated", time_of(upload.begun_us)),
             *(checksum.elements() if (checksum := Checksum.of(upload)) else ()),
         )

@@ -12,12 +12,13 @@ from peer.http.errors import RangeNotSatisfiable
 from peer.http.headers import header_of, http_time, object_headers, sendable
 from peer.http.ranges import Span, parse_range
 from peer.http.sending import OF_304, send_object
+from peer.objects.classes import STANDARD, class_of
 from peer.objects.heads import NEVER, Head
 from peer.objects.multipart.parts import PARTS_MOST
 from peer.objects.notifications import POST, PUT
 from peer.objects.store import DeleteMarker
 from peer.objects.versions.locks import UNLOCKED, Default, no_locks
-from peer.s3 import encryption
+from peer.s3 import classes, encryption
 from peer.s3.acls import canned
 from peer.s3.answers import NO_CONTENT
 from peer.s3.checksums import HEADER_PREFIX, Algorithm
@@ -185,6 +186,8 @@ def _describing(call: S3Call, head: Head, etag: str) -> dict[str, str]:
         told |= encryption.header_for(head)
     if head.more:
         told |= headers_of(head)
+        if (storage_class := class_of(head.more)) != STANDARD:
+            told[classes.HEADER] = storage_class
     if permit.rights:  # they include a copy of the lifecycle rules
         told |= expiration(call, head)
     # The record in the permit may be outdated. If it is, reading the head has cached a newer one.

@@ -97,7 +97,7 @@ OPTIONS = {
     "--tags, --cache-control": "`atoll put` has --tag NAME=VALUE and --header 'NAME: VALUE'",
     "--acl": "use `atoll bucket policy BUCKET --public PREFIX`, or `atoll share BUCKET/KEY`",
     "--sse, --enc-s3": "use `atoll bucket set BUCKET --encrypt`",
-    "--storage-class": "Atoll has one storage class; leave it out",
+    "--storage-class": "storage classes are only labels, which S3 clients can set; leave it out",
     "--with-versioning, --with-lock": "create the bucket, then use `atoll bucket versioning` and `atoll bucket lock`",
 }
 

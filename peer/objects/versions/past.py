@@ -109,7 +109,7 @@ class Timeline:
 
 
 def is_same(one: Head | None, other: Head | None) -> bool:
-    """Whether both are absent, or have the same content, type, metadata and tags."""
+    """Whether both are absent, or have the same content, type, metadata, tags and storage class."""
     if one is None or other is None:
         return one is other
     return one.described == other.described

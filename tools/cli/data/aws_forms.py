@@ -46,8 +46,11 @@ def lifecycle_from_aws(given: Json) -> Json:
 
 def _rule(given: Any) -> Json:
     given = _only(given, "a rule", "ID", "Status", "Prefix", "Filter", "Expiration", *_PERIODS, *_MOVES)
-    if any(given.get(name) for name in _MOVES):
-        raise Invalid("there is one storage class, so no rule can move objects to another one")
+    for name in _MOVES:
+        if given.get(name):
+            raise Invalid(
+                f"Atoll has no {name}, as storage classes are only labels; remove them from the rule"
+            )
     if given.get("Status") not in ("Enabled", "Disabled"):
         raise Invalid("a rule's Status is Enabled or Disabled")
     if "Filter" in given and "Prefix" in given:

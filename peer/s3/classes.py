@@ -1,0 +1,30 @@
+"""The storage class that a write names (`peer.objects.classes`)."""
+
+from __future__ import annotations
+
+from peer.objects.classes import ARCHIVES, LABELS, STANDARD
+from peer.objects.levels import need
+from peer.replication.agreement.levels import CONTENT_LEVEL
+from peer.s3.context import S3Call
+from peer.s3.errors import S3Error
+
+HEADER = "x-amz-storage-class"
+
+
+def class_in(call: S3Call) -> str:
+    """Return the class in the request's headers; STANDARD if they name none. Raises S3Error for an archive class or
+    an unknown one, and 501 for a label below CONTENT_LEVEL."""
+    named = call.headers.get(HEADER, STANDARD)
+    if named == STANDARD:
+        return named
+    if named in ARCHIVES:
+        message = (
+            f"Atoll has no archive storage classes, so {HEADER} cannot be {named}. Name a class that can be read at"
+            " once, such as GLACIER_IR, or none."
+        )
+        raise S3Error("NotImplemented", message, Header=HEADER, Value=named)
+    if named not in LABELS:
+        message = f"The storage class in {HEADER} is not valid. Name one of {', '.join((STANDARD, *LABELS))}."
+        raise S3Error("InvalidStorageClass", message, StorageClassRequested=named[:80])
+    need(call.context.replica.epoch, CONTENT_LEVEL)
+    return named
