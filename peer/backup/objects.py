@@ -11,6 +11,7 @@ from peer.backup.items import NOTHING_NOTED, Changed, Item
 from peer.backup.states import state_of
 from peer.errors import Corrupt, NotFound, Unavailable
 from peer.objects.callers import as_system
+from peer.objects.encryption.customer import STORED
 from peer.objects.heads import INLINE, NEVER, NULL, RESTORED, Bucket, Found, Head, version_at
 from peer.objects.multipart.parts import Part, decode_parts, list_in
 from peer.objects.store import Objects
@@ -163,7 +164,7 @@ class BucketArea:
         """Look a version up again. Raises Changed."""
         try:
             with as_system():
-                found = await self._objects.find(self.name, key, version=head.version)
+                found = await self._objects.find(self.name, key, version=head.version, customer=STORED)
         except NotFound:
             raise Changed from None
         if (found.bucket_id, found.head.attempt) != (known.id, head.attempt):
@@ -180,7 +181,8 @@ class BucketArea:
             else:
                 yield await self._objects.opened(known.id, head, side)
             return
-        leases = self._objects.read(Found(head, None, self.name, key, known.id), 0, head.size, ahead=False)
+        found = Found(head, None, self.name, key, known.id, STORED)
+        leases = self._objects.read(found, 0, head.size, ahead=False)
         async with contextlib.aclosing(leases):
             while True:
                 try:

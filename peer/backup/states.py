@@ -27,13 +27,15 @@ UNKNOWN_CUT: Final = "none"
 """Keeps clients from checking an ETag by this cluster's chunk size."""
 _NAMED: Final = frozenset((
     heads.HOLDER, PARTS, PART_LISTS, heads.ACL, heads.USER, heads.SUMS, LOCK, heads.BATCH, heads.MOVED, heads.WENT,
-    heads.ORIGIN, heads.PAIRED, heads.CUT, heads.FOREIGN, heads.RESTORED,
+    heads.ORIGIN, heads.PAIRED, heads.CUT, heads.FOREIGN, heads.RESTORED, heads.CUSTOMER,
 ))  # fmt: skip
 
 Us = Annotated[int, Meta(ge=0, le=LAST_US)]
 Count = Annotated[int, Meta(ge=0, le=2**62)]
 Hex = Annotated[str, Meta(pattern=r"^([0-9a-f]{2})*\Z")]
 Line = Annotated[str, Meta(pattern=r"^[^\r\n]*\Z")]
+SavedPart = tuple[Count, Count, dict[Line, Line] | bytes | None]
+"""Number, size, and checksums or envelope."""
 
 
 class State(Struct, omit_defaults=True, forbid_unknown_fields=True):
@@ -54,15 +56,15 @@ class State(Struct, omit_defaults=True, forbid_unknown_fields=True):
     acl: str = ""
     user: Hex = ""
     sums: dict[Line, Line] | None = None
-    parts: (
-        Annotated[list[tuple[Count, Count, dict[Line, Line] | None]], Meta(max_length=PARTS_MOST)] | None
-    ) = None
+    parts: Annotated[list[SavedPart], Meta(max_length=PARTS_MOST)] | None = None
     lock: tuple[Literal["", "governance", "compliance"], Us, bool] | None = None
     batch: str = ""
     moved: bool = False
     went: tuple[str, str, str, str, Us] | None = None
     origin: tuple[Us, Hex, Hex, Annotated[list[tuple[str, str, str, bool]], Meta(min_length=1)]] | None = None
     paired: tuple[str, str] | None = None
+    envelope: bytes = b""
+    """Of an object under a key of its client. Earlier versions refuse this field; they would serve the ciphertext."""
     other: bytes = b""
     """The head's other optional fields, as a msgpack map."""
 
@@ -81,7 +83,8 @@ def state_of(bucket: Bucket, head: Head, parts: list[Part], chunk_bytes: int) ->
     state.acl, state.user = more.get(heads.ACL, ""), more.get(heads.USER, b"").hex()
     state.sums, state.lock = more.get(heads.SUMS) or None, more.get(LOCK)
     state.batch, state.moved = more.get(heads.BATCH, ""), bool(more.get(heads.MOVED))
-    state.parts = [(part.number, part.size, part.sums) for part in parts] or None
+    state.parts = [(part.number, part.size, part.envelope or part.sums) for part in parts] or None
+    state.envelope = head.envelope
     if went := head.destination:
         state.went = (went.bucket, went.key.decode(), went.version, went.left, went.left_us)
     if origin := head.origin:
@@ -120,12 +123,20 @@ def saved_of(
         raise _unusable("it has no time")
     if state.marker != (size is None):
         raise _unusable("an object has a size, and a delete marker has none")
-    parts = [Part(number, length, "", 0, sums) for number, length, sums in state.parts or ()]
+    parts = [
+        Part(number, length, "", 0, None, last)
+        if isinstance(last, bytes)
+        else Part(number, length, "", 0, last)
+        for number, length, last in state.parts or ()
+    ]
+    if any(bool(part.envelope) != bool(state.envelope) for part in parts):
+        raise _unusable("only some of its parts are encrypted with a key of the client")
     if parts and sum(part.size for part in parts) != size:
         raise _unusable("its parts do not add up to its size")
     more = {name: value for name, value in other.items() if name not in _NAMED}
     named = {
         heads.USER: bytes.fromhex(state.user), heads.SUMS: state.sums, heads.BATCH: state.batch,
+        heads.CUSTOMER: state.envelope,
         heads.CUT: state.cut, LOCK: state.lock and list(state.lock), **({} if elsewhere else _of_name(state)),
     }  # fmt: skip
     more |= {name: value for name, value in named.items() if value}

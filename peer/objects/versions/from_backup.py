@@ -80,6 +80,7 @@ from peer.objects.versions.history import (
 )
 from peer.objects.versions.locks import COMPLIANCE, UNLOCKED, Default, Lock
 from peer.objects.writes import Writes
+from peer.replication.agreement.levels import CONTENT_LEVEL
 from peer.replication.ballot import NONE, counter_of
 from peer.replication.registers.coordinator import Assign, Current, Keep
 
@@ -292,6 +293,8 @@ class _Restore:
             return "the bucket keeps no old versions; enable its versioning first"
         if self._saved.encrypted and not known.key_number and not saved.is_marker:
             return "it comes from an encrypted bucket, and this bucket is not encrypted; encrypt it first"
+        if saved.needs_key and self._replica.epoch.format_level < CONTENT_LEVEL:
+            return "it is encrypted with a key of its client (SSE-C); upgrade all peers, and run `atoll ring upgrade`"
         if Default.of(known) is None and Lock.of(saved.more).refusal(self._replica.env.clocks.cautious_us()):
             return "it is locked, and this bucket has no object lock; enable that first"
         return ""

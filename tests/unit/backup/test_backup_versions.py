@@ -21,6 +21,7 @@ from peer.base.times import DAY_US
 from peer.bucketsettings import table
 from peer.errors import AtollError, Invalid, NotFound
 from peer.objects import callers
+from peer.objects.encryption.customer import CustomerKey
 from peer.objects.encryption.masters import Masters
 from peer.objects.events import events_space
 from peer.objects.heads import CHUNKS, ENABLED, NEVER, NULL, SUSPENDED, Bucket, Head, place_in, version_at
@@ -286,6 +287,42 @@ def test_a_long_list_of_parts_lies_in_chunks_that_last() -> None:
         await it.is_tidy()
 
     simulate(scenario)
+
+
+@pytest.mark.parametrize("encrypted", [False, True], ids=["plain", "encrypted"])
+def test_objects_under_keys_of_clients_go_out_and_in_without_the_key(encrypted: bool) -> None:
+    """Goal: the backup has ciphertext, and the envelopes of the object and of its parts, even if their list lies in
+    chunks. A state that lacks some envelopes is refused."""
+    key, sums = CustomerKey(b"k" * 32), {"crc32": "AAAAAA=="}
+    parts = [large("first"), *(b"part %d" % number for number in range(30))]
+    contents = {b"empty": b"", b"large": large("large"), b"parts": b"".join(parts), b"small": b"small"}
+
+    async def scenario(it: Site) -> None:
+        for name in (b"empty", b"large", b"small"):
+            await it.store(contents[name], name, customer=key, seal=lambda: Sealed("", sums))
+        multipart, stored = it.a.multipart, []
+        upload = await multipart.begin("bucket", b"parts", content_type="", customer=key)
+        for number, part in enumerate(parts, 1):
+            one = await multipart.put_part(
+                "bucket", b"parts", upload, number, Body(part), size=None, customer=key
+            )
+            stored.append(RequestedPart(number, one.etag))
+        await multipart.complete("bucket", b"parts", upload, stored)
+        before = await it.backup()
+        assert not any(one.content and one.content in contents.values() for one in before)
+        assert not any({"other", "sums"} & one.state.keys() for one in before)
+        await it.purge()
+        await it.restore(before)
+        assert await it.backup() == before
+        for name, content in contents.items():
+            found = await it.c.find("bucket", name, customer=key)
+            assert b"".join([piece async for piece in whole(it.c, found)]) == content
+            assert PART_LISTS in (found.head.more or {}) or key.sums(found.head.envelope) == sums
+        del before[2].state["envelope"]
+        with pytest.raises(Invalid, match="only some of its parts"):
+            await it.restore_one(before[2])
+
+    simulate(scenario, encrypted=encrypted)
 
 
 @pytest.mark.parametrize("versioning", [ENABLED, SUSPENDED], ids=["enabled", "suspended"])
