@@ -6,6 +6,7 @@ import json
 from dataclasses import dataclass, field
 from hashlib import sha256
 
+from peer.errors import KeyNeeded
 from tools.importing.descriptions import ETAG
 from tools.importing.histories import histories
 from tools.importing.places import Place
@@ -64,6 +65,9 @@ def holds_only_copies(source: Place, target: Place, bucket: str, into: str, *, v
             return False
         etags = {"", *(one.etag for one in originals)}  # "": a delete marker
         for copy in (one for one in copies if one.etag not in etags):
-            if ETAG not in target.ask("head_object", Bucket=into, Key=key, VersionId=copy.id)["Metadata"]:
+            try:
+                if ETAG not in target.ask("head_object", Bucket=into, Key=key, VersionId=copy.id)["Metadata"]:
+                    return False
+            except KeyNeeded:
                 return False
     return True

@@ -19,7 +19,7 @@ from botocore.exceptions import (
 )
 
 from peer.base.backoff import Backoff
-from peer.errors import AtollError, Denied, Invalid, NotFound, Unavailable
+from peer.errors import AtollError, Denied, Invalid, KeyNeeded, NotFound, Unavailable
 
 Json = dict[str, Any]
 CONNECT_S, READ_S = 5, 60
@@ -150,7 +150,7 @@ class Place:
                 answer: Json = getattr(client, operation)(**arguments)
                 return answer
             except ClientError as error:
-                raise translated(error, self._name) from error
+                raise _explained(translated(error, self._name), operation, arguments) from error
             except (ConnectionError, HTTPClientError) as error:
                 problem = error
                 if self._clients[0] is client:
@@ -160,6 +160,16 @@ class Place:
             except BotoCoreError as error:  # such as missing keys
                 raise Invalid(f"{self.urls[0]}: {error}") from error
         raise Unavailable(f"{', '.join(self.urls)}: {problem}") from problem
+
+
+def _explained(error: AtollError, operation: str, arguments: Json) -> AtollError:
+    """Add the likely reason if a store refuses to read an object. Stores have no common code for a missing key of SSE-C,
+    and their answer to a HEAD has no text."""
+    reads = operation in ("get_object", "head_object") and "PartNumber" not in arguments
+    if not reads or error.code not in ("400", "InvalidRequest", "InvalidArgument"):
+        return error
+    why = "it cannot be read, probably because it is encrypted with a key of its client (SSE-C)"
+    return KeyNeeded(f"{why}; copy it with an S3 client that has the key. {error}", code=error.code)
 
 
 def _take_headers(params: Json, context: Json, **_: Any) -> None:
