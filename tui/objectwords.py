@@ -33,6 +33,7 @@ def object_lines(info: ObjectInfo, *, unicode: bool) -> list[Line]:
         ("modified", f"{local_words(info.modified)} {info.modified.astimezone().strftime('%Z')}".rstrip()),
         ("etag", info.etag or DASH),
         ("type", info.content_type),
+        *([("encrypted", "SSE-C: only S3 clients with its key can read it")] if info.needs_key else []),
         *((name.replace("_", "-"), value) for name, value in info.described.items()),
         *((f"meta {name}", value) for name, value in sorted(info.metadata.items())),
     ]

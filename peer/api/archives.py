@@ -5,7 +5,7 @@ The address of an archive says what is in it. So any peer can make the archive, 
 ARCHIVE-3  The versions of the objects are chosen before the first byte is sent. If one of them cannot be read any more,
     or was replaced in a bucket without versions, the connection is closed before the announced length is reached.
 ARCHIVE-4  The gate judges each object when the archive is planned, and again before the object is sent. One that the sender
-    may not read refuses the whole archive, which is never silently incomplete.
+    may not read, or that needs its client's key, refuses the whole archive, which is never silently incomplete.
 ARCHIVE-5  A selection that is described by what it leaves out has exactly the names that were selected, or is refused.
 """
 
@@ -40,12 +40,13 @@ from peer.api.objects import permitted_page
 from peer.base.filetimes import changed_us
 from peer.base.shapes import Count, about
 from peer.console.archive import Archive, Member, Plan, plan
-from peer.errors import AtollError, Invalid, NotFound, Unavailable
+from peer.errors import AtollError, Invalid, KeyNeeded, NotFound, Unavailable
 from peer.http.bodies import Transfer
 from peer.http.dispositions import disposition
 from peer.http.headers import UNTRUSTED
 from peer.http.sending import copy_out
 from peer.http.urls import decode_name
+from peer.objects.encryption.customer import STORED
 from peer.objects.heads import Found, Head
 from peer.objects.listing import list_objects
 from peer.objects.pages import MAX_LIMIT
@@ -314,6 +315,11 @@ async def _planned(
         async with contextlib.aclosing(_stored(call, permit, selection)) as every:
             async for key, head in every:
                 await _need_object(call, permit, bucket, key, head)
+                if head.needs_key and head.size:
+                    raise KeyNeeded(
+                        f"{key[len(selection.folder) :].decode()[-80:]!r} is encrypted with its owner's key (SSE-C), so it"
+                        " cannot go into a zip file; download the other files without it"
+                    )
                 if len(found) == NAMES_MOST:
                     raise Invalid(
                         f"an archive has at most {NAMES_MOST:,} files; select fewer, or use `atoll get -r`",
@@ -462,7 +468,10 @@ async def send_archive(
 async def _unchanged(call: Call, permit: Permit, bucket: str, one: ArchivedObject) -> Found:
     """Look up the planned version of the object again, and return it. Raises NotFound if it is gone, and Unavailable
     (ObjectReplaced) if its size or ETag has changed since the archive was planned (ARCHIVE-3)."""
-    found = await permit.objects.find(bucket, one.key, version=one.version)
+    # An empty object needs no key, such as the one that stands for a folder.
+    found = await permit.objects.find(
+        bucket, one.key, version=one.version, customer=None if one.size else STORED
+    )
     await _need_object(call, permit, bucket, one.key, found.head)
     if (found.head.size, found.head.etag) != (one.size, one.etag):
         raise Unavailable(

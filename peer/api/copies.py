@@ -20,6 +20,8 @@ from peer.http.conditions import parse_etags, write_conditions
 from peer.http.headers import content_type_of, metadata_of
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Changes
+from peer.objects.encryption.blocking import refuse_if_blocked
+from peer.objects.encryption.customer import STORED
 from peer.objects.heads import NEVER, Found, Head
 from peer.objects.lifecycle.rules import SETTING, Lifecycle
 from peer.objects.metadata import HEADERS, RESERVED, split
@@ -95,6 +97,8 @@ async def copy_object(call: Call, bucket: str, body: Copy) -> Reply[Copied]:
     )
     stored_tags = found.head.tags or {} if tags is None else tags
     target = await call.need(Action.PutObject, to_bucket, to_key, does=does._replace(tags=stored_tags))
+    if found.head.needs_key and (to_bucket, to_key) != (bucket, key):
+        refuse_if_blocked(await target.objects.buckets.find(to_bucket, fresh=True))
     headers = call.request.headers
     conditions = await target.guarded(write_conditions(headers))
     head = await target.objects.copies.copy(
@@ -134,6 +138,8 @@ async def move_object(call: Call, bucket: str, body: Move) -> Reply[Moved]:
         target = await call.need(
             Action.PutObject, to_bucket, to_key, does=does._replace(tags=found.head.tags or {})
         )
+        if found.head.needs_key and to_bucket != bucket:
+            refuse_if_blocked(await target.objects.buckets.find(to_bucket, fresh=True))
         plain = partial(target.objects.copies.move, deletes=not source.own)
         move = target.objects.renames.rename if renames else plain
         conditions = await target.guarded(write_conditions(headers))
@@ -181,7 +187,7 @@ def _names(asked: _Names, bucket: str) -> tuple[bytes, str, bytes]:
 async def _found(permit: Permit, bucket: str, key: bytes, version: str | None, if_match: str | None) -> Found:
     """Look up the source. Raises Conflict if its ETag does not match."""
     wanted = None if if_match is None else Conditions(parse_etags(if_match, "if_match"))
-    found = await permit.objects.find(bucket, key, version=version)
+    found = await permit.objects.find(bucket, key, version=version, customer=STORED)
     if wanted is not None and (refusal := wanted.refusal(found.head)):
         raise refusal
     return found

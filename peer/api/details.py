@@ -36,6 +36,8 @@ class Details(Stored):
     checksums: dict[str, str]
     """By algorithm, in base64, as S3 has them. One that ends with -N is made of the checksums of N parts."""
     encrypted: bool
+    needs_key: bool
+    """As x-atoll-needs-key. Its checksums are then hidden, and its ETag is that of the encrypted bytes."""
     retention: Retained | None
     legal_hold: bool
     withheld: list[Annotated[str, about(enum=["tags", "retention", "legal_hold"])]]
@@ -67,6 +69,7 @@ async def get_details(call: Call, bucket: str, key: bytes, *, version: VersionId
         tags={} if "tags" in withheld else head.tags or {},
         checksums=(head.more or {}).get(SUMS) or {},
         encrypted=bool(head.key_number),
+        needs_key=head.needs_key,
         retention=Retained(lock.mode, iso_time(lock.until_us)) if retained else None,
         legal_hold=lock.held and "legal_hold" not in withheld,
         withheld=withheld,

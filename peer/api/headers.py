@@ -49,6 +49,12 @@ CUT: Final = Header(
     " clients can compute the ETag from the bytes.",
     "^[0-9a-z]{1,16}$",
 )
+NEEDS_KEY: Final = Header(
+    "x-atoll-needs-key",
+    "The object is encrypted with a key of its client (SSE-C). Only S3 clients with that key can read it; GET is refused"
+    " here, with CustomerKeyNeeded.",
+    "^true$",
+)
 
 # --- of requests
 

@@ -24,6 +24,7 @@ from peer.api.headers import (
     DIGESTS,
     ETAG,
     METADATA_PREFIX,
+    NEEDS_KEY,
     OF_GET,
     OF_HEAD,
     RANGE,
@@ -115,6 +116,8 @@ class Object(Struct, gc=False):
     """The entries of x-atoll-meta-*, if they were asked for. Empty if the bucket's policy denies reading the object."""
     cut: str | UnsetType = UNSET
     """As x-atoll-cut."""
+    needs_key: bool | UnsetType = UNSET
+    """As x-atoll-needs-key."""
     public: bool | UnsetType = UNSET
     """Only if its own ACL lets others read it through the S3 port. The bucket's `public` tells what a policy opens."""
     version: str | UnsetType = UNSET
@@ -178,7 +181,8 @@ async def put_object(call: Call, bucket: str, key: bytes) -> Reply[Stored]:
 )  # fmt: skip
 @route(
     f"HEAD {OBJECT}", "head_object", Action.GetObject, id="headObject", summary="The headers of the whole object.",
-    headers=OF_HEAD, answers=[Answer(200, "The object's headers.", _SENT), _UNCHANGED], errors=[405, 412, NO_PREVIEW],
+    headers=OF_HEAD, answers=[Answer(200, "The object's headers.", (*_SENT, NEEDS_KEY)), _UNCHANGED],
+    errors=[405, 412, NO_PREVIEW],
 )  # fmt: skip
 async def get_object(
     call: Call, bucket: str, key: bytes, *, version: VersionId = None, preview: PreviewSize = None
@@ -201,6 +205,8 @@ async def get_object(
         headers |= tags_header(head.tags)
     if head.more and CUT.name in head.more:
         headers[CUT.name] = str(head.more[CUT.name])
+    if head.needs_key:
+        headers[NEEDS_KEY.name] = "true"
     if (
         "%" in request.raw_path
         and "%" in request.raw_path.rpartition("/")[2]
@@ -300,6 +306,8 @@ def listing_of(page: listing.Listing) -> Listing:
         entry = Object(key.decode("utf-8", "replace"), head.size, head.etag, stored, head.content_type)
         if head.more and head.stored_us != head.modified_us:
             stored = entry.stored = iso_time(head.stored_us)
+        if head.more and head.needs_key:
+            entry.needs_key = True
         if own := head.metadata:
             changed = iso_decimal(own.get(MTIME, ""))
             if changed is None and (own_us := changed_us(own, -1)) != -1:

@@ -62,12 +62,13 @@ from peer.console.linkpage import (
 )
 from peer.console.previews.kinds import Size, type_of
 from peer.console.previews.service import no_preview
-from peer.errors import AtollError, Denied, NotFound, Unavailable
+from peer.errors import AtollError, Denied, KeyNeeded, NotFound, Unavailable
 from peer.http.dispositions import disposition, names_in
 from peer.http.errors import MethodNotAllowed
 from peer.http.headers import UNTRUSTED, object_headers
 from peer.http.sending import answer_object
 from peer.objects import listing
+from peer.objects.encryption.customer import STORED as AS_STORED
 from peer.objects.heads import Found, Head
 from peer.objects.metadata import split
 from peer.objects.pages import MAX_LIMIT
@@ -239,7 +240,8 @@ async def for_people(call: Call, answer: Awaitable[web.StreamResponse]) -> web.S
             page = ended_page("Not reachable at the moment", "Try again in a minute.")
         else:
             told = str(error)
-            page = ended_page(*WHY.get(error.code, ("This did not work", told[:1].upper() + told[1:] + ".")))
+            title = "A file is encrypted" if isinstance(error, KeyNeeded) else "This did not work"
+            page = ended_page(*WHY.get(error.code, (title, told[:1].upper() + told[1:] + ".")))
         return _page(page, error.status)
 
 
@@ -346,8 +348,12 @@ async def _object(
     _check(link, key)
     permit, shows = await call.need(Action.GetObject, link.bucket, key, version), wanted.show
     inline = call.method == "GET" or wanted.preview is not None
-    found = await permit.objects.find(link.bucket, key, inline=inline, version=version)
+    found = await permit.objects.find(link.bucket, key, inline=inline, version=version, customer=AS_STORED)
     await _still_shared(call, permit, link, found.head)
+    if found.head.needs_key:
+        raise KeyNeeded(
+            "this file is encrypted with its owner's key (SSE-C), so no link can open it; ask the person who sent the link"
+        )
     if wanted.preview is not None:
         if link.most:
             raise no_preview("its link has a limit of downloads")
@@ -521,7 +527,9 @@ async def _entries(
         limit = min(most - len(entries), MAX_LIMIT)
         page = await _listed(call, link, prefix, after, delimiter, limit)
         entries += [Entry(text_of(name)) for name in page.prefixes]
-        entries += [Entry(text_of(name), head.size, head.content_type) for name, head in page.objects]
+        entries += [
+            Entry(text_of(name), head.size, head.content_type, head.needs_key) for name, head in page.objects
+        ]
         is_slow = len(page.prefixes) + len(page.objects) < limit - 1  # its time went into deleted keys
         if page.next is None or len(entries) >= most or is_slow:
             return in_order(entries), None if page.next is None else text_of(page.next)

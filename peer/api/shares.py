@@ -27,7 +27,7 @@ from peer.api.receiving import keep_folder
 from peer.base.shapes import Count, Time, about
 from peer.base.times import SECOND_US, iso_time
 from peer.bucketsettings.table import TITLE
-from peer.errors import Conflict, Denied, Invalid, NotFound
+from peer.errors import Conflict, Denied, Invalid, KeyNeeded, NotFound
 from peer.objects.heads import ENABLED, Bucket
 from peer.objects.levels import need
 from peer.objects.names import check_key
@@ -254,7 +254,12 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
         permit = await call.need(Action.ListBucket, asked.bucket, does=Does(prefix=name, delimiter=b"/"))
     else:
         permit = await call.need(Action.GetObject, asked.bucket, name, asked.version)
-        await permit.objects.find(asked.bucket, name, inline=False, version=asked.version)
+        found = await permit.objects.find(asked.bucket, name, inline=False, version=asked.version)
+        if found.head.needs_key:
+            raise KeyNeeded(
+                "the file is encrypted with a key of its client (SSE-C), which Atoll does not keep, so nobody could open"
+                " it; share a copy that is stored without such a key"
+            )
     target = LinkTarget(
         await permit.objects.buckets.find(asked.bucket), name, asked.key is None, asked.version or ""
     )

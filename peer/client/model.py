@@ -20,6 +20,7 @@ from peer.errors import AtollError
 META_PREFIX = "x-atoll-meta-"
 VERSION, MARKER, TAGS = "x-atoll-version", "x-atoll-delete-marker", "x-atoll-tags"
 CUT = "x-atoll-cut"
+NEEDS_KEY = "x-atoll-needs-key"
 RESERVED = "atoll-http-"
 """Metadata whose name begins with this is an HTTP header. Peers of the first release return it like other metadata."""
 DESCRIBED = ("cache_control", "content_disposition", "content_encoding", "content_language", "expires")
@@ -138,6 +139,8 @@ class ObjectInfo:
     otherwise."""
     now: tuple[str, str] | None = None
     """In a listing of an earlier time: the bucket and key that have `version` now, if it was renamed since."""
+    needs_key: bool = False
+    """Whether it is encrypted with a key of its client (SSE-C), so that `get` raises KeyNeeded. Listings tell it, too."""
 
     @classmethod
     def from_json(cls, bucket: str, entry: Mapping[str, Any]) -> ObjectInfo:
@@ -152,6 +155,7 @@ class ObjectInfo:
             metadata=dict(entry.get("metadata") or {}),
             version=entry.get("version"),
             cut=entry.get("cut"),
+            needs_key=bool(entry.get("needs_key")),
             now=name_in(entry.get("now")),
         )
 
@@ -183,6 +187,7 @@ class ObjectInfo:
             tags=tags_in(headers.get(TAGS, "")),
             cut=headers.get(CUT),
             now=None,
+            needs_key=NEEDS_KEY in headers,
             **described,
         )
 
@@ -210,6 +215,8 @@ class ObjectInfo:
             entry["tags"] = dict(self.tags)
         if self.now:
             entry["now"] = {"bucket": self.now[0], "key": self.now[1]}
+        if self.needs_key:
+            entry["needs_key"] = True
         return entry
 
 

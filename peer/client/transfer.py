@@ -63,6 +63,8 @@ class _Md5:
 
 def hasher_for(info: ObjectInfo, chunk_bytes: int) -> Hasher | None:
     """A hasher that computes the object's ETag from its bytes; None if it is not known how the ETag was made."""
+    if info.needs_key:
+        return None
     if info.cut:
         return PartsHasher(chunk_bytes) if info.cut == RULE else None
     if chunks_in(info.etag) == -(-info.size // chunk_bytes):

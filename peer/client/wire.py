@@ -23,6 +23,7 @@ from peer.errors import (
     Denied,
     Full,
     Invalid,
+    KeyNeeded,
     NotFound,
     Refused,
     Unavailable,
@@ -283,6 +284,7 @@ _CODES: dict[str, type[AtollError]] = {
     "OutcomeUnknown": UnknownOutcome,
     "Corrupt": Corrupt,
     "Refused": Refused,
+    KeyNeeded.code: KeyNeeded,
 }
 _OF_ONE: dict[str, type[AtollError]] = {
     "AccessDenied": Denied,

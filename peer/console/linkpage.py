@@ -82,6 +82,7 @@ class Entry(NamedTuple):
     name: str
     size: int = 0
     content_type: str = ""
+    needs_key: bool = False
 
     @property
     def is_folder(self) -> bool:
@@ -304,11 +305,15 @@ def _preview(file: File, *, loads: bool) -> str:
 
 
 def _has_thumbnail(one: Entry | File) -> bool:
+    if isinstance(one, Entry) and one.needs_key:
+        return False
     kind = kind_for(one.name, one.content_type, "small")
     return kind is not None and 0 < one.size <= kind.most_bytes
 
 
 def _sign(one: Entry) -> str:
+    if one.needs_key:
+        return icon("key")
     return icon(
         "folder" if one.is_folder else ICONS.get(kind_of(type_of(one.name, one.content_type)), "file")
     )

@@ -23,6 +23,7 @@ from peer.access.facts import Does
 from peer.access.public import is_public_object
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
 from peer.objects.conditions import Conditions, undecided
+from peer.objects.encryption.customer import STORED
 from peer.objects.heads import NEVER, Head
 from peer.objects.versions.past import Lying, Name, Stop, Timeline, is_same
 from peer.rewind.past import Past
@@ -249,7 +250,11 @@ class Rewinder:
         source = await call.need(Action.GetObject, *then.name, version)
         if is_public_object(source.rights, then.name.bucket, then.head):
             self._past.warn(_PRIVATE)
-        found = None if self._as_of_us is None else await source.objects.find(*then.name, version=version)
+        found = (
+            None
+            if self._as_of_us is None
+            else await source.objects.find(*then.name, version=version, customer=STORED)
+        )
         head = then.head if found is None else found.head
         target = await call.need(
             Action.PutObject, *line.name, does=Does(source=then.name, tags=head.tags or {})

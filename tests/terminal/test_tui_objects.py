@@ -152,6 +152,12 @@ def test_malformed_owners_and_unprintable_metadata_are_shown_safely() -> None:
     assert all(words.isprintable() for words, _ in object_lines(info, unicode=True))
 
 
+def test_the_details_say_that_an_object_needs_its_clients_key() -> None:
+    for needs_key in (True, False):
+        info = ObjectInfo("b", "k", 1, "", datetime(2026, 11, 20, tzinfo=UTC), needs_key=needs_key)
+        assert any("SSE-C" in words for words, _ in object_lines(info, unicode=True)) == needs_key
+
+
 # --- browsing
 
 

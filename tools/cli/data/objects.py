@@ -87,6 +87,7 @@ def _lines(info: ObjectInfo) -> list[tuple[str, str]]:
         ("etag", info.etag),
         ("modified", time_text(info.modified)),
         ("type", info.content_type),
+        *([("encrypted", "SSE-C: only S3 clients with its key can read it")] if info.needs_key else []),
         *([("version", info.version)] if info.version else []),
         *((name.replace("_", "-"), value) for name, value in info.described.items()),
         *((f"meta {name}", value) for name, value in sorted(info.metadata.items())),

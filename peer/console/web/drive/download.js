@@ -4,6 +4,7 @@ import { h } from "../core/dom.js";
 import { counted, size } from "../core/format.js";
 import { ask } from "../link/api.js";
 import { home } from "../link/members.js";
+import { NEEDS_KEY } from "../link/words.js";
 import { copyable, dialog } from "../ui/dialog.js";
 import { fail, toast } from "../ui/toast.js";
 import { drives } from "./drives.js";
@@ -62,9 +63,18 @@ export async function download(bucket, items) {
 function save(url) {
   const frame = h("iframe", { hidden: true, title: "Download", src: url });
   // The frame fires `load` only if the answer is a page, which is an error: a download leaves the frame empty.
-  frame.addEventListener("load", () => fail(new Error("The download could not begin. Try again.")), { once: true });
+  frame.addEventListener("load", async () => fail(new Error(await refusal(url))), { once: true });
   document.body.append(frame);
   setTimeout(() => frame.remove(), BEGINS_MS);
+}
+
+/** Why an address is not downloaded. The page cannot read that in the frame, so it asks again. @param {string} url */
+async function refusal(url) {
+  const stop = new AbortController();
+  const signal = AbortSignal.any([stop.signal, AbortSignal.timeout(BEGINS_MS)]);
+  const told = await fetch(url, { signal }).then((answer) => (answer.ok ? null : answer.json())).catch(() => null);
+  stop.abort();
+  return told?.error?.code === "CustomerKeyNeeded" ? NEEDS_KEY : "The download could not begin. Try again.";
 }
 
 /** Asks before a large download, and offers commands that go on through another peer if one stops.

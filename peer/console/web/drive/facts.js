@@ -114,7 +114,8 @@ function checksums(told) {
   });
   const md5 = statedMd5(told);
   if (md5 && md5 !== etag) pairs.push(["MD5, as the uploader stated it", md5]);
-  return group("Checksums", [...pairs, [etag.includes("-") ? "ETag, not an MD5" : "ETag and MD5", etag]], "codes");
+  const is_md5 = !etag.includes("-") && !told.needs_key;
+  return group("Checksums", [...pairs, [is_md5 ? "ETag and MD5" : "ETag, not an MD5", etag]], "codes");
 }
 
 /** @param {Described} told */

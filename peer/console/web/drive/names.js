@@ -4,7 +4,7 @@
 import { kindOf } from "./kinds.js";
 
 /** `modified`: the file's own time, shown as "Changed". `stored`: when it came into the drive; a rename keeps both.
- * @typedef {{name: string, key: string, folder: boolean, kind: import("../core/icons.js").IconName, shown: string, size: number, modified: number, stored?: number, public?: boolean, type: string, etag: string}} Entry */
+ * @typedef {{name: string, key: string, folder: boolean, kind: import("../core/icons.js").IconName, shown: string, size: number, modified: number, stored?: number, public?: boolean, needs_key?: boolean, type: string, etag: string}} Entry */
 /** @typedef {{by: "name" | "size" | "modified", down: boolean}} Order */
 
 const language = new Intl.Collator(undefined, { numeric: true, sensitivity: "base" });
@@ -122,6 +122,7 @@ export function entryOf(object, prefix) {
     type: object.content_type,
     etag: object.etag,
     public: object.public,
+    ...(object.needs_key ? { needs_key: true, shown: "" } : {}),
   };
 }
 

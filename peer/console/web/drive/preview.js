@@ -7,6 +7,7 @@ import { icon } from "../core/icons.js";
 import { isTyping } from "../core/keys.js";
 import { back, inTurn, isAt, to } from "../core/route.js";
 import { derived, effect, scope, signal } from "../core/signal.js";
+import { NEEDS_KEY } from "../link/words.js";
 import { menuButton } from "../ui/menu.js";
 import { fail, messages } from "../ui/toast.js";
 import { follow } from "./changes.js";
@@ -149,8 +150,10 @@ function stage(bucket, entry, { again, shown, left }) {
         h("dd", {}, UNKNOWN.test(entry.type) ? "unknown" : entry.type.split(";")[0] || "unknown"),
       ),
       retry ? h("button", { onclick: again }, "Try again") : "",
-      h("button", { class: "main", onclick: () => download(bucket, [entry]) }, icon("download"), "Download"),
+      !entry.needs_key &&
+        h("button", { class: "main", onclick: () => download(bucket, [entry]) }, icon("download"), "Download"),
     );
+  if (entry.needs_key) return told(NEEDS_KEY, false);
   if (!entry.size) return told("The file is empty", false);
   if (!can(entry)) return told("No preview for this kind of file", false);
   const box = h(
@@ -255,6 +258,7 @@ export function viewer(bucket, entries, first, { seen, acts } = {}) {
   };
   const touch = swipes((step) => entry().shown === "text" || turn(step)()); // a text scrolls sideways
   const open = async () => {
+    if (entry().needs_key) throw new Error(NEEDS_KEY);
     const [url] = await signed(bucket, [{ key: entry().key }]);
     globalThis.open(url, "_blank", "noopener");
   };
